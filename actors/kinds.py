@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from .rules.offsets_topic import OFFSETS_TOPIC
+from .rules.queues_topic import QUEUES_TOPIC
 from .rules.transactions_topic import TRANSACTIONS_TOPIC
 
 
@@ -28,12 +29,14 @@ class Placement(Enum):
     BESIDE_LEADER = auto()
     # One for each group in use, beside the leader of the group's partition of the kind's topic.
     ON_DEMAND = auto()
+    # One for each share group that fetches from a partition, beside that partition's leader.
+    FOR_SHARE_GROUP = auto()
 
 
-ROOT, EACH_NODE, POOL, WITH_REPLICA, BESIDE_LEADER, ON_DEMAND = Placement
+ROOT, EACH_NODE, POOL, WITH_REPLICA, BESIDE_LEADER, ON_DEMAND, FOR_SHARE_GROUP = Placement
 # An actor with one of these placements is a process of its own. All other actors share the workers.
 OWN_PROCESS = (ROOT, EACH_NODE, POOL)
-IN_WORKER = (WITH_REPLICA, BESIDE_LEADER, ON_DEMAND)
+IN_WORKER = (WITH_REPLICA, BESIDE_LEADER, ON_DEMAND, FOR_SHARE_GROUP)
 
 
 @dataclass
@@ -51,6 +54,8 @@ class Kind:
     label: str = ""
     # The logger whose level operators can set; by default that of the shell's package.
     logger: str = ""
+    # Whether a node imports the shell at its start. Otherwise a worker imports it for the first actor of the kind.
+    preloaded: bool = True
 
     def __post_init__(self) -> None:
         self.label = self.label or self.name
@@ -77,6 +82,16 @@ _ROWS = (
         TRANSACTIONS_TOPIC,
         in_leaders_worker=True,  # each transaction waits for two appends, which then wake no other process
         label="coordinator",
+    ),
+    Kind("queue", "logeion.actors.queues.actor:QueueShell", FOR_SHARE_GROUP, in_leaders_worker=True, preloaded=False),
+    Kind(
+        "queuestore",
+        "logeion.actors.queues.store:StoreShell",
+        BESIDE_LEADER,
+        QUEUES_TOPIC,
+        in_leaders_worker=True,
+        label="coordinator",
+        preloaded=False,
     ),
 )
 KINDS: dict[str, Kind] = {kind.name: kind for kind in _ROWS}

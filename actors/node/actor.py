@@ -40,6 +40,7 @@ from .http.server import AdminPort
 from .http.view import NodeView
 from .machine import events
 from .machine.full_disk import hand_over
+from .machine.leaders import find_leader
 from .machine.local import LEADER
 from .machine.machine import NodeMachine
 from .machine.workers import HOUSED, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
@@ -408,8 +409,10 @@ class NodeShell(Shell):
                 self.monitor.chronicle.group(message)
             case m.ListenersBound():
                 self._step(events.Bound(actor=peer.actor, addresses=message.addresses))
-            case m.EnsureCoordinator():
+            case m.EnsureCoordinator() | m.EnsureQueue():
                 self._step(events.Wanted(actor=peer.actor, wish=message))
+            case m.FindLeader():
+                lane.reply(request, find_leader(self.machine.state, message))
             case m.PartitionWanted() | m.LogReport():
                 self._step(message)
             case m.ReadFailed():

@@ -533,8 +533,9 @@ class _Interrupted(Exception):
 
 def preload() -> None:
     """Import the modules that the children run, so that all children share their memory and need not import them."""
-    for kind in KINDS:
-        shell_class(kind)
+    for kind in KINDS.values():
+        if kind.preloaded:
+            shell_class(kind.name)
     from logeion.wire import apis
 
     assert apis.APIS

@@ -81,6 +81,7 @@ def test_the_loggers_keep_their_names_which_the_metadata_log_stores() -> None:
         "gateway",
         "node",
         "partition",
+        "queues",
         "replica",
         "supervisor",
         "transactions",

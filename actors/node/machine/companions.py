@@ -1,4 +1,4 @@
-"""Companions: the actors beside the leaders of internal topics. Pure.
+"""Companions: the actors beside the leaders of internal topics, and the Queues beside any leader. Pure.
 
 The table of kinds says which topic has which companions. For example, a leader of ``__consumer_offsets`` has one group
 index, and a Coordinator for every group in use. A companion lives for one leader epoch of its partition.
@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from ... import messages as m
-from ...kinds import BESIDE_LEADER, KINDS, ON_DEMAND, Kind, kind_of, placed
+from ...kinds import BESIDE_LEADER, FOR_SHARE_GROUP, KINDS, ON_DEMAND, Kind, kind_of, placed
 from ...messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
 from ...metadata.features import writes_kafka_format
 from ...metadata.image import Key
@@ -23,7 +23,7 @@ from .local import Backoff, RunningActor
 from .outbox import Outbox
 from .state import NodeState
 
-COMPANIONS = placed(BESIDE_LEADER, ON_DEMAND)
+COMPANIONS = placed(BESIDE_LEADER, ON_DEMAND, FOR_SHARE_GROUP)
 TOPICS = frozenset(KINDS[kind].topic for kind in COMPANIONS)
 
 
@@ -44,6 +44,16 @@ class Companion(Backoff, kw_only=True):
         """The group for which this companion was started on demand."""
         return self.actor.partition("/")[2] if self.kind.placement is ON_DEMAND else None
 
+    @property
+    def share_group(self) -> str | None:
+        """The group of a Queue, whose id is ``queue/TOPIC-PARTITION/GROUP``."""
+        return self.actor.split("/", 2)[2] if self.kind.placement is FOR_SHARE_GROUP else None
+
+    @property
+    def topic(self) -> str:
+        """The topic beside whose leader this companion runs."""
+        return self.kind.topic or self.actor.split("/")[1].rpartition("-")[0]
+
 
 class Companions:
     """The companions of a node: ``all`` has those that should run, ``processes`` those that do."""
@@ -54,6 +64,8 @@ class Companions:
         self.all: dict[str, Companion] = {}
         self.processes: ActorTable = ActorTable(self, outbox, {})
         self._queue: dict[str, None] = {}
+        # The partitions led here that may have Queues.
+        self._shared: set[Key] = set()
 
     @property
     def deadlines(self) -> Iterable[float]:
@@ -64,14 +76,17 @@ class Companions:
 
     # The companions that should run
 
-    def want(self, asker: str, wish: m.EnsureCoordinator, now: float) -> None:
+    def want(self, asker: str, wish: m.EnsureCoordinator | m.EnsureQueue, now: float) -> None:
         """Have a group's Coordinator run. ``asker`` is told at once if it runs already, else all gateways later."""
+        if isinstance(wish, m.EnsureQueue):
+            self._want_queue(asker, wish)
+            return
         actor = f"coordinator/{wish.group}"
         companion = self.all.get(actor)
         if companion is None:
-            if len(self.all) >= self.coordinators_max:
+            if len(self.all) >= self.coordinators_max and (count := self._count(queues=False)) >= self.coordinators_max:
                 # Clients may name any number of groups. Idle Coordinators make room before long.
-                cause = f"{len(self.all)} coordinators run on this node (groups.coordinators_max)"
+                cause = f"{count} coordinators run on this node (groups.coordinators_max)"
                 stopped = m.CoordinatorStopped(group=wish.group, incarnation=0, cause=cause)
                 self._outbox.emit(ToGateways(message=stopped, actor=asker))
                 return
@@ -86,14 +101,39 @@ class Companions:
             self._tell_stopped(companion, 0, asker)
         self._try(companion)
 
+    def _want_queue(self, asker: str, wish: m.EnsureQueue) -> None:
+        """Have a Queue run. The gateway dials it, and repeats its wish."""
+        key, image = (wish.topic_id, wish.partition), self._state.image
+        topic, partition = image.topic_by_id(wish.topic_id), image.partition(*key)
+        if topic is None or partition is None or partition.leader != self._state.node:
+            return
+        actor = f"queue/{topic.name}-{wish.partition}/{wish.group}"
+        if actor not in self.all and (count := self._count(queues=True)) >= self.coordinators_max:
+            cause = f"{count} queues run on this node (groups.coordinators_max)"
+        else:
+            companion = self._of(actor)
+            companion.key, companion.wanted = key, True
+            self._shared.add(key)
+            self._try(companion)
+            cause = companion.cause if companion.offline else ""
+        if cause:
+            refused = m.QueueRefused(group=wish.group, topic_id=wish.topic_id, partition=wish.partition, cause=cause)
+            self._outbox.emit(ToGateways(message=refused, actor=asker))
+
+    def _count(self, *, queues: bool) -> int:
+        """Queues and the other companions each have the limit for themselves."""
+        return sum(actor.startswith("queue/") == queues for actor in self.all)
+
     def follow(self, key: Key, now: float) -> None:
         """The leader of this partition has come, gone or changed its epoch."""
         topic = self._state.image.topic_by_id(key[0])
-        if topic is not None and topic.name not in TOPICS:
+        if topic is not None and topic.name not in TOPICS and key not in self._shared:
             return
         partition, epoch = self._state.image.partition(*key), self._state.serving_epoch(key)
         here = partition is not None and partition.leader == self._state.node
-        if here and topic is not None:
+        if not here:
+            self._shared.discard(key)
+        elif topic is not None:
             for kind in placed(BESIDE_LEADER):
                 if KINDS[kind].topic == topic.name:
                     standing = self._of(f"{kind}/{topic.name}-{key[1]}")
@@ -152,12 +192,12 @@ class Companions:
             actor=companion.actor,
             kind=companion.kind.name,
             incarnation=self._outbox.new_incarnation(),
-            topic=companion.kind.topic,
+            topic=companion.topic,
             topic_id=companion.key[0],
             partition=companion.key[1],
             epoch=self._state.serving_epoch(companion.key),
             configs={name: "true" for name, holds in flags.items() if holds},
-            group=companion.group,
+            group=companion.share_group if companion.group is None else companion.group,
             restarts=companion.restarts,
         )
         self.processes.start(start, now)
@@ -193,8 +233,11 @@ class Companions:
     def on_greeted(self, process: RunningActor, now: float) -> None:
         """A companion has connected (again)."""
         if process.topic_id is not None and process.partition is not None:
-            self._of(process.actor).key = (process.topic_id, process.partition)
-            self.follow((process.topic_id, process.partition), now)
+            companion, key = self._of(process.actor), (process.topic_id, process.partition)
+            companion.key = key
+            if companion.share_group is not None:
+                self._shared.add(key)
+            self.follow(key, now)
 
     def on_reported(self, process: RunningActor, change: m.StateChanged, now: float) -> None:
         """A companion reports its state."""

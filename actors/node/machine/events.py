@@ -117,10 +117,10 @@ class DrainAsked(Event, frozen=True, kw_only=True):
 
 
 class Wanted(Event, frozen=True, kw_only=True):
-    """A gateway or a group index wants a group's Coordinator."""
+    """A gateway or a group index wants a group's Coordinator, or a gateway wants a Queue."""
 
     actor: str
-    wish: m.EnsureCoordinator
+    wish: m.EnsureCoordinator | m.EnsureQueue
 
 
 class Several(Event, frozen=True, kw_only=True):
@@ -242,6 +242,7 @@ class ToGateways(Effect, frozen=True, kw_only=True):
         | m.CoordinatorStopped
         | m.IndexRunning
         | m.IndexStopped
+        | m.QueueRefused
     )
     actor: str | None = None
 

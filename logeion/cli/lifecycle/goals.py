@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from logeion.actors.kinds import BESIDE_LEADER, KINDS, ON_DEMAND, OWN_PROCESS, WITH_REPLICA, placed
+from logeion.actors.kinds import BESIDE_LEADER, FOR_SHARE_GROUP, KINDS, ON_DEMAND, OWN_PROCESS, WITH_REPLICA, placed
 from logeion.actors.rules.offsets_topic import partition_of
 from logeion.cli.kit.common import NOT_FOUND, UNHEALTHY, USAGE, CliError
 from logeion.cli.kit.hints import again
@@ -101,7 +101,9 @@ def _home(seen: Survey, actor: str) -> tuple[TopicPartition, int | None]:
         raise CliError(f"{actor} cannot move: each node has its own", hint, USAGE)
     if kind in placed(ON_DEMAND) and (partitions := sum(where.topic == KINDS[kind].topic for where in seen.partitions)):
         return TopicPartition(KINDS[kind].topic, partition_of(name, partitions)), None
-    named_by_partition = kind in placed(WITH_REPLICA, BESIDE_LEADER)
+    if kind in placed(FOR_SHARE_GROUP):
+        name = name.partition("/")[0]
+    named_by_partition = kind in placed(WITH_REPLICA, BESIDE_LEADER, FOR_SHARE_GROUP)
     found = re.fullmatch(r"(.+)-([0-9]{1,10})(?:@([0-9]{1,10}))?", name) if named_by_partition else None
     if not found or (where := TopicPartition(found[1], int(found[2]))) not in seen.partitions:
         raise CliError(f"there is no actor {actor}", f"`{again('tree')}` lists the actors", NOT_FOUND)

@@ -1,0 +1,341 @@
+"""Queue: the locks of one share group in one partition, beside that partition's leader, for one leader epoch."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections import deque
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from logeion.wire import errors
+
+from .. import messages as m
+from ..lanes.alarm import Alarm
+from ..lanes.kept_lane import raise_errors
+from ..lanes.lane import Lane, LaneError, LaneListener, LaneTimeout, RefusedError, socket_path
+from ..lanes.stream import Frame
+from ..messages.exit_codes import EXIT_IDLE
+from ..messages.groups import IDLE
+from ..rules.queue_settings import EARLIEST, QueueSettings, duration_ms
+from ..rules.queues_topic import queue_socket
+from ..runtime.companion import START_S, CompanionShell
+from ..storage.tail import WATCH_S
+from .batches import Batches, joined
+from .dead_letters import DeadLetters
+from .ledger import cut
+from .machine import QueueMachine
+from .progress_writer import STORE_S, ProgressWriter
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# The special timestamps of ``FindOffset``.
+AT_END, AT_START = -1, -2
+# Locks and delays end in steps of this length, because each look at them reads all runs.
+STEP_MS = 20
+# The pause before the leader is asked again for the first offset, and the time for the last messages to leave.
+AGAIN_S, GOODBYE_S = 0.02, 0.02
+
+
+class _Wish(NamedTuple):
+    """An ``Acquire`` that is not answered yet, and when it came."""
+
+    lane: Lane
+    request: int
+    message: m.Acquire
+    came: float
+
+
+class QueueShell(CompanionShell):
+    """Serves the gateways of its host. The first request loads the progress, and each request brings the settings."""
+
+    _partition: Lane
+    _batches: Batches
+    _dead_letters: DeadLetters
+
+    def __init__(self, *surroundings: Any) -> None:
+        super().__init__(*surroundings)
+        spec = self.spec
+        assert spec.group is not None and spec.epoch is not None
+        self.writer: ProgressWriter = ProgressWriter(self, spec.group, self._load)
+        self._epoch = spec.epoch
+        self._configs: dict[str, str] = {}
+        self._settings = QueueSettings()
+        self._wishes: deque[_Wish] = deque()
+        # The lanes that are owed a ``RecordsAvailable``.
+        self._hungry: dict[Lane, None] = {}
+        self._storing: asyncio.Task[None] | None = None
+        self._mailing: asyncio.Task[None] | None = None
+        self._planned = self._watching = self._renewing = self._ending = False
+        self._alarm = Alarm(self.loop, self._on_alarm)
+        self._used_at = self.loop.time()
+        # The machine's clock begins at the time of day, and never jumps.
+        self._clock_ms = self.system.true_ms() - int(self.loop.time() * 1000)
+
+    @property
+    def machine(self) -> QueueMachine | None:
+        """The machine, once the progress is loaded."""
+        return self.writer.machine
+
+    async def start(self) -> None:
+        """Meet the partition's leader, and listen."""
+        spec = self.spec
+        assert spec.group is not None and spec.topic_id is not None and spec.partition is not None
+        self._partition = await self.dial_partition()
+        state = await self.ask(self._partition, m.Watch(epoch=self._epoch, offset=-1), m.Advanced)
+        directory = str(Path(spec.data_dir) / f"{spec.topic}-{spec.partition}")
+        self._batches = Batches(self.system, directory, state, self._plan)
+        path = socket_path(spec.run_dir, queue_socket(spec.group, spec.topic_id, spec.partition))
+        self.listener: LaneListener | None = self.system.listen(path, self._on_lane)
+        self._end_if_idle()
+
+    async def stop(self) -> None:
+        """Stop listening. The locks are forgotten, and their attempts do not count."""
+        self._ending = True
+        await super().stop()
+
+    def _now_ms(self) -> int:
+        return self._clock_ms + int(self.loop.time() * 1000)
+
+    # Loading
+
+    async def _load(self, opened: m.ProgressOpened) -> QueueMachine:
+        progress, inherited_end = opened.progress, 0
+        if progress is None:
+            progress = m.Progress(await self._first_offset())
+        elif opened.written_in >= 0:
+            inherited_end = self._batches.state.end
+            # After an unclean election, offsets that the group has finished may get new records.
+            ended = await self._ask_leader(m.FindEpochEnd(epoch=self._epoch, asked_epoch=opened.written_in))
+            assert isinstance(ended, m.EpochEndFound)
+            if 0 <= ended.end_offset < progress.end:
+                progress = cut(progress, ended.end_offset)
+        machine = QueueMachine(progress, self._settings, self._now_ms(), inherited_end)
+        self._dead_letters = DeadLetters(self, machine, self.writer, self._batches, self._plan)
+        self._plan()
+        return machine
+
+    async def _first_offset(self) -> int:
+        """Where a new group begins, by ``share.auto.offset.reset``."""
+        reset = self._settings.offset_reset
+        if (back_ms := duration_ms(reset)) is not None:
+            moments = [max(0, self.system.now_ms() - back_ms), AT_END]
+        else:
+            moments = [AT_START if reset.lower() == EARLIEST else AT_END]
+        # The end is found first, so that a record which comes between the two searches is not skipped.
+        offsets = []
+        for moment in reversed(moments):
+            question = m.FindOffset(epoch=self._epoch, timestamp=moment, read_committed=self._settings.read_committed)
+            found = await self._ask_leader(question)
+            assert isinstance(found, m.OffsetFound)
+            offsets.append(found.offset)
+        return min(offset for offset in offsets if offset >= 0)
+
+    async def _ask_leader(self, message: m.Message) -> m.AnyMessage:
+        while True:
+            try:
+                return await self._partition.request(message, timeout_s=START_S)
+            except LaneError as error:
+                if not isinstance(error, RefusedError) or error.code != errors.OffsetNotAvailableError.code:
+                    self.lost(f"{type(message).__name__} was not answered: {error}", error)
+            await asyncio.sleep(AGAIN_S)
+
+    # Requests
+
+    def _on_lane(self, lane: Lane) -> None:
+        lane.on_message = self._on_message
+        lane.on_closed = self._on_closed
+
+    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        self._used_at = self.loop.time()
+        if type(message) is m.Acquire:
+            self._configure(message.configs)
+            self._wishes.append(_Wish(lane, request, message, self._used_at))
+            self._serve()
+        elif type(message) is m.Acknowledge:
+            self._configure(message.configs)
+            self._acknowledge(lane, request, message)
+        elif type(message) is m.ReleaseLocks:
+            self._release(lane, message.member)
+        elif type(message) is m.ReturnUnsent:
+            self._batches.forget()
+            if self.machine is not None:
+                self.machine.return_unsent(message.member, message.ranges)
+        else:
+            _refuse(lane, request, errors.InvalidRequestError(f"a queue does not answer {type(message).__name__}"))
+        self._plan()
+
+    def _configure(self, configs: dict[str, str]) -> None:
+        if configs != self._configs:
+            self._configs, self._settings = configs, QueueSettings.of(configs)
+        if self.machine is not None:
+            self.machine.settings = self._settings
+        if self._storing is None:
+            self._storing = self.loop.create_task(self._store())
+            self._storing.add_done_callback(raise_errors)
+
+    async def _store(self) -> None:
+        self._end(await self.writer.run())
+
+    def _acknowledge(self, lane: Lane, request: int, message: m.Acknowledge, loaded: bool = True) -> None:
+        if not loaded:
+            _refuse(lane, request, self._not_stored())
+        elif self.machine is None:
+            self.writer.when_stored(partial(self._acknowledge, lane, request, message))
+        else:
+            try:
+                self.machine.acknowledge(message, self._now_ms())
+            except errors.KafkaError as error:
+                _refuse(lane, request, error)
+            else:
+                self.writer.when_stored(partial(self._confirm, lane, request))
+
+    def _confirm(self, lane: Lane, request: int, durable: bool) -> None:
+        if durable:
+            lane.reply(request, m.Done())
+        else:
+            _refuse(lane, request, self._not_stored())
+
+    def _not_stored(self) -> errors.KafkaError:
+        cause = self.writer.obstacle or "its partition of __share_group_state commits nothing"
+        return errors.RequestTimedOutError(f"the group's progress was not stored within {STORE_S:.0f} s: {cause}")
+
+    def _on_closed(self, lane: Lane, reason: str) -> None:
+        self._hungry.pop(lane, None)
+        if not self._ending:
+            self._release(lane, None)
+            self._plan()
+
+    def _release(self, lane: Lane, member: str | None) -> None:
+        for wish in [wish for wish in self._wishes if wish.lane is lane and member in (None, wish.message.member)]:
+            self._wishes.remove(wish)
+            lane.reply(wish.request, m.Acquired(more=True))
+        if self.machine is not None:
+            self.machine.release_locks(lane, member, self._now_ms())
+
+    # Acquiring
+
+    def _serve(self) -> None:
+        """Answer the wishes in their order, until one has to wait for a write or for the disk."""
+        while self._wishes:
+            wish = self._wishes[0]
+            machine = self._refreshed()
+            if machine is None or (wish.came > self.writer.lease_end and self._has_records(machine)):
+                if not self._renewing:
+                    self._renewing = True
+                    self.writer.when_stored(self._renewed, new_write=True)
+                return
+            if not self._answer(wish, machine):
+                return
+            self._wishes.popleft()
+
+    def _renewed(self, durable: bool) -> None:
+        self._renewing = False
+        while not durable and self._wishes:
+            wish = self._wishes.popleft()
+            _refuse(wish.lane, wish.request, self._not_stored())
+        self._plan()
+
+    def _refreshed(self) -> QueueMachine | None:
+        """The machine, after a look at the log's start and end."""
+        machine = self.writer.machine
+        if machine is not None:
+            self._batches.refresh(read_committed=machine.settings.read_committed)
+            machine.trim(self._batches.state.log_start)
+        return machine
+
+    def _has_records(self, machine: QueueMachine) -> bool:
+        return machine.has_records(self._batches.readable_end)
+
+    def _answer(self, wish: _Wish, machine: QueueMachine) -> bool:
+        """Returns False if the wish has to wait for the disk."""
+        batches = self._batches
+        batches.begin(machine.end)
+        ranges, spans = machine.acquire(wish.message, wish.lane, batches.at, self._now_ms())
+        if not ranges and batches.damage is not None:
+            error, offset = batches.damage
+            assert self.spec.topic_id is not None and self.spec.partition is not None
+            self._tell_node(m.ReadFailed(topic_id=self.spec.topic_id, partition=self.spec.partition, offset=offset))
+            _refuse(wish.lane, wish.request, errors.KafkaStorageError(str(error)))
+            # Retention may just have deleted the segment.
+            self._partition.call(m.Watch(epoch=self._epoch, offset=-1), on_reply=self._on_state, timeout_s=WATCH_S)
+            return True
+        if not ranges and batches.loading:
+            return False
+        more = self._has_records(machine)
+        if not more:
+            self._hungry[wish.lane] = None
+        wish.lane.reply(wish.request, m.Acquired(ranges=ranges, spans=joined(spans, wish.message.max_bytes), more=more))
+        return True
+
+    # The end of a turn of the loop
+
+    def _plan(self) -> None:
+        if not self._planned:
+            self._planned = True
+            self.loop.call_soon(self._settle)
+
+    def _settle(self) -> None:
+        """Do what the events of this turn have made due. All their changes are one write."""
+        self._planned = False
+        if self._ending:
+            return
+        self._serve()
+        machine = self._refreshed() if self._hungry else self.machine
+        self.writer.flush()
+        if machine is None:
+            return
+        if self._hungry and self._has_records(machine):
+            hungry, self._hungry = self._hungry, {}
+            for lane in hungry:
+                lane.tell(m.RecordsAvailable())
+        elif self._hungry and not self._watching:
+            self._watching = True
+            watch = m.Watch(epoch=self._epoch, offset=self._batches.state.high_watermark)
+            self._partition.call(watch, on_reply=self._on_watched, timeout_s=WATCH_S)
+        if machine.due_ms < math.inf:
+            self._alarm.set((math.ceil(machine.due_ms / STEP_MS) * STEP_MS + 1 - self._clock_ms) / 1000)
+        if machine.archiving.all and (self._mailing is None or self._mailing.done()):
+            self._mailing = self.loop.create_task(self._dead_letters.write_all())
+            self._mailing.add_done_callback(raise_errors)
+
+    def _on_watched(self, reply: m.AnyMessage | LaneError) -> None:
+        self._watching = False
+        self._on_state(reply)
+
+    def _on_state(self, reply: m.AnyMessage | LaneError) -> None:
+        if isinstance(reply, m.Advanced):
+            self._batches.learn(reply)
+        elif not isinstance(reply, LaneTimeout):
+            self.lost(f"the leader does not tell its state: {reply}", reply)
+        self._plan()
+
+    def _on_alarm(self) -> None:
+        assert self.machine is not None
+        self.machine.elapsed(self._now_ms())
+        self._plan()
+
+    # Ending
+
+    def _end_if_idle(self) -> None:
+        idle_s, machine = self.config.groups.idle_exit_ms / 1000, self.machine
+        has_work = machine is not None and bool(machine.locked.all or machine.archiving.all or not self.writer.settled)
+        if has_work or self._hungry or self._wishes or self.loop.time() < self._used_at + idle_s:
+            self.loop.call_later(max(idle_s / 2, AGAIN_S), self._end_if_idle)
+        else:
+            self._end("it is idle")
+
+    def _end(self, reason: str) -> None:
+        """End for good: only a gateway's wish starts the next Queue."""
+        log.info("%s ends: %s", self.spec.actor, reason)
+        self._ending = True
+        self.report("stopping", IDLE)
+        if self.listener is not None:
+            self.listener.close()
+        self.loop.call_later(GOODBYE_S, self.system.exit, EXIT_IDLE)
+
+
+def _refuse(lane: Lane, request: int, error: errors.KafkaError) -> None:
+    lane.reply(request, m.Refused(code=error.code, reason=str(error)))

@@ -1,0 +1,212 @@
+"""The batches of a Queue's partition, from the files of its log: their headers, and whole batches for dead letters."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from bisect import bisect_left
+from collections import defaultdict, deque
+from collections.abc import Callable
+from itertools import islice
+from operator import attrgetter
+
+from logeion.log.store import failed
+from logeion.log.txn_index import Ended
+from logeion.log.view import ByteRange, Descriptors, LogView
+from logeion.log.walk import Walk
+from logeion.wire.batch import CONTROL, LENGTH_OVERHEAD
+from logeion.wire.errors import OffsetOutOfRangeError, StorageError
+
+from ..messages import Advanced, FileSpan
+from ..runtime.system import System
+from ..storage.cold import ColdReads
+from ..storage.leader_state import StateReader
+from .machine import Batch
+
+# The headers that are read together are a page. A page for a second attempt is small: few of its batches are needed.
+PAGE_BYTES, RETRY_PAGE_BYTES, PAGE_BATCHES = 512 * 1024, 16 * 1024, 500
+# The pages that are kept, and the pages that one acquisition may read.
+PAGES_MAX, READS_MAX = 4, 4
+# Two spans are sent as one if at most so many bytes lie between them.
+BETWEEN_MAX = 16 * 1024
+
+_LAST = attrgetter("last")
+
+
+class Batches:
+    """Never waits for the disk: while ``loading``, a thread reads, and then ``on_loaded`` is called."""
+
+    def __init__(self, system: System, directory: str, state: Advanced, on_loaded: Callable[[], None]) -> None:
+        self.state: Advanced = state
+        self.loading: bool = False
+        # Why the last acquisition could not go on, and at which offset.
+        self.damage: tuple[Exception, int] | None = None
+        self._system = system
+        self._on_loaded = on_loaded
+        self._view = LogView(directory, descriptors=Descriptors(system.files, limit=8, later=system.loop.call_later))
+        self._cold = ColdReads(system)
+        self._state_file = StateReader()
+        self._state_file.open(system.files, directory)
+        self._pages: deque[list[Batch]] = deque(maxlen=PAGES_MAX)
+        self._committed = False
+        self._reads = 0
+        self._delivered_end = 0
+        # The offset whose page a thread has just read. That page is not probed again, so that each read gets on.
+        self._loaded = -1
+
+    @property
+    def readable_end(self) -> int:
+        """The offset at which reading ends."""
+        return self.state.last_stable if self._committed else self.state.high_watermark
+
+    def learn(self, state: Advanced) -> None:
+        """Take a state of the log, unless a newer one is known."""
+        known = self.state
+        newer = state.high_watermark >= known.high_watermark and state.log_start >= known.log_start
+        if newer and state.epoch == known.epoch:
+            self.state = state
+
+    def refresh(self, *, read_committed: bool) -> None:
+        """Learn all that is committed by now. If the leader's state file cannot tell, a watch will."""
+        if read_committed != self._committed:
+            self._committed = read_committed
+            self.forget()
+        with contextlib.suppress(OSError):
+            if not self._state_file.unchanged() and (state := self._state_file.read()) is not None:
+                self.learn(state)
+
+    def forget(self) -> None:
+        """Drop the headers: compaction may have moved their batches."""
+        self._pages.clear()
+
+    def begin(self, delivered_end: int) -> None:
+        """An acquisition begins. The records below this offset were delivered before."""
+        self._reads, self._delivered_end, self.damage = READS_MAX, delivered_end, None
+
+    def at(self, offset: int) -> Batch | None:
+        """See ``BatchAt``."""
+        for page in self._pages:
+            if page[0].first <= offset <= page[-1].last:
+                return page[bisect_left(page, offset, key=_LAST)]
+        if self.loading or not self._reads or offset >= self.readable_end:
+            return None
+        self._reads -= 1
+        try:
+            page = self._read_page(offset)
+        except (StorageError, OffsetOutOfRangeError) as error:
+            self.damage = error, offset
+            return None
+        if not page:
+            return None
+        self._pages.appendleft(page)
+        return page[0]
+
+    def _read_page(self, offset: int) -> list[Batch]:
+        state = self.state
+        held = self._committed and state.unstable_from >= 0
+        segment, position = (state.stable_segment, state.stable_position) if held else (state.segment, state.position)
+        size = PAGE_BYTES if offset >= self._delivered_end else RETRY_PAGE_BYTES
+        piece = self._view.slice(offset, size, end_segment=segment, end_position=position, log_start=state.log_start)
+        if piece is None:
+            self._view.check_gap(offset, self.readable_end)
+            return [Batch(offset, self.readable_end - 1)]
+
+        def loaded() -> None:
+            piece.release()
+            self.loading, self._loaded = False, offset
+            self._on_loaded()
+
+        if offset != self._loaded and not self._cold.warm([piece], loaded):
+            self.loading = True
+            return []
+        self._loaded = -1
+        try:
+            aborted = self._aborted(piece)
+            return [] if aborted is None else self._headers(piece, offset, aborted)
+        except OSError as error:
+            raise failed(error, "read a segment of", self._view.directory) from error
+        finally:
+            piece.release()
+
+    def _aborted(self, piece: ByteRange) -> dict[int, list[Ended]] | None:
+        """The aborted transactions that must be left out, by their producers; None if the piece is outdated."""
+        state = self.state
+        by_producer: dict[int, list[Ended]] = defaultdict(list)
+        if self._committed and state.last_abort >= piece.first_offset:
+            aborted = self._view.aborted(
+                piece, last_stable=state.last_stable, last_abort=state.last_abort, end_segment=state.segment
+            )
+            if aborted is None:
+                return None
+            for transaction in aborted:
+                by_producer[transaction.producer_id].append(transaction)
+        return by_producer
+
+    def _headers(self, piece: ByteRange, offset: int, aborted: dict[int, list[Ended]]) -> list[Batch]:
+        page: list[Batch] = []
+        segment, identity, end = piece.segment, piece.file.identity, self.readable_end
+        walk = Walk(self._system.files, piece.fd, piece.position, piece.position + piece.size, next_offset=segment)
+        hole = None
+        for position, header in islice(walk, PAGE_BATCHES):
+            first = header.base_offset
+            if first > offset:
+                hole = Batch(offset, min(first, end) - 1)
+                page.append(hole)
+            last = first + header.last_offset_delta
+            if last >= end:
+                break
+            offset, is_marker = last + 1, bool(header.attributes & CONTROL)
+            void = not header.count
+            if aborted and header.is_transactional and not is_marker:
+                void = void or any(one.first_offset <= first <= one.last_offset for one in aborted[header.producer_id])
+            span = None if void else FileSpan(segment, identity, position, LENGTH_OVERHEAD + header.length, first)
+            page.append(Batch(first, last, span, is_marker))
+            if offset == end:
+                break
+        if hole is not None:
+            self._view.check_gap(hole.first, hole.last + 1)
+        if walk.fault and not page:
+            raise StorageError(f"{self._view.directory} is damaged at offset {offset}", self._view.directory)
+        return page
+
+    async def read(self, offset: int) -> bytes:
+        """The first batch that reaches this offset; no bytes if the log has none. Raises ``StorageError``."""
+        state = self.state
+        try:
+            piece = self._view.slice(
+                offset, 1, end_segment=state.segment, end_position=state.position, log_start=state.log_start
+            )
+        except OffsetOutOfRangeError:
+            return b""
+        if piece is None:
+            return b""
+        try:
+            if not self._cold.warm([piece], (warm := asyncio.Event()).set):
+                await warm.wait()
+            return piece.read()
+        except OSError as error:
+            raise failed(error, "read a segment of", self._view.directory) from error
+        finally:
+            piece.release()
+
+
+def joined(spans: list[FileSpan], max_bytes: int) -> list[FileSpan]:
+    """These spans, with neighbours in one file joined. Batches between them are sent too, while there is room."""
+    spare = max_bytes - sum(span.size for span in spans)
+    result: list[FileSpan] = []
+    head, end = None, 0
+    for span in spans:
+        between = span.position - end
+        same_file = head is not None and (head.segment, head.identity) == (span.segment, span.identity)
+        if same_file and (between == 0 or 0 < between <= min(spare, BETWEEN_MAX)):
+            spare -= between
+        else:
+            if head is not None:
+                result.append(_up_to(head, end))
+            head = span
+        end = span.position + span.size
+    return result if head is None else [*result, _up_to(head, end)]
+
+
+def _up_to(span: FileSpan, end: int) -> FileSpan:
+    return FileSpan(span.segment, span.identity, span.position, end - span.position, span.first_offset)

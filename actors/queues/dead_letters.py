@@ -1,0 +1,162 @@
+"""Brings the dead letters of a Queue to their topic, however long that takes. Only then are the records archived.
+
+A letter is written at least once: after a failure in doubt it is written again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from functools import partial
+from itertools import islice
+
+from logeion.log import bodies
+from logeion.log.config import LogConfig
+from logeion.wire.batch import BatchHeader, read_header, verify_crc
+from logeion.wire.errors import (
+    CorruptMessageError,
+    InvalidTopicError,
+    KafkaError,
+    OffsetNotAvailableError,
+    StorageError,
+)
+
+from .. import messages as m
+from ..lanes.lane import LaneError
+from ..rules.queue_settings import DEAD_LETTER_PREFIX, TAKES_DEAD_LETTERS
+from ..runtime.companion import CompanionShell
+from ..runtime.pacer import Line
+from . import letters
+from .batches import Batches
+from .leaders import LeaderLane, Retries, find_leader
+from .letters import Letters
+from .machine import QueueMachine
+from .progress_writer import ProgressWriter
+from .runs import Run
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# The most letters and bytes of one append, and the letters that are made in one turn of the loop.
+LETTERS_MAX, BYTES_MAX, STEP_LETTERS = 1_000, 16 * 1024 * 1024, 100
+APPEND_MS = 10_000
+
+
+class DeadLetters:
+    """Writes the letters of the machine's archiving records. ``on_archived`` is called after each append."""
+
+    def __init__(
+        self,
+        shell: CompanionShell,
+        machine: QueueMachine,
+        writer: ProgressWriter,
+        batches: Batches,
+        on_archived: Callable[[], None],
+    ) -> None:
+        self._shell = shell
+        self._machine = machine
+        self._writer = writer
+        self._batches = batches
+        self._on_archived = on_archived
+        self._line = Line(shell.system.pacer, shell.loop)
+        self._target: LeaderLane | None = None
+
+    async def write_all(self) -> None:
+        """Returns once no record is archiving."""
+        machine = self._machine
+        retries = Retries(partial(log.warning, "the dead letters of %s wait: %s", self._shell.spec.actor))
+        while machine.archiving.all:
+            offsets = ((offset, run) for run in machine.archiving.all for offset in range(run.first, run.last + 1))
+            wanted = dict(islice(offsets, LETTERS_MAX))
+            try:
+                # Without this, a record could have a dead letter and still be accepted after a change of leader.
+                if not await self._stored():
+                    continue
+                written = await self._write(wanted)
+            except (LaneError, KafkaError, StorageError) as error:
+                self._hang_up()
+                await retries.pause(error)
+                continue
+            retries.failures = 0
+            for offset in islice(wanted, written):
+                machine.archived(offset, offset)
+            self._on_archived()
+
+    async def _stored(self) -> bool:
+        stored: asyncio.Future[bool] = self._shell.loop.create_future()
+        self._writer.when_stored(lambda durable: None if stored.done() else stored.set_result(durable))
+        self._writer.flush()
+        return await stored
+
+    def _hang_up(self) -> None:
+        if self._target is not None:
+            self._target.lane.close()
+            self._target = None
+
+    async def _write(self, wanted: dict[int, Run]) -> int:
+        """Append the letters of the first of these offsets. Returns how many offsets are done."""
+        settings, spec = self._machine.settings, self._shell.spec
+        assert spec.group is not None and spec.topic is not None and spec.partition is not None
+        name = settings.dead_letter_topic
+        if not name:
+            return len(wanted)
+        question = m.FindLeader(topic=name, number=spec.partition)
+        found = await find_leader(self._shell, question)
+        if not name.startswith(DEAD_LETTER_PREFIX) or found.configs.get(TAKES_DEAD_LETTERS, "").lower() != "true":
+            raise InvalidTopicError(f"{name} must begin with {DEAD_LETTER_PREFIX!r} and have {TAKES_DEAD_LETTERS}=true")
+        config = LogConfig.from_topic(found.configs)
+        batch = Letters(spec.group, spec.topic, spec.partition, min(config.max_message_bytes, BYTES_MAX))
+        done = await self._fill(batch, wanted, config, copies=settings.copies_records)
+        if batch.count:
+            target = await self._reach(question, found)
+            append = m.Append(epoch=found.epoch, acks=-1, timeout_ms=APPEND_MS)
+            await target.request(append, (batch.batch(self._shell.system.now_ms()),))
+        return done
+
+    async def _reach(self, question: m.FindLeader, found: m.LeaderFound) -> LeaderLane:
+        target = self._target
+        if target is None or target.lane.closed or _route(target.found) != _route(found):
+            self._hang_up()
+            target = self._target = await LeaderLane.dial(self._shell, question, found, m.leader_socket)
+        return target
+
+    async def _fill(self, batch: Letters, wanted: dict[int, Run], config: LogConfig, *, copies: bool) -> int:
+        header: BatchHeader | None = None
+        records: dict[int, bytes] | None = {}
+        self._batches.refresh(read_committed=self._machine.settings.read_committed)
+        for done, (offset, run) in enumerate(wanted.items()):
+            if offset >= self._batches.state.high_watermark:
+                raise OffsetNotAvailableError(f"the new leader's watermark has not reached offset {offset} yet")
+            if header is None or offset > header.last_offset:
+                data = await self._batches.read(offset)
+                header, records = read_header(data) if data else None, {}
+                if header is not None and copies and not header.is_control:
+                    records = await self._records(data, header, wanted, config)
+            if not (done + 1) % STEP_LETTERS:
+                await asyncio.sleep(0)
+            if header is not None and header.is_control and offset == header.base_offset:
+                continue
+            record = records.get(offset) if records is not None else None
+            omitted = "" if record or not copies else letters.UNREADABLE if records is None else letters.GONE
+            if not batch.add(offset, run, record, omitted):
+                return done
+        return len(wanted)
+
+    async def _records(
+        self, data: bytes, header: BatchHeader, wanted: dict[int, Run], config: LogConfig
+    ) -> dict[int, bytes] | None:
+        """The wanted records of a batch; None if its producer has sent records that cannot be decoded."""
+        try:
+            verify_crc(data, header)
+        except CorruptMessageError as error:
+            # A repair may bring the batch back.
+            raise StorageError(f"the batch at offset {header.base_offset} is damaged: {error}", "") from error
+        try:
+            find = partial(letters.find_records, header, wanted)
+            return await self._line.run(bodies.with_body(data, header, config, find))
+        except bodies.UNREADABLE:
+            return None
+
+
+def _route(found: m.LeaderFound) -> tuple[str, int, int]:
+    return found.topic_id, found.partition, found.epoch

@@ -1,0 +1,108 @@
+"""How a Queue reaches the leaders of other partitions. It asks its Node, so that it needs no image of the metadata."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+
+from logeion.wire.buffers import Buffer
+
+from ..lanes.alarm import Alarm
+from ..lanes.lane import Lane, LaneClosed, LaneError, OnMessage, OnReply, socket_path
+from ..messages import AnyMessage, FindLeader, LeaderFound, Message, Ping
+from ..runtime.companion import CompanionShell
+
+NODE_S, DIAL_S, ANSWER_S = 1.0, 2.0, 15.0
+# While a request is unanswered, Node is asked so often whether the partition has another leader.
+CHECK_S = 0.25
+_PROBE = Ping()
+
+
+async def find_leader(shell: CompanionShell, question: FindLeader) -> LeaderFound:
+    """Node's answer. Raises ``LaneError``."""
+    if shell.node_lane is None:
+        raise LaneClosed("Node does not run")
+    found = await shell.node_lane.request(question, timeout_s=NODE_S)
+    assert isinstance(found, LeaderFound)
+    return found
+
+
+class LeaderLane:
+    """A lane to a leader, or to the actor beside it. It closes when a request waits for a leader that was replaced."""
+
+    def __init__(self, shell: CompanionShell, question: FindLeader, found: LeaderFound, lane: Lane) -> None:
+        self.found: LeaderFound = found
+        self.lane: Lane = lane
+        self._shell = shell
+        self._question = question
+        self._alarm = Alarm(shell.loop, self._check)
+
+    @classmethod
+    async def dial(
+        cls,
+        shell: CompanionShell,
+        question: FindLeader,
+        found: LeaderFound,
+        socket_of: Callable[[str, int], str],
+        on_message: OnMessage | None = None,
+    ) -> LeaderLane:
+        """``socket_of(topic_id, partition)`` names the actor at the other end. Raises ``LaneError``."""
+        name, system = socket_of(found.topic_id, found.partition), shell.system
+        try:
+            async with asyncio.timeout(DIAL_S):
+                if found.leader == shell.spec.node:
+                    lane = await system.dial(socket_path(shell.spec.run_dir, name), on_message=on_message)
+                else:
+                    lane = await system.dial_host(found.host, found.port, name, on_message=on_message)
+        except OSError as error:
+            raise LaneClosed(f"{name} on node {found.leader} cannot be reached: {error}") from error
+        if lane.peer is None or lane.peer.epoch != found.epoch:
+            reason = f"{name} does not have the leader epoch {found.epoch}"
+            lane.close(reason)
+            raise LaneClosed(reason)
+        return cls(shell, question, found, lane)
+
+    def call(self, message: Message, on_reply: OnReply, payload: Sequence[Buffer] = ()) -> None:
+        """See ``Lane.call``."""
+        shell = self._shell
+        self._alarm.set(shell.loop.time() + CHECK_S)
+        if self.found.leader == shell.spec.node:
+            shell.suspicion.call(self.lane, message, payload, on_reply=on_reply, timeout_s=ANSWER_S, probe=_PROBE)
+        else:
+            self.lane.call(message, payload, on_reply=on_reply, timeout_s=ANSWER_S)
+
+    async def request(self, message: Message, payload: Sequence[Buffer] = ()) -> AnyMessage:
+        """See ``Lane.request``."""
+        answered: asyncio.Future[AnyMessage | LaneError] = self._shell.loop.create_future()
+        self.call(message, lambda reply: None if answered.done() else answered.set_result(reply), payload)
+        if isinstance(reply := await answered, LaneError):
+            raise reply
+        return reply
+
+    def _check(self) -> None:
+        def on_found(found: AnyMessage | LaneError) -> None:
+            if isinstance(found, LeaderFound) and found.epoch > self.found.epoch:
+                self.lane.close("the partition has a new leader epoch")
+
+        if self.lane.unanswered:
+            self._alarm.set(self._shell.loop.time() + CHECK_S)
+            if self._shell.node_lane is not None:
+                self._shell.node_lane.call(self._question, on_reply=on_found, timeout_s=NODE_S)
+
+
+class Retries:
+    """The pauses between the attempts to reach a leader, and the moments at which a warning is due."""
+
+    PAUSE_S, PAUSE_MAX_S = 0.01, 0.25
+    WARN_FIRST, WARN_EVERY = 30, 240
+
+    def __init__(self, warn: Callable[[object], None]) -> None:
+        self.failures: int = 0
+        self._warn = warn
+
+    async def pause(self, cause: object) -> None:
+        """An attempt has failed."""
+        self.failures += 1
+        if self.failures % self.WARN_EVERY == self.WARN_FIRST:
+            self._warn(cause)
+        await asyncio.sleep(min(self.failures * self.PAUSE_S, self.PAUSE_MAX_S))

@@ -1,0 +1,224 @@
+"""The machine of a QueueStore: the progress of groups in partitions, and who may write it. Pure.
+
+Each change is a record. The same code applies it when it is made and when the log is replayed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Hashable, Iterable
+
+from msgspec.structs import replace
+
+from logeion.wire import errors
+
+from .. import messages as m
+from .records import QueueKey, Snapshot, Update, Value
+from .runs import Run, Runs
+
+# The most pairs of a group and a partition in one partition of the topic. Clients may name any number of groups.
+KEYS_MAX = 50_000
+
+
+def cut(progress: m.Progress, end: int) -> m.Progress:
+    """The progress without the offsets from ``end`` on."""
+    ranges = [replace(stored, last=min(stored.last, end - 1)) for stored in progress.ranges if stored.first < end]
+    return m.Progress(end, ranges, progress.dead)
+
+
+class Account:
+    """The state of one key. ``end`` is -1 until the group has begun. ``writer`` is the only lane that may write."""
+
+    def __init__(self) -> None:
+        self.head: Snapshot = Snapshot(-1)
+        self.end: int = -1
+        self.dead: int = 0
+        self.open: Runs = Runs()
+        self.writer: Hashable = None
+        self.incarnation: int = 0
+
+    def restore(self, snapshot: Snapshot) -> None:
+        """Replace the stored state."""
+        self.head, self.open, self.end = replace(snapshot, progress=None), Runs(), -1
+        if snapshot.progress is not None:
+            self.end = snapshot.progress.end
+            self.update(snapshot.progress)
+
+    def update(self, changes: m.Progress) -> None:
+        """Apply changes. Locks are not stored, so the records between the two ends are available."""
+        if changes.end > self.end:
+            self.open.add(Run(self.end, changes.end - 1))
+        self.end, self.dead = changes.end, changes.dead
+        for stored in changes.ranges:
+            self.open.take(stored.first, stored.last)
+            if stored.state != m.FINISHED:
+                self.open.add(Run.of(stored))
+
+    @property
+    def progress(self) -> m.Progress | None:
+        """The whole progress, if the group has begun."""
+        return m.Progress(self.end, [run.stored() for run in self.open.all], self.dead) if self.end >= 0 else None
+
+    def snapshot(self) -> Snapshot:
+        """The record that replaces all earlier ones."""
+        return replace(self.head, progress=self.progress)
+
+    def described(self, key: QueueKey, log: tuple[int, int] | None, locked: int, now_ms: int) -> m.QueueEntry:
+        """The counts of a group that has begun. ``log`` has the first and the next offset of the readable records."""
+        log_start, log_end = log or (0, 0)
+        archiving = sum(run.size for run in self.open.all if run.state == m.ARCHIVING)
+        runs = list(self.open.within(log_start, self.end))
+        available = [run for run in runs if run.state == m.AVAILABLE]
+        delayed = sum(run.size for run in available if run.due_ms > now_ms)
+        end = max(self.end, log_start)
+        waiting = max(0, sum(run.size for run in available) + max(0, log_end - end) - delayed - locked)
+        return m.QueueEntry(
+            group=key.group,
+            topic_id=key.topic_id,
+            partition=key.partition,
+            start=runs[0].first if runs else end,
+            leader_epoch=max(0, self.head.leader_epoch),
+            lag=waiting + locked + delayed + archiving if log else -1,
+            waiting=waiting if log else -1,
+            locked=locked,
+            delayed=delayed,
+            archiving=archiving,
+            dead=self.dead,
+        )
+
+
+class Ledger:
+    """The shell appends ``records``, and closes the lanes in ``dismissed``. ``end`` is the end of the replayed log."""
+
+    def __init__(self, end: int) -> None:
+        self.accounts: dict[QueueKey, Account] = {}
+        self.records: list[tuple[QueueKey, Value]] = []
+        self.dismissed: list[Hashable] = []
+        # A state epoch is the offset of the record that begins it, so none is used twice.
+        self._offset = end
+        self._keys: dict[Hashable, QueueKey] = {}
+        # For each topic id: how far the metadata log must be read before a missing topic counts as deleted.
+        self._topics: dict[str, int] = {}
+
+    def apply(self, key: QueueKey, value: Value) -> None:
+        """Apply a record. An update whose snapshot was cut off is followed by a newer snapshot."""
+        if value is None:
+            self.accounts.pop(key, None)
+        elif isinstance(value, Snapshot):
+            self.accounts.setdefault(key, Account()).restore(value)
+            self._topics.setdefault(key.topic_id, 0)
+        elif key in self.accounts:
+            self.accounts[key].update(value.changes)
+
+    def _note(self, key: QueueKey, value: Value) -> None:
+        self._offset += 1
+        self.records.append((key, value))
+
+    def _write(self, key: QueueKey, value: Value) -> None:
+        self.apply(key, value)
+        self._note(key, value)
+
+    # Queues
+
+    def open(self, lane: Hashable, queue: m.Hello, message: m.OpenProgress) -> m.ProgressOpened:
+        """Make this lane the writer. Raises ``KafkaError``."""
+        assert queue.topic_id is not None and queue.partition is not None and queue.epoch is not None
+        key = QueueKey(message.group, queue.topic_id, queue.partition)
+        account = self.accounts.get(key)
+        if message.state_epoch >= 0 and (account is None or account.head.state_epoch != message.state_epoch):
+            raise errors.FencedStateEpochError("the group's progress was reset or deleted")
+        if account is None:
+            self._check_room([key])
+            self._write(key, Snapshot(self._offset, queue.epoch))
+            account = self.accounts[key]
+        elif (queue.epoch, queue.incarnation) < (account.head.leader_epoch, account.incarnation):
+            raise errors.FencedLeaderEpochError(f"a newer queue runs, in leader epoch {account.head.leader_epoch}")
+        elif queue.epoch > account.head.leader_epoch:
+            account.head = replace(account.head, leader_epoch=queue.epoch)
+            self._note(key, account.snapshot())
+        self._dismiss(account)
+        account.writer, account.incarnation, self._keys[lane] = lane, queue.incarnation, key
+        self._topics[key.topic_id] = max(self._topics[key.topic_id], message.applied)
+        head = account.head
+        return m.ProgressOpened(
+            state_epoch=head.state_epoch,
+            progress=account.progress if message.state_epoch < 0 else None,
+            written_in=head.written_in,
+            moved=head.written_on not in (-1, queue.node),
+        )
+
+    def store(self, lane: Hashable, node: int, message: m.StoreProgress) -> None:
+        """Take a write of a Queue on this node. Raises ``KafkaError``."""
+        key = self._keys.get(lane)
+        if key is None:
+            raise errors.FencedLeaderEpochError("this lane may not write the group's progress any more")
+        if message.whole:
+            head = self.accounts[key].head
+            self._write(key, replace(head, written_in=head.leader_epoch, written_on=node, progress=message.progress))
+        else:
+            self._write(key, Update(message.progress))
+
+    def lane_closed(self, lane: Hashable) -> None:
+        """A lane has closed, which may have been a writer."""
+        if (key := self._keys.pop(lane, None)) is not None:
+            self.accounts[key].writer = None
+
+    def _dismiss(self, account: Account) -> None:
+        if account.writer is not None:
+            self.dismissed.append(account.writer)
+            self.lane_closed(account.writer)
+
+    def _check_room(self, keys: Iterable[QueueKey]) -> None:
+        if len(self.accounts) + sum(key not in self.accounts for key in keys) > KEYS_MAX:
+            raise errors.GroupMaxSizeReachedError(
+                f"the progress of {len(self.accounts)} partitions of queues is stored, and {KEYS_MAX} is the limit: "
+                "delete queues that are not used any more"
+            )
+
+    # Operators and topics
+
+    def reset(self, message: m.ResetQueues) -> None:
+        """Replace the progress, in a new state epoch. Raises ``KafkaError``, and then changes nothing."""
+        wanted = {QueueKey(message.group, topic_id, number): new for topic_id, number, new in message.partitions}
+        for progress in wanted.values():
+            _check_progress(progress)
+        self._check_room(wanted)
+        for key, progress in wanted.items():
+            account = self.accounts.get(key) or Account()
+            self._dismiss(account)
+            head = account.head
+            self._write(key, Snapshot(self._offset, head.leader_epoch, -1, head.written_on, progress))
+            self._topics[key.topic_id] = max(self._topics[key.topic_id], message.applied)
+
+    def delete(self, message: m.DeleteQueues) -> None:
+        """Forget a group's progress."""
+        topic_ids = self._topics if message.topic_ids is None else set(message.topic_ids)
+        self._delete([key for key in self.accounts if key.group == message.group and key.topic_id in topic_ids])
+
+    def forget_deleted(self, existing: Container[str], applied: int) -> None:
+        """Forget the progress in deleted topics. The metadata log is read up to ``applied``, and has these topics."""
+        gone = {topic_id for topic_id, needed in self._topics.items() if topic_id not in existing and needed <= applied}
+        if gone:
+            self._delete([key for key in self.accounts if key.topic_id in gone])
+            self._topics = {topic_id: needed for topic_id, needed in self._topics.items() if topic_id not in gone}
+
+    def _delete(self, keys: list[QueueKey]) -> None:
+        for key in keys:
+            self._dismiss(self.accounts[key])
+            self._write(key, None)
+
+    def write_again(self, key: QueueKey) -> None:
+        """Write a snapshot of this key, if it still exists. Its earlier records are not needed afterwards."""
+        if key in self.accounts:
+            self._note(key, self.accounts[key].snapshot())
+
+
+def _check_progress(progress: m.Progress) -> None:
+    """A progress may come from a back-up."""
+    following = 0
+    for stored in progress.ranges:
+        known = stored.state in (m.AVAILABLE, m.ARCHIVING) and 0 <= stored.count < 2**15
+        if not known or not following <= stored.first <= stored.last:
+            raise errors.InvalidRequestError(f"the offsets {stored.first} to {stored.last} are no valid open range")
+        following = stored.last + 1
+    if progress.end < following:
+        raise errors.InvalidRequestError(f"a group cannot go on at offset {progress.end}")

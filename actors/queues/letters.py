@@ -1,0 +1,104 @@
+"""One batch of dead letters (KIP-1191). Pure.
+
+A copied record keeps its bytes, from its key to its last header. The headers that tell its origin follow its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+
+from logeion.log.steps import Steps
+from logeion.wire.batch import HEADER_SIZE, MAGIC, BatchHeader, pack_batch
+from logeion.wire.records import get_varint, put_varint
+from logeion.wire.spans import begin_record, pages
+
+from .runs import Run
+
+REJECTED, EXHAUSTED = "Offset rejected by client.", "Offset delivery count exceeded the threshold."
+# Why a letter lacks the copy that its group has asked for.
+GONE = "The record was deleted by retention or compaction."
+TOO_LARGE = "The record is too large for this topic."
+UNREADABLE = "The record cannot be decoded."
+
+# The key, the value and the number of headers of a letter without a copy.
+_NOTHING = b"\x01\x01\x00"
+# The most bytes of a record before its key.
+_RECORD_HEAD = 16
+
+
+def find_records(header: BatchHeader, wanted: Container[int], body: memoryview) -> Steps[dict[int, bytes]]:
+    """The records with these offsets in a batch's decompressed body, each from its key on."""
+    found = {}
+    for page in pages(body, header):
+        for delta, _, _, _, key_at, end in page:
+            if header.base_offset + delta in wanted:
+                found[header.base_offset + delta] = bytes(body[key_at:end])
+        yield None
+    return found
+
+
+class Letters:
+    """Collects the letters of one group and partition, for a batch of at most ``max_bytes``."""
+
+    def __init__(self, group: str, topic: str, partition: int, max_bytes: int) -> None:
+        self.count: int = 0
+        self._group, self._topic, self._partition = group, topic, partition
+        self._room = max_bytes - HEADER_SIZE - _RECORD_HEAD
+        self._body = bytearray()
+
+    def add(self, offset: int, run: Run, record: bytes | None = None, omitted: str = "") -> bool:
+        """Add the letter for this offset of the run. Returns False if it must wait for the next batch."""
+        letter = self._letter(offset, run, record or _NOTHING, omitted)
+        if len(letter) > self._room and record is not None:
+            letter = self._letter(offset, run, _NOTHING, TOO_LARGE)
+        if self.count and len(self._body) + len(letter) > self._room:
+            return False
+        begin_record(self._body, 0, self.count, len(letter))
+        self._body += letter
+        self.count += 1
+        return True
+
+    def _letter(self, offset: int, run: Run, record: bytes, omitted: str) -> bytearray:
+        headers: dict[str, object] = {
+            "topic": self._topic,
+            "partition": self._partition,
+            "offset": offset,
+            "group": self._group,
+            "delivery.count": run.count,
+            "message": REJECTED if run.rejected else EXHAUSTED,
+        }
+        if omitted:
+            headers["omitted"] = omitted
+        at = 0
+        for _ in ("key", "value"):
+            size, at = get_varint(record, at)
+            at += max(size, 0)
+        own, headers_at = get_varint(record, at)
+        letter = bytearray(record[:at])
+        put_varint(letter, own + len(headers))
+        letter += record[headers_at:]
+        for name, value in headers.items():
+            for text in (f"__dlq.errors.{name}", str(value)):
+                data = text.encode("utf-8", "surrogatepass")
+                put_varint(letter, len(data))
+                letter += data
+        return letter
+
+    def batch(self, now_ms: int) -> bytes:
+        """The batch of all letters."""
+        header = BatchHeader(
+            base_offset=0,
+            length=0,
+            leader_epoch=-1,
+            magic=MAGIC,
+            crc=0,
+            attributes=0,
+            last_offset_delta=self.count - 1,
+            base_timestamp=now_ms,
+            max_timestamp=now_ms,
+            producer_id=-1,
+            producer_epoch=-1,
+            base_sequence=-1,
+            count=self.count,
+        )
+        return pack_batch(header, self._body)

@@ -1,0 +1,323 @@
+"""The records of one group in one partition: which are available, locked, delayed or archiving. Pure.
+
+Only unfinished records are kept, as runs. Every other record below ``end`` is finished, and no record from ``end`` on
+was ever delivered. So memory does not depend on the backlog.
+
+Acquiring is not stored. Any other change of a record's state is added to the changes, which the shell stores.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Hashable
+
+import msgspec
+from msgspec.structs import replace
+
+from logeion.wire.errors import InvalidRecordStateError, InvalidRequestError
+from logeion.wire.schema.share_records import ACK_REJECT, ACK_RELEASE, ACK_RENEW
+
+from ..messages import ARCHIVING, AVAILABLE, FINISHED, Acknowledge, Acquire, FileSpan, Progress, StoredRange
+from ..rules.queue_settings import QueueSettings
+from .acknowledgements import by_type, check_form
+from .runs import Run, Runs
+
+# While records may overtake, no new ones are handed out once so many runs or records are unfinished.
+OPEN_RUNS_MAX, OPEN_RECORDS_MAX = 10_000, 100_000
+# One acquisition looks at so many batches at most, and takes so many offsets of one batch.
+BATCHES_MAX, BATCH_OFFSETS_MAX = 1_000, 10_000
+
+
+class Batch(msgspec.Struct, frozen=True, gc=False):
+    """The offsets of a stored batch. Without a ``span`` they have nothing to deliver: a hole, or aborted records."""
+
+    first: int
+    last: int
+    span: FileSpan | None = None
+    is_marker: bool = False
+
+
+BatchAt = Callable[[int], Batch | None]
+"""The batch that has this offset; None if that cannot be read now."""
+
+
+class QueueMachine:
+    """``inherited_end``: an earlier Queue may have handed out the records below this offset."""
+
+    def __init__(self, progress: Progress, settings: QueueSettings, now_ms: int, inherited_end: int = 0) -> None:
+        self.settings: QueueSettings = settings
+        self.end: int = progress.end
+        self.dead: int = progress.dead
+        self.ready: Runs = Runs()
+        self.delayed: Runs = Runs()
+        self.locked: Runs = Runs()
+        self.archiving: Runs = Runs()
+        self.changes: list[StoredRange] = []
+        # No lock and no delay ends before this time.
+        self.due_ms: float = math.inf
+        self._log_start = 0
+        self._inherited_end = inherited_end
+        for stored in progress.ranges:
+            run = Run.of(stored)
+            if run.state == ARCHIVING:
+                self.archiving.add(run)
+            else:
+                # The clock of the last leader may have been far ahead.
+                due_ms = min(run.due_ms, now_ms + settings.delay_ms(run.count)) if run.count else 0
+                self._make_available(replace(run, due_ms=due_ms, width=run.size), now_ms)
+
+    # Questions
+
+    @property
+    def start(self) -> int:
+        """Kafka's start offset: all records below it are finished."""
+        start = self.end
+        for runs in (self.locked.all, self.ready.all, self.delayed.all, self.archiving.all):
+            if runs and runs[0].first < start:
+                start = runs[0].first
+        return start
+
+    def has_records(self, readable_end: float) -> bool:
+        """Whether an acquisition would get anywhere, if the log can be read below this offset."""
+        if self._room_for_locks() <= 0:
+            return False
+        if self.ready.all:
+            return self.ready.all[0].first < readable_end
+        return self.end < readable_end and self._room_for_new() > 0
+
+    def _room_for_locks(self) -> float:
+        return self.settings.locks_max - self.locked.size if self.settings.overtakes else math.inf
+
+    def _room_for_new(self) -> int:
+        if not self.settings.overtakes:
+            return max(self.start, self._log_start) + self.settings.locks_max - self.end
+        unfinished = (self.locked, self.ready, self.delayed, self.archiving)
+        if sum(len(runs.all) for runs in unfinished) >= OPEN_RUNS_MAX:
+            return 0
+        return OPEN_RECORDS_MAX - sum(runs.size for runs in unfinished)
+
+    def take_changes(self, *, whole: bool) -> Progress:
+        """What is to be stored: the changes since the last call, or the ``whole`` progress."""
+        ranges, self.changes = self.changes, []
+        if whole:
+            ranges = [run.stored() for runs in (self.ready, self.delayed, self.archiving) for run in runs.all]
+            ranges += (StoredRange(run.first, run.last, AVAILABLE, run.count - 1) for run in self.locked.all)
+            ranges.sort(key=lambda stored: stored.first)
+        return Progress(self.end, ranges, self.dead)
+
+    # Acquiring
+
+    def acquire(
+        self, wish: Acquire, lane: Hashable, batch_at: BatchAt, now_ms: int
+    ) -> tuple[list[tuple[int, int, int]], list[FileSpan]]:
+        """Lock records, the lowest offsets first. Returns each (first, last, delivery count), and the batches."""
+        hand = _Hand(wish, int(min(wish.max_records, self._room_for_locks())))
+        self._take_again(hand, batch_at)
+        if not self.ready.all and not hand.throttled:
+            self._take_new(hand, batch_at)
+        due_ms = now_ms + self.settings.lock_ms
+        ranges: list[tuple[int, int, int]] = []
+        for run in hand.runs:
+            count = run.count + 1
+            self.locked.add(Run(run.first, run.last, AVAILABLE, count, due_ms, False, run.width, wish.member, lane))
+            self.due_ms = min(self.due_ms, due_ms)
+            if ranges and ranges[-1][1:] == (run.first - 1, count):
+                ranges[-1] = (ranges[-1][0], run.last, count)
+            else:
+                ranges.append((run.first, run.last, count))
+        return ranges, hand.spans
+
+    def _take_again(self, hand: _Hand, batch_at: BatchAt) -> None:
+        while self.ready.all:
+            run = self.ready.all[0]
+            most = self._throttle(run)
+            if hand.runs and (most == 1 or hand.throttled != (most is not None)):
+                return
+            if (batch := hand.next_batch(batch_at, run.first)) is None:
+                return
+            last = min(run.last, batch.last)
+            if batch.span is None:
+                self._finish(self.ready.take(run.first, last))
+                continue
+            if most is not None and not hand.runs:
+                hand.throttled, hand.records = True, min(hand.records, most)
+            hand.runs += self.ready.take(run.first, hand.hold(batch.span, run.first, last))
+
+    def _throttle(self, run: Run) -> int | None:
+        """The most records that go out together with these; None without a limit.
+
+        A record that kills its worker must not use up the attempts of its neighbours. So from half of the attempts on
+        the ranges are halved, and the last attempt goes alone.
+        """
+        limit = self.settings.delivery_limit
+        halvings = run.count - max(2, (limit + 1) // 2) + 1
+        if halvings <= 0:
+            return None
+        return 1 if run.count >= limit - 1 else max(1, run.width >> halvings)
+
+    def _take_new(self, hand: _Hand, batch_at: BatchAt) -> None:
+        hand.records = min(hand.records, self._room_for_new())
+        first = self.end
+        while (batch := hand.next_batch(batch_at, self.end)) is not None:
+            if batch.span is not None:
+                self.end = hand.hold(batch.span, self.end, batch.last) + 1
+                if self.end <= batch.last:
+                    break
+            else:
+                hand.add_new(first, self.end - 1)
+                self._skip_to(batch.last + 1)
+                first = self.end
+        hand.add_new(first, self.end - 1)
+
+    def return_unsent(self, member: str, ranges: list[tuple[int, int, int]]) -> None:
+        """The member never got these ranges: undo their acquisition."""
+        for first, last, count in ranges:
+            for run in list(self.locked.within(first, last)):
+                if (run.member, run.count) == (member, count):
+                    self.locked.take(run.first, run.last)
+                    self.ready.add(Run(run.first, run.last, count=count - 1, width=run.width))
+
+    # Acknowledging
+
+    def acknowledge(self, message: Acknowledge, now_ms: int) -> None:
+        """Apply all acknowledgements. Raises ``KafkaError``, and then changes nothing."""
+        check_form(message, may_renew=self.settings.may_renew)
+        start = self.start
+        for first, last, _ in message.ranges:
+            if last >= start:
+                self._check_held(message.member, max(first, start), last, start)
+        for first, last, kind in by_type(message, start):
+            runs = self.locked.take(first, last)
+            if kind == ACK_RENEW:
+                self._renew(runs, now_ms + self.settings.lock_ms)
+            elif kind == ACK_RELEASE:
+                self._release(runs, now_ms)
+            elif kind == ACK_REJECT:
+                for run in runs:
+                    self._give_up(run, rejected=True)
+            else:
+                self._finish(runs)
+
+    def _check_held(self, member: str, first: int, last: int, start: int) -> None:
+        if last >= max(self.end, self._inherited_end) and start < self.end:
+            raise InvalidRequestError(f"offset {last} was never acquired")
+        for run in self.locked.within(first, last):
+            if run.first > first or run.member != member:
+                break
+            first = run.last + 1
+        if first <= last:
+            raise InvalidRecordStateError(
+                f"this member has no lock on offset {first}: the lock has ended, or the record is acknowledged already"
+            )
+
+    def _renew(self, runs: list[Run], due_ms: int) -> None:
+        for run in runs:
+            self.locked.add(replace(run, due_ms=due_ms))
+            self.due_ms = min(self.due_ms, due_ms)
+
+    def release_locks(self, lane: Hashable, member: str | None, now_ms: int) -> None:
+        """Release what this member, or any member, has acquired on this lane. The attempts count."""
+        for run in [run for run in self.locked.all if run.lane == lane and member in (None, run.member)]:
+            self._release(self.locked.take(run.first, run.last), now_ms)
+
+    def archived(self, first: int, last: int) -> None:
+        """The dead letters of these offsets are durable."""
+        self._finish(self.archiving.take(first, last))
+
+    # Time, and the log's start
+
+    def elapsed(self, now_ms: int) -> None:
+        """End the locks and the delays that are due."""
+        if now_ms < self.due_ms:
+            return
+        for run in [run for run in self.locked.all if run.due_ms <= now_ms]:
+            self._release(self.locked.take(run.first, run.last), now_ms)
+        for run in [run for run in self.delayed.all if run.due_ms <= now_ms]:
+            self.delayed.take(run.first, run.last)
+            self._make_available(run, now_ms)
+        self.due_ms = min((run.due_ms for run in (*self.locked.all, *self.delayed.all)), default=math.inf)
+
+    def trim(self, log_start: int) -> None:
+        """The log has no records below this offset. Locked records stay with their workers."""
+        self._log_start = log_start
+        for runs in (self.ready, self.delayed):
+            if runs.all and runs.all[0].first < log_start:
+                self._finish(runs.take(0, log_start - 1))
+        if self.end < log_start:
+            self._skip_to(log_start)
+
+    # Changes of state
+
+    def _release(self, runs: list[Run], now_ms: int) -> None:
+        for run in runs:
+            if run.count >= self.settings.delivery_limit:
+                self._give_up(run, rejected=False)
+                continue
+            delay_ms = self.settings.delay_ms(run.count)
+            due_ms = now_ms + delay_ms if delay_ms else 0
+            released = Run(run.first, run.last, AVAILABLE, run.count, due_ms, width=run.width)
+            self._make_available(released, now_ms)
+            self.changes.append(released.stored())
+
+    def _make_available(self, run: Run, now_ms: int) -> None:
+        if run.due_ms > now_ms:
+            self.delayed.add(run)
+            self.due_ms = min(self.due_ms, run.due_ms)
+        else:
+            self.ready.add(replace(run, due_ms=0))
+
+    def _give_up(self, run: Run, *, rejected: bool) -> None:
+        self.dead += run.size
+        if self.settings.dead_letter_topic:
+            dead = Run(run.first, run.last, ARCHIVING, run.count, rejected=rejected)
+            self.archiving.add(dead)
+            self.changes.append(dead.stored())
+        else:
+            self._finish([run])
+
+    def _skip_to(self, offset: int) -> None:
+        self._finish([Run(self.end, offset - 1)])
+        self.end = offset
+
+    def _finish(self, runs: list[Run]) -> None:
+        changes = self.changes
+        for run in runs:
+            follows = changes and (changes[-1].state, changes[-1].last) == (FINISHED, run.first - 1)
+            changes.append(StoredRange(changes.pop().first if follows else run.first, run.last, FINISHED))
+
+
+class _Hand:
+    """What one acquisition has taken, and how many ``records`` and bytes it may still take."""
+
+    def __init__(self, wish: Acquire, records: int) -> None:
+        self.records: int = records
+        self.throttled: bool = False
+        self.runs: list[Run] = []
+        self.spans: list[FileSpan] = []
+        self._exact = wish.exact
+        self._bytes = wish.max_bytes
+        self._looks = BATCHES_MAX
+
+    def next_batch(self, batch_at: BatchAt, offset: int) -> Batch | None:
+        """The batch with this offset, if the hand has room for it."""
+        self._looks -= 1
+        if self.records <= 0 or self._looks < 0 or (batch := batch_at(offset)) is None:
+            return None
+        span = batch.span
+        if span is not None and self.spans and span.size > self._bytes and span != self.spans[-1]:
+            return None
+        return batch
+
+    def hold(self, span: FileSpan, first: int, last: int) -> int:
+        """Count these offsets of a batch. Returns the last one that fits."""
+        if not self.spans or span != self.spans[-1]:
+            self.spans.append(span)
+            self._bytes -= span.size
+        last = min(last, first - 1 + (self.records if self._exact or self.throttled else BATCH_OFFSETS_MAX))
+        self.records -= last - first + 1
+        return last
+
+    def add_new(self, first: int, last: int) -> None:
+        """Take offsets that were never delivered, if there are any."""
+        if first <= last:
+            self.runs.append(Run(first, last, width=last - first + 1))

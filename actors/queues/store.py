@@ -1,0 +1,201 @@
+"""QueueStore: the one writer of a partition of ``__share_group_state``, beside that partition's leader."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any, cast
+
+from msgspec.structs import replace
+
+from logeion.wire import errors
+
+from .. import messages as m
+from ..lanes.kept_lane import raise_errors
+from ..lanes.lane import Lane
+from ..lanes.stream import Frame
+from ..rules.queue_settings import QueueSettings
+from ..rules.queues_topic import store_socket
+from ..runtime.companion import START_S
+from ..runtime.leader_lanes import LeaderLanes
+from ..runtime.topics import Topics
+from ..storage.state_log import StateLogShell
+from . import records
+from .ledger import Account, Ledger
+from .progress_writer import LEASE_OVER_S
+from .records import QueueKey
+
+WRITER = "queues"
+# A checkpoint is due after so many bytes of records, or after twice the size of the last checkpoint if that is more.
+CHECKPOINT_BYTES = 1_048_576
+# The keys that a checkpoint or a description takes in one turn of the loop.
+STEP_KEYS = 100
+# How long a description waits for leaders and Queues.
+DESCRIBE_S = 1.0
+
+
+class StoreShell(StateLogShell):
+    """Loads the ledger from the log, appends its records, and answers once they are committed.
+
+    A checkpoint writes a snapshot of every key, and then cuts the log below these snapshots.
+    """
+
+    ledger: Ledger
+
+    def __init__(self, *surroundings: Any) -> None:
+        super().__init__(*surroundings)
+        spec = self.spec
+        self._leaders = LeaderLanes(self.system, spec.node, spec.run_dir, m.leader_socket, self.suspicion)
+        self._topics: Topics = Topics(self.system, spec.run_dir, self._topics_changed)
+        self._tasks: set[asyncio.Task[None]] = set()
+        # The bytes of the records from the log's start on, and how many make a checkpoint due.
+        self._bytes, self._bytes_max = 0, CHECKPOINT_BYTES
+        self._checkpointing = False
+
+    async def start(self) -> None:
+        """Fence the earlier stores, read the log, listen."""
+        spec = self.spec
+        assert spec.topic_id is not None and spec.partition is not None
+        end = await self.fence(WRITER)
+        self.ledger = Ledger(end)
+        await self.replay(end, self._replayed)
+        self._topics.start()
+        self.listen(store_socket(spec.topic_id, spec.partition))
+
+    def _replayed(self, key: bytes, value: bytes | None) -> None:
+        self._bytes += len(key) + len(value or b"")
+        self.ledger.apply(*records.decode(key, value))
+
+    # Requests
+
+    def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        """Take a request from a Queue, or from a gateway of any host."""
+        assert lane.peer is not None
+        answer: Callable[[], object] = partial(lane.reply, request, m.Done())
+        try:
+            if type(message) is m.StoreProgress:
+                self.ledger.store(lane, lane.peer.node, message)
+            elif type(message) is m.OpenProgress:
+                answer = partial(lane.reply, request, self.ledger.open(lane, lane.peer, message))
+                lane.on_closed = lambda closed, reason: self.ledger.lane_closed(closed)
+                self._forget_deleted()
+            elif type(message) is m.ResetQueues:
+                self.ledger.reset(message)
+                self._forget_deleted()
+                answer = partial(self.loop.call_later, LEASE_OVER_S, answer)
+            elif type(message) is m.DeleteQueues:
+                self.ledger.delete(message)
+                answer = partial(self.loop.call_later, LEASE_OVER_S, answer)
+            elif type(message) is m.DescribeQueues:
+                self._begin(self._describe(lane, request, message))
+                return
+            else:
+                raise errors.InvalidRequestError(f"a queue store does not answer {type(message).__name__}")
+        except errors.KafkaError as error:
+            lane.reply(request, m.Refused(code=error.code, reason=str(error)))
+            return
+        self._carry_out()
+        self.writer.when_committed(cast("Callable[[], None]", answer))
+
+    def _topics_changed(self) -> None:
+        self._leaders.follow(self._topics.image)
+        self._forget_deleted()
+        self._carry_out()
+
+    def _forget_deleted(self) -> None:
+        if self._topics.known.is_set():
+            self.ledger.forget_deleted(self._topics.image.topics, self._topics.applied)
+
+    def _carry_out(self) -> None:
+        ledger = self.ledger
+        made, ledger.records = ledger.records, []
+        for key, value in made:
+            record = records.encode(key, value)
+            self._bytes += len(record.key or b"") + len(record.value or b"")
+            self.writer.write([record])
+        while ledger.dismissed:
+            cast("Lane", ledger.dismissed.pop()).close("the progress has another writer, or was reset")
+        if self._bytes > self._bytes_max and not self._checkpointing:
+            self._checkpointing = True
+            self._begin(self._checkpoint())
+
+    def _begin(self, work: Coroutine[None, None, None]) -> None:
+        task = self.loop.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(raise_errors)
+
+    async def _committed(self) -> None:
+        self.writer.when_committed((committed := asyncio.Event()).set)
+        await committed.wait()
+
+    async def _checkpoint(self) -> None:
+        assert self.spec.epoch is not None
+        before = await self._partition.request(m.Watch(epoch=self.spec.epoch, offset=-1), timeout_s=START_S)
+        assert isinstance(before, m.Advanced)
+        self._bytes, keys = 0, list(self.ledger.accounts)
+        for at in range(0, len(keys), STEP_KEYS):
+            for key in keys[at : at + STEP_KEYS]:
+                self.ledger.write_again(key)
+            self._carry_out()
+            await self._committed()
+        self._bytes_max = self._bytes + max(CHECKPOINT_BYTES, 2 * self._bytes)
+        # A key that was deleted before this checkpoint has no snapshot in it. That deletion must be durable too.
+        await self._committed()
+        await self._partition.request(m.TrimLog(epoch=self.spec.epoch, offset=before.high_watermark), timeout_s=START_S)
+        self._checkpointing = False
+
+    # Describing
+
+    async def _describe(self, lane: Lane, request: int, message: m.DescribeQueues) -> None:
+        accounts = self.ledger.accounts
+        keys = sorted(
+            key for key, account in accounts.items() if message.group in (None, key.group) and account.end >= 0
+        )
+        deadline = self.loop.time() + DESCRIBE_S
+        entries: list[m.QueueEntry] = []
+        if keys and not self._topics.known.is_set():
+            await asyncio.wait([known := self.loop.create_task(self._topics.known.wait())], timeout=DESCRIBE_S)
+            known.cancel()
+        for at in range(0, len(keys), STEP_KEYS):
+            some = [key for key in keys[at : at + STEP_KEYS] if key in accounts]
+            left_s = max(0.0, deadline - self.loop.time())
+            asked = {key: (self._ask_leader(key, left_s), self._ask_queue(accounts[key], left_s)) for key in some}
+            if asked:
+                await asyncio.wait([answer for pair in asked.values() for answer in pair], timeout=left_s)
+            for key, (state, locks) in asked.items():
+                if key in accounts and accounts[key].end >= 0:
+                    entries.append(self._entry(key, _result(state), _result(locks), message))
+        self.writer.when_committed(partial(lane.reply, request, m.QueuesDescribed(entries=entries)))
+
+    def _ask_leader(self, key: QueueKey, timeout_s: float) -> asyncio.Future[object]:
+        answer: asyncio.Future[object] = self.loop.create_future()
+        state = self._topics.image.partition(key.topic_id, key.partition)
+        if state is None or not timeout_s:
+            answer.set_result(None)
+        else:
+            watch = m.Watch(epoch=state.leader_epoch, offset=-1)
+            self._leaders.call(self._topics.image, state, watch, answer.set_result, timeout_s)
+        return answer
+
+    def _ask_queue(self, account: Account, timeout_s: float) -> asyncio.Future[object]:
+        answer: asyncio.Future[object] = self.loop.create_future()
+        if account.writer is None or not timeout_s:
+            answer.set_result(None)
+        else:
+            cast("Lane", account.writer).call(m.CountLocks(), on_reply=answer.set_result, timeout_s=timeout_s)
+        return answer
+
+    def _entry(self, key: QueueKey, state: object, locks: object, message: m.DescribeQueues) -> m.QueueEntry:
+        account, log = self.ledger.accounts[key], None
+        if isinstance(state, m.Advanced):
+            committed = QueueSettings.of(self._topics.image.configs_of("group", key.group)).read_committed
+            log = state.log_start, state.last_stable if committed else state.high_watermark
+        locked = locks.locked if isinstance(locks, m.LocksCounted) else 0
+        entry = account.described(key, log, locked, self.system.true_ms())
+        return replace(entry, progress=account.progress) if message.with_progress else entry
+
+
+def _result(answer: asyncio.Future[object]) -> object:
+    return answer.result() if answer.done() else None
