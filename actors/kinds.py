@@ -56,6 +56,8 @@ class Kind:
     logger: str = ""
     # Whether a node imports the shell at its start. Otherwise a worker imports it for the first actor of the kind.
     preloaded: bool = True
+    # Whether the kind runs only where the settings' section of its name turns it on. Elsewhere it is not even imported.
+    optional: bool = False
 
     def __post_init__(self) -> None:
         self.label = self.label or self.name
@@ -69,6 +71,7 @@ _ROWS = (
     Kind("node", "logeion.actors.node.actor:NodeShell", EACH_NODE),
     Kind("worker", "logeion.actors.tree.worker:WorkerShell", POOL, logger="logeion.actors.tree.worker"),
     Kind("gateway", "logeion.actors.gateway.actor:GatewayShell", EACH_NODE),
+    Kind("registry", "logeion.actors.registry.actor:RegistryShell", EACH_NODE, optional=True),
     Kind("partition", "logeion.actors.partition.actor:PartitionShell", WITH_REPLICA),
     Kind("replica", "logeion.actors.replica.actor:ReplicaShell", WITH_REPLICA),
     Kind("coordinator", "logeion.actors.coordinator.actor:CoordinatorShell", ON_DEMAND, OFFSETS_TOPIC),

@@ -25,6 +25,8 @@ ADDRESS_OF = {
     "listeners.port": "listeners.bind",
     "http.port": "http.bind",
     "cluster.port": "cluster.bind",
+    "--registry-port": "registry.bind",
+    "registry.port": "registry.bind",
 }
 
 

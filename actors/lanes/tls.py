@@ -7,6 +7,8 @@ import ssl
 from functools import lru_cache, partial
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from logeion.addresses import canonical
 from logeion.trust import new_context
 from logeion.wire.errors import ConfigError
@@ -72,6 +74,17 @@ def _of_http(config: Config) -> _Plan:
     return _Plan("http", own.cert_file, own.key_file, tls.key_password_file, tls.min_version)
 
 
+def _of_registry(config: Config) -> _Plan:
+    """The registry asks for a client's certificate if a listener takes its user from one."""
+    listeners, own = config.listeners, config.registry
+    by_certificate = any(listener.client_auth != "none" and not listener.uses_sasl for listener in listeners.all())
+    like = Listener(client_auth="requested" if by_certificate else "none")
+    if not config.tls.cert_file:
+        like = replace(like, cert_file=listeners.cert_file, key_file=listeners.key_file)
+    plan = _of_listener(config, like)
+    return plan._replace(section="registry", cert_file=own.cert_file, key_file=own.key_file) if own.cert_file else plan
+
+
 def listener_context(config: Config, listener: Listener) -> ssl.SSLContext:
     """The present context of a Kafka listener."""
     return _watched(_of_listener(config, listener)).get().port
@@ -84,8 +97,18 @@ def cluster_context(config: Config, *, dials: bool) -> ssl.SSLContext:
 
 
 def http_context(config: Config) -> ssl.SSLContext:
-    """A context for the admin HTTP's whole life: each handshake changes to the present certificate."""
-    watched = _watched(_of_http(config))
+    """A context for the admin HTTP's whole life."""
+    return _lasting(_of_http(config))
+
+
+def registry_context(config: Config) -> ssl.SSLContext:
+    """A context for the schema registry's whole life."""
+    return _lasting(_of_registry(config))
+
+
+def _lasting(plan: _Plan) -> ssl.SSLContext:
+    """Each handshake changes to the present certificate."""
+    watched = _watched(plan)
 
     def renew(connection: ssl.SSLSocket | ssl.SSLObject, name: str | None, context: object) -> None:
         connection.context = watched.get().port
@@ -99,6 +122,7 @@ def flaws(config: Config) -> list[str]:
     """Why other nodes or clients would refuse the certificates that this node shows."""
     plans = [_of_listener(config, listener) for listener in config.listeners.all() if listener.uses_tls]
     plans += [_of_http(config), *([_of_cluster(config)] if config.cluster.voters else [])]
+    plans += [_of_registry(config)] if config.registry.on and config.registry_cert_file() else []
     found = (_flaw(plan, _watched(plan).get()) for plan in plans if plan.cert_file)
     return list(dict.fromkeys(filter(None, found)))
 

@@ -67,11 +67,10 @@ class ReadSchemas(Message, frozen=True, kw_only=True):
 
 
 class SchemasRead(Message, frozen=True, kw_only=True):
-    """The writer to a registry: the keys and values below ``next_offset``. The writer itself has read up to ``end``."""
+    """The writer to a registry: the keys and values of the records below ``next_offset``."""
 
     records: list[tuple[bytes, bytes | None]]
     next_offset: int
-    end: int
 
 
 class ChangeSchemas(Message, frozen=True, kw_only=True):

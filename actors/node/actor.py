@@ -477,6 +477,8 @@ class NodeShell(Shell):
         self._step(parted)
 
     def _answer_ready(self) -> None:
+        if self.config.registry.on and not self._inspector.is_running(f"registry/{self.spec.node}"):
+            return
         readiness, now = self.machine.readiness, self.loop.time()
         answered = [waiting for waiting in self._awaiting if readiness.may_announce(waiting[2], now)]
         if not answered:

@@ -26,6 +26,7 @@ from logeion.addresses import canonical
 from logeion.log.config import validate
 from logeion.wire.errors import ConfigError
 
+from ..kinds import KINDS
 from . import as_typed
 from .listeners import Listener, ListenersSection, SaslSection, TlsSection
 from .section import INT_MAX, Bytes, Count, Milliseconds, NodeId, Port, Section
@@ -231,6 +232,28 @@ class HttpSection(Section, frozen=True, kw_only=True):
     prefix: Annotated[str, Meta(max_length=200, pattern=r"^[A-Za-z0-9._~/-]*$")] = ""
 
 
+class RegistrySection(Section, frozen=True, kw_only=True):
+    """The schema registry. It runs only with a ``port`` (0: any free one), which all nodes of a cluster need then."""
+
+    port: Port | None = None
+    # Empty: the addresses of the first listener.
+    bind: list[str] = []
+    # HOST[:PORT], as commands are told it; empty: the host of the listener that they have connected to.
+    advertise: str = ""
+    # The port speaks HTTPS with this certificate, or else with that of [tls]. ``tls = false`` is for a proxy in front.
+    cert_file: str = ""
+    key_file: str = ""
+    tls: bool = True
+    # Whether a client may come without a login, as User:ANONYMOUS, although a listener asks for one.
+    anonymous: bool = False
+    # The characters of all versions. Each node keeps them in memory.
+    max_size: Count = 268_435_456
+
+    @property
+    def on(self) -> bool:
+        return self.port is not None
+
+
 class ScrubSection(Section, frozen=True, kw_only=True):
     """The scrubber reads all logs of the node at this rate, and then pauses for ``interval_ms``; 0 turns it off."""
 
@@ -270,6 +293,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     groups: GroupsSection = GroupsSection()
     transactions: TransactionsSection = TransactionsSection()
     http: HttpSection = HttpSection()
+    registry: RegistrySection = RegistrySection()
     chaos: ChaosSection = ChaosSection()
     log: LogSection = LogSection()
 
@@ -312,10 +336,38 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     def cert_files(self) -> list[str]:
         """The files of all certificates that this node shows."""
-        files = [self.tls.cert_file, self.cluster.cert_file, self.http.cert_file]
+        files = [self.tls.cert_file, self.cluster.cert_file, self.http.cert_file, self.registry.cert_file]
         return [
             file for file in files + [listener.cert_file for listener in (self.listeners, *self.listeners.more)] if file
         ]
+
+    def runs(self, kind: str) -> bool:
+        """Whether this node may have actors of this kind."""
+        return not KINDS[kind].optional or bool(getattr(self, kind).on)
+
+    def registry_bind(self) -> list[str]:
+        """The addresses at which the registry listens."""
+        return self.registry.bind or self.listeners.bind
+
+    def registry_cert_file(self) -> str:
+        """The file of the registry's certificate; empty if the registry speaks plain HTTP."""
+        registry = self.registry
+        return (registry.cert_file or self.tls.cert_file or self.listeners.cert_file) if registry.tls else ""
+
+    def registry_needs_login(self) -> bool:
+        """Whether the registry asks its clients who they are. It does if any listener does."""
+        asks = any(listener.uses_sasl or listener.client_auth == "required" for listener in self.listeners.all())
+        return asks and not self.registry.anonymous
+
+    def registry_url(self, host: str = "") -> str:
+        """The registry's address for a client that reaches this node at ``host``; empty while the registry is off."""
+        if self.registry.port is None:
+            return ""
+        bound = self.registry_bind()
+        if not host or (self.registry.bind and not any(map(is_any, bound))):
+            host = "localhost" if is_any(bound[0]) else bound[0]
+        address = parse_address(self.registry.advertise or host, self.registry.port)
+        return f"{'https' if self.registry_cert_file() else 'http'}://{show_address(*address)}"
 
     def voters(self) -> dict[int, tuple[str, int]]:
         """The voters of the metadata quorum: node id to host and cluster port; empty for a single node."""
@@ -536,6 +588,10 @@ def _check_meaning(config: Config, origins: Mapping[str, str]) -> None:
             f"{origins['groups.min_session_timeout_ms']}: groups.min_session_timeout_ms is above "
             "groups.max_session_timeout_ms"
         )
+    try:
+        parse_address(config.registry.advertise or "localhost", 0)
+    except ConfigError as error:
+        raise ConfigError(f"{origins['registry.advertise']}: registry.advertise: {error}") from error
     _check_cluster(config, origins)
 
 

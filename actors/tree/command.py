@@ -138,7 +138,7 @@ def check(options: Options, defaults: Mapping[str, object]) -> int:
     for warning in warnings:
         print(f"warning: {warning}", file=sys.stderr)
     # A release that is installed only in part fails here.
-    preload()
+    preload(config)
     print(f"node {config.node.id} passes the checks")
     return 0
 
@@ -226,7 +226,7 @@ class Command:
         # The node starts all the same: its other ports serve, and it reads a replaced certificate without a restart.
         for warning in (*flaws(self.config), *doubts(self.config)):
             log.warning("%s", warning)
-        preload()
+        preload(self.config)
         trees = Restarts(TREES)
         served = False
         while True:
@@ -389,6 +389,7 @@ class Command:
             },
             "admin": ready.admin,
             "console": console_address(self.config, ready.admin[0]),
+            "registry": self.config.registry_url(),
             "token_file": str(self.directory / tokens.ADMIN),
             "pid": os.getpid(),
             "admin_pid": self._admin,
@@ -531,10 +532,10 @@ class _Interrupted(Exception):
     """The command must stop, or the tree has ended."""
 
 
-def preload() -> None:
+def preload(config: Config) -> None:
     """Import the modules that the children run, so that all children share their memory and need not import them."""
     for kind in KINDS.values():
-        if kind.preloaded:
+        if kind.preloaded and config.runs(kind.name):
             shell_class(kind.name)
     from logeion.wire import apis
 
@@ -574,6 +575,7 @@ def _announce(details: dict[str, Any], took: float, directory: Path, *, token: b
             if list(details["endpoints"]) != ["PLAINTEXT"]
         ),
         f"  Admin  {', '.join(scheme + address for address in details['admin'])}",
+        *([f"  Schema registry  {details['registry']}"] if details["registry"] else []),
         f"  Data   {directory}",
         f"  Open the console: {with_token(console, file) if token else f'{console} (the token is in {file})'}",
     )

@@ -26,6 +26,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
 
     port: int | None = None
     admin_port: int | None = None
+    registry_port: int | None = None
     bind: list[str] | None = None
     advertise: str | None = None
     data: Path | None = None
@@ -42,6 +43,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             ("-n", nodes if nodes > 1 else None),
             ("--port", self.port),
             ("--admin-port", self.admin_port),
+            ("--registry-port", self.registry_port),
             *(("--bind", address) for address in self.bind or []),
             ("--advertise", self.advertise),
             ("--config", self.config_file),
@@ -61,6 +63,7 @@ def flags(options: Options) -> dict[str, object]:
         "listeners.bind": options.bind,
         "listeners.advertise": options.advertise,
         "http.port": options.admin_port,
+        "registry.port": options.registry_port,
         "node.data_dir": None if options.data is None else str(options.data),
     }
 
@@ -139,6 +142,7 @@ def check_guarded(config: Config) -> None:
             if not listener.uses_sasl and listener.client_auth != "required"
         ),
         ("http.bind", config.http.bind),
+        ("registry.bind", config.registry_bind() if config.registry.on and not config.registry_needs_login() else []),
         ("cluster.bind", [config.cluster.bind]),
     )
     for setting, addresses in settings:

@@ -17,7 +17,7 @@ from logeion.host import first_outgoing_port, mark_port
 from logeion.wire.errors import ConfigError
 
 from ..lanes.bind import bind
-from ..settings.config import Config
+from ..settings.config import Config, RegistrySection
 from ..settings.listeners import Listener
 
 # The ports for port 0 ("any") lie below those that the kernel gives to outgoing connections. So no outgoing connection
@@ -49,12 +49,15 @@ class Ports:
         if cluster.voters:
             (port,) = self.row([cluster.bind], cluster.port, 1, {kafka, admin}, "cluster.port")
             cluster = msgspec.structs.replace(cluster, port=port)
-        (more,) = self.more(listeners.more, 1, {kafka, admin, cluster.port if cluster.voters else 0})
+        taken = {kafka, admin, cluster.port if cluster.voters else 0}
+        (registry,) = self.registries(config, 1, taken, "--registry-port" if flags else "registry.port")
+        (more,) = self.more(listeners.more, 1, {*taken, registry.port or 0})
         return msgspec.structs.replace(
             config,
             listeners=msgspec.structs.replace(listeners, port=kafka, more=more),
             http=msgspec.structs.replace(http, port=admin),
             cluster=cluster,
+            registry=registry,
         )
 
     def check(self, config: Config) -> None:
@@ -74,6 +77,13 @@ class Ports:
             for of_node, port in zip(settled, row, strict=True):
                 of_node.append(msgspec.structs.replace(listener, port=port))
         return settled
+
+    def registries(self, config: Config, nodes: int, but: set[int], setting: str) -> list[RegistrySection]:
+        """For each of so many nodes, the registry's settings with its port. Raises ``ConfigError``."""
+        if config.registry.port is None:
+            return [config.registry] * nodes
+        row = self.row(config.registry_bind(), config.registry.port, nodes, but, setting)
+        return [msgspec.structs.replace(config.registry, port=port) for port in row]
 
     def one(self, address: str, setting: str) -> int:
         """Any free port of this address."""

@@ -11,13 +11,13 @@ from typing import get_args
 from logeion.wire.errors import ConfigError
 
 from ..lanes.cluster_port import load_secret
-from ..lanes.tls import cluster_context, http_context, lacks_name
+from ..lanes.tls import cluster_context, http_context, lacks_name, registry_context
 from ..settings.config import Config, is_any, parse_address
 from ..settings.listeners import Listener, SecurityProtocol
 
 
 def check_listeners(config: Config) -> None:
-    """Check the Kafka listeners and the admin HTTP, and read the files that they name."""
+    """Check the Kafka listeners and the HTTP ports, and read the files that they name."""
     listeners = config.listeners.all()
     labels = [listener.label for listener in listeners]
     for listener in listeners:
@@ -35,6 +35,10 @@ def check_listeners(config: Config) -> None:
         http_context(config)
     elif config.http.key_file:
         raise ConfigError("http.key_file needs http.cert_file")
+    if config.registry.key_file and not config.registry.cert_file:
+        raise ConfigError("registry.key_file needs registry.cert_file")
+    if config.registry.on and config.registry_cert_file():
+        registry_context(config)
 
 
 def _check_listener(listener: Listener) -> None:
@@ -82,6 +86,7 @@ def doubts(config: Config) -> Iterator[str]:
         config.tls.key_file,
         config.cluster.key_file,
         config.http.key_file,
+        config.registry.key_file,
         *(listener.key_file for listener in listeners),
     ]
     for name in sorted({config.http.token_file, *keys} - {""}):

@@ -101,8 +101,10 @@ def plan(base: Config, directory: Path, count: int, ports: Ports, options: Optio
     listeners, http = base.listeners, base.http
     kafka = ports.row(listeners.bind, listeners.port, count, set(), "--port")
     admin = ports.row(http.bind, http.port, count, set(kafka), "--admin-port")
-    cluster = _cluster_ports(ports, known.cluster_ports, count, {*kafka, *admin})
-    more = ports.more(listeners.more, count, {*kafka, *admin, *cluster})
+    registries = ports.registries(base, count, {*kafka, *admin}, "--registry-port")
+    taken = {*kafka, *admin, *(registry.port or 0 for registry in registries)}
+    cluster = _cluster_ports(ports, known.cluster_ports, count, taken)
+    more = ports.more(listeners.more, count, {*taken, *cluster})
     if options.fresh:
         erase(directory)
     secret = directory / SECRET
@@ -128,6 +130,9 @@ def plan(base: Config, directory: Path, count: int, ports: Ports, options: Optio
                 ],
             ),
             http=msgspec.structs.replace(http, port=admin[index]),
+            registry=msgspec.structs.replace(
+                registries[index], advertise=_advertised(base.registry.advertise, registries[index].port or 0, index)
+            ),
             cluster=msgspec.structs.replace(
                 base.cluster,
                 voters=voters,
@@ -260,7 +265,7 @@ class _Parent:
         # is enough for SIGCHLD to wake the watch, which then collects them.
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.set_wakeup_fd(self._wake_out)
-        preload()
+        preload(self._children[0].config)
         for child in self._children:
             self._start(child)
         cause = self._watch()

@@ -139,7 +139,7 @@ class Supervisor(Actor):
         self._thespian_sigchld = signal.getsignal(signal.SIGCHLD)
         signal.signal(signal.SIGCHLD, self._on_sigchld)
         self._node = f"node/{self._spec.node}"
-        fixed = [f"{kind}/{self._spec.node}" for kind in placed(EACH_NODE)]
+        fixed = [f"{kind}/{self._spec.node}" for kind in placed(EACH_NODE) if config.runs(kind)]
         fixed += (f"gateway/{self._spec.node}.{number}" for number in range(2, config.node.gateways + 1))
         self._fixed = {actor: Restarts(FIXED) for actor in fixed}
 

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from .plugin import TopicFactory as TopicFactory
     from .running import Broker as Broker
     from .running import BrokerError as BrokerError
+    from .running import Registry as Registry
     from .running import broker as broker
     from .secured import SecuredBroker as SecuredBroker
     from .secured import secured_broker as secured_broker
@@ -38,6 +39,7 @@ _HOMES = {
     "Faults": "faults",
     "Kafka": "kafka",
     "Read": "kafka",
+    "Registry": "running",
     "SecuredBroker": "secured",
     "secured_broker": "secured",
     "TopicFactory": "plugin",

@@ -18,12 +18,12 @@ if TYPE_CHECKING:
     from .clusters import Cluster
     from .faults import Faults
     from .kafka import Kafka
-    from .running import Broker, Running
+    from .running import Broker, Registry, Running
     from .secured import SecuredBroker
 
 BOOTSTRAP = "KAFKA_BOOTSTRAP"
-BROKER, CLUSTER = "logeion_broker", "logeion_cluster"
-# These fixtures use the broker, or the cluster if the test uses ``logeion_cluster``.
+BROKER, CLUSTER, REGISTRY = "logeion_broker", "logeion_cluster", "logeion_registry"
+# These fixtures use the broker, or else ``logeion_cluster`` or ``logeion_registry`` if the test uses that.
 EITHER = {"logeion_topic", "logeion_client", "logeion_aclient"}
 OF_BROKER = {BROKER, "kafka_bootstrap", "faults"}
 RUNNING: pytest.StashKey[dict[str, Running]] = pytest.StashKey()
@@ -99,6 +99,16 @@ def logeion_secured(
         yield broker
 
 
+@pytest.fixture(scope="session")
+def logeion_registry(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Registry]:
+    """A running broker with a schema registry at ``url``, one for each session or xdist worker."""
+    from .running import Registry
+
+    registry = Registry(tmp_path_factory.mktemp("logeion-registry"), _settings(request.config))
+    with _running(request, REGISTRY, registry):
+        yield registry
+
+
 @contextlib.contextmanager
 def _running(request: pytest.FixtureRequest, name: str, running: R) -> Iterator[R]:
     running.start()
@@ -145,8 +155,9 @@ def kafka_bootstrap(_logeion_kafka: Kafka) -> str:
 
 @pytest.fixture
 def _logeion_of_test(request: pytest.FixtureRequest) -> Kafka:
-    """The cluster if the test uses it, else ``_logeion_kafka``."""
-    found: Kafka = request.getfixturevalue(CLUSTER if CLUSTER in request.fixturenames else "_logeion_kafka")
+    """The cluster or the registry's broker if the test uses it, else ``_logeion_kafka``."""
+    used = (name for name in (CLUSTER, REGISTRY) if name in request.fixturenames)
+    found: Kafka = request.getfixturevalue(next(used, "_logeion_kafka"))
     return found
 
 
@@ -242,7 +253,7 @@ def pytest_runtest_makereport(
         return report
     used = set(getattr(item, "fixturenames", ()))
     for name, server in running.items():
-        of_broker = used & OF_BROKER or (used & EITHER and CLUSTER not in used)
+        of_broker = used & OF_BROKER or (used & EITHER and not used & {CLUSTER, REGISTRY})
         if name in used or (name == BROKER and of_broker):
             from .reports import sections
 

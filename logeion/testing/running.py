@@ -81,6 +81,13 @@ class Running(Kafka, abc.ABC):
     def actors(self) -> list[dict[str, Any]]:
         """The actors as the admin HTTP API lists them: id, kind, pid, state, restarts, … Raises OSError."""
 
+    def registry_url(self, node: int = 1) -> str:
+        """The address of this node's schema registry. Raises BrokerError without the setting ``registry.port``."""
+        url: str = next(details["registry"] for details in self.details["nodes"] if details["node"] == node)
+        if not url:
+            raise BrokerError('no schema registry runs here: start with the settings {"registry.port": "0"}')
+        return url
+
     def heal(self) -> None:
         """Repairs what a test did to the processes."""
 
@@ -153,6 +160,18 @@ class Broker(Running):
         """The actors as the admin HTTP API lists them: id, kind, pid, state, restarts, … Raises OSError."""
         node = self.details["nodes"][0]
         return actors_at(str(node["admin"][0]), token_file=node["token_file"])
+
+
+class Registry(Broker):
+    """A broker with a schema registry."""
+
+    def __init__(self, folder: Path, settings: Mapping[str, str] | None = None) -> None:
+        super().__init__(folder, {"registry.port": "0", **(settings or {})})
+
+    @property
+    def url(self) -> str:
+        """The address for ``schema.registry.url``."""
+        return self.registry_url(self.details["nodes"][0]["node"])
 
 
 def actors_at(admin: str, timeout_s: float = 5.0, token_file: str = "") -> list[dict[str, Any]]:

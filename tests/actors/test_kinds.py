@@ -82,6 +82,7 @@ def test_the_loggers_keep_their_names_which_the_metadata_log_stores() -> None:
         "node",
         "partition",
         "queues",
+        "registry",
         "replica",
         "supervisor",
         "transactions",

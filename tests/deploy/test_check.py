@@ -39,7 +39,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
 def check(cluster: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Check:
     """Checks a node's settings, in which the first match of ``old`` is replaced."""
     # The real function would freeze the objects of the test's own process.
-    monkeypatch.setattr(command, "preload", lambda: None)
+    monkeypatch.setattr(command, "preload", lambda config: None)
 
     def checked(node: int, old: str = "", new: str = "", *flags: object, code: int = 1) -> str:
         text = re.sub(old, new, (cluster.folder / f"node-{node}.toml").read_text(), count=1)

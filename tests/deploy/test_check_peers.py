@@ -35,7 +35,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
 def check(cluster: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Check:
     """Checks a node's settings as on another host: with other ports, and with its data in ``tmp_path``."""
     # The real function would freeze the objects of the test's own process.
-    monkeypatch.setattr(command, "preload", lambda: None)
+    monkeypatch.setattr(command, "preload", lambda config: None)
 
     def checked(node: int, as_id: int = 0, *, code: int = 1) -> str:
         ports = iter(free_ports(2))

@@ -9,6 +9,7 @@ from logeion.wire.acls import Operation
 
 from ...settings.resources import DEAD_LETTER_TOPIC, GROUP_CONFIGS
 from ..admin import configs
+from ..admin.broker_configs import REGISTRY_URL
 from ..core.pace import paced
 from ..core.rights import (
     ALTER,
@@ -138,9 +139,15 @@ def _may_send_dead_letters(call: Call, changes: list[Any]) -> errors.KafkaError 
 
 
 def _configs(operation: Operation, results: str, result: type[apis.Struct]) -> Rule:
-    """The operation on each topic or group, and on the cluster for every other kind of resource."""
+    """The operation on each topic or group, and on the cluster for every other kind of resource.
+
+    Every client may ask a broker for the address of its schema registry, and for nothing else with it.
+    """
 
     def check(call: Call, resource: Any) -> errors.KafkaError | None:
+        reads_broker = (operation, resource.resource_type) == (DESCRIBE_CONFIGS, configs.BROKER)
+        if reads_broker and resource.configuration_keys == [REGISTRY_URL]:
+            return None
         kind = {configs.TOPIC: TOPIC, configs.GROUP: GROUP}.get(resource.resource_type)
         if kind is None:
             return call.rights.denial(operation, CLUSTER)

@@ -23,18 +23,27 @@ from ..core.cluster_view import ClusterView
 from .config_rows import TYPES, ConfigSource, Layer, Row, broker_layers, default_layers
 
 ADMIN_LISTENER = "logeion.admin.listener"
+REGISTRY_URL = "logeion.registry.url"
 BROKER_EPOCH = "logeion.broker.epoch"
 
 
 def broker_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
     """All rows, by name. ``local`` is the address that the client connected to; by default it is the advertised one."""
     mine = cluster.image.brokers.get(cluster.node)
+    registry_url = cluster.config.registry_url(own_endpoint(cluster, local).host)
     rows = [
         Row(
             ADMIN_LISTENER,
             [Layer(ADMIN_LISTENER, mine.admin if mine else "", ConfigSource.STATIC_BROKER)],
             TYPES["string"],
             "where this node's admin HTTP listens, host:port",
+            True,
+        ),
+        Row(
+            REGISTRY_URL,
+            [Layer(REGISTRY_URL, registry_url, ConfigSource.STATIC_BROKER)],
+            TYPES["string"],
+            "the address of this node's schema registry; empty while the registry is off",
             True,
         ),
         Row(

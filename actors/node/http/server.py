@@ -11,7 +11,7 @@ import importlib
 import logging
 import socket
 import ssl
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from ...lanes.bind import bind
@@ -23,21 +23,24 @@ if TYPE_CHECKING:
 
     from logeion.console.access import Guard
 
+    from .connections import HttpConnection
     from .view import NodeView
 
 log: logging.Logger = logging.getLogger(__name__)
 
 
-class AdminPort:
+class HttpPort:
     """Sockets on all ``addresses`` with one port; ``port`` 0 is any free one.
 
-    Raises ``ConfigError`` that names the address and what to do.
+    Raises ``ConfigError`` that names the address, the ``setting`` of the port and what to do.
     """
 
-    def __init__(self, addresses: list[str], port: int, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(
+        self, addresses: list[str], port: int, tls: ssl.SSLContext | None = None, setting: str = "http.port"
+    ) -> None:
         self._tls = tls
         self._acceptor: HttpsAcceptor | None = None
-        self._sockets: list[socket.socket] = bind(addresses, port, setting="http.port")
+        self._sockets: list[socket.socket] = bind(addresses, port, setting=setting)
         self._server: uvicorn.Server | None = None
 
     @property
@@ -50,32 +53,15 @@ class AdminPort:
         """``host:port`` of each socket."""
         return [show_address(*bound.getsockname()[:2]) for bound in self._sockets]
 
-    def when_asked(self, loop: asyncio.AbstractEventLoop, serve: Callable[[], None]) -> None:
-        """Call ``serve`` at the first connection."""
-
-        def asked() -> None:
-            for bound in self._sockets:
-                loop.remove_reader(bound)
-            serve()
-
-        for bound in self._sockets:
-            loop.add_reader(bound, asked)
-
-    async def serve(self, node: NodeView, guard: Guard) -> None:
+    async def answer(self, application: Callable[..., Awaitable[None]], connection: type[HttpConnection]) -> None:
         """Answer requests from now on, in the running loop."""
-        # A thread does the imports, so that Node's heartbeats go on.
-        for module in (f"{__package__}.connections", f"{__package__}.routes"):
-            await asyncio.to_thread(importlib.import_module, module)
         import uvicorn
 
-        from logeion.console.prefix import under
-
-        from .connections import CONNECTIONS_MAX, IDLE_S, HttpConnection
-        from .routes import application
+        from .connections import CONNECTIONS_MAX, IDLE_S
 
         config = uvicorn.Config(
-            under(node.config.http.prefix, application(node, guard)),
-            http=HttpConnection,
+            application,
+            http=connection,
             ws="none",
             loop="none",
             lifespan="off",
@@ -94,7 +80,7 @@ class AdminPort:
         await server.startup(sockets=self._sockets if self._tls is None else [])
         if self._tls is not None:
             state = server.server_state
-            self._acceptor = HttpsAcceptor(self._sockets, self._tls, lambda: HttpConnection(config, state, {}))
+            self._acceptor = HttpsAcceptor(self._sockets, self._tls, lambda: connection(config, state, {}))
 
     def close(self) -> None:
         """End all connections and give the sockets back."""
@@ -107,3 +93,30 @@ class AdminPort:
                 connection.shutdown()
         for bound in self._sockets:
             bound.close()
+
+
+class AdminPort(HttpPort):
+    """The port of the admin HTTP."""
+
+    def when_asked(self, loop: asyncio.AbstractEventLoop, serve: Callable[[], None]) -> None:
+        """Call ``serve`` at the first connection."""
+
+        def asked() -> None:
+            for bound in self._sockets:
+                loop.remove_reader(bound)
+            serve()
+
+        for bound in self._sockets:
+            loop.add_reader(bound, asked)
+
+    async def serve(self, node: NodeView, guard: Guard) -> None:
+        """Answer requests from now on, in the running loop."""
+        # A thread does the imports, so that Node's heartbeats go on.
+        for module in (f"{__package__}.connections", f"{__package__}.routes"):
+            await asyncio.to_thread(importlib.import_module, module)
+        from logeion.console.prefix import under
+
+        from .connections import HttpConnection
+        from .routes import application
+
+        await self.answer(under(node.config.http.prefix, application(node, guard)), HttpConnection)

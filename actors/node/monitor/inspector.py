@@ -57,6 +57,10 @@ class Inspector:
         """A process has reported its state, or its lane has closed."""
         self._states[process] = state
 
+    def is_running(self, process: str) -> bool:
+        """Whether this process has reported that it serves."""
+        return self._states.get(process) == "running"
+
     def stopping(self, effect: Stop) -> None:
         """The machine has an actor ended. Only a hung actor is ended without being marked as stopping."""
         if effect.force and not self.is_stopping(effect.actor):

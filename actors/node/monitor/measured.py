@@ -30,7 +30,7 @@ MEMORY_S = 60.0
 IDLE_S = 0.5
 # These kinds of actors have samples from the start. Prometheus sees no increase in a series' first sample.
 # A Node does not outlive its own failure, nor that of the Supervisor.
-COUNTED = [kind for kind in KINDS if kind not in ("supervisor", "node")]
+COUNTED = [name for name, kind in KINDS.items() if name not in ("supervisor", "node") and not kind.optional]
 _TRAFFIC = {
     "messagesin": ("records_in", "records that clients have produced"),
     "bytesin": ("bytes_in", "bytes that clients have produced"),

@@ -25,6 +25,9 @@ from logeion.cli.kit.paths import UserPath
 @click.option(
     "--admin-port", type=click.IntRange(0, 65535), help="Admin HTTP port; 0 is any free port.  [default: 9644]"
 )
+@click.option(
+    "--registry-port", type=click.IntRange(0, 65535), help="Run the schema registry at this port, such as 8081."
+)
 @click.option("--bind", "bind", multiple=True, metavar="ADDR", help="Address to listen on.  [default: 127.0.0.1, ::1]")
 @click.option(
     "--advertise", metavar="HOST[:PORT]", help="Address that clients are told.  [default: the one they connect to]"
@@ -46,6 +49,7 @@ def up(
     nodes: int,
     port: int | None,
     admin_port: int | None,
+    registry_port: int | None,
     bind: tuple[str, ...],
     advertise: str | None,
     data: Path | None,
@@ -63,6 +67,7 @@ def up(
     options = Options(
         port=port,
         admin_port=admin_port,
+        registry_port=registry_port,
         bind=list(bind) or None,
         advertise=advertise,
         data=data,
@@ -96,6 +101,7 @@ def announce(nodes: list[dict[str, Any]], took: float, directory: Path, again: s
     click.echo()
     lines = (
         ("Kafka", ", ".join([kafka[0], *more]), "any Kafka client, unmodified"),
+        *([("Schemas", nodes[0]["registry"], "the schema registry")] if nodes[0].get("registry") else []),
         ("Console", with_token(nodes[0]["console"], nodes[0]["token_file"]), ""),
         ("Data", str(directory), ""),
     )

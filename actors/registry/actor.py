@@ -1,0 +1,118 @@
+"""Registry: the process that serves the schema registry's REST API on a node that has ``registry.port``."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from functools import partial
+from pathlib import Path
+
+from logeion.wire.errors import InvalidRequestError, LogeionError, RequestTimedOutError
+
+from .. import messages as m
+from ..gateway.core.cluster_view import ClusterView
+from ..lanes.kept_lane import raise_errors
+from ..lanes.lane import Lane, LaneError, socket_path
+from ..lanes.metadata_lane import MetadataLane
+from ..lanes.stream import Frame
+from ..lanes.tls import registry_context
+from ..node.http.server import HttpPort
+from ..runtime.shell import Shell
+from . import rest
+from .checkers import Checkers
+from .logins import Logins
+from .registry import Registry
+from .replica import Replica
+from .store import Store
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# The longest pause between two attempts to dial the Controller.
+CONTROLLER_S = 0.05
+
+
+class RegistryShell(Shell):
+    """Follows the metadata log as a Gateway does, keeps a copy of the schemas, and answers HTTP and other actors."""
+
+    async def start(self) -> None:
+        """Bind the port, and serve once the users, the ACLs and the leader of ``_schemas`` are known."""
+        spec, config = self.spec, self.config
+        assert config.registry.port is not None
+        tls = registry_context(config) if config.registry_cert_file() else None
+        self._port = HttpPort(config.registry_bind(), config.registry.port, tls, "registry.port")
+        cluster = self._cluster = ClusterView(spec.node, config, Path(spec.data_dir), self.loop, self.system)
+        self.checkers: Checkers = Checkers(f"{spec.title} checker")
+        self.registry: Registry = Registry(Replica(cluster), self.checkers)
+        self._answers: set[asyncio.Task[None]] = set()
+        self._follow_metadata()
+        while not await cluster.confirmation.catch_up():
+            log.warning("waiting for the leader of the metadata quorum, which knows the newest users and ACLs")
+        self.system.listen(socket_path(spec.run_dir, m.REGISTRY), self._on_lane)
+        await self._port.answer(rest.Rest(config, self.registry, Logins(cluster)), rest.RestConnection)
+        log.info("listening on %s", ", ".join(self._port.addresses))
+
+    async def stop(self) -> None:
+        """Close the port. All that was answered is in the log, and the checkers end with their input."""
+        self._port.close()
+
+    # Metadata
+
+    def _follow_metadata(self) -> None:
+        cluster = self._cluster
+        self._metadata = MetadataLane(
+            self.loop,
+            partial(self.system.dial, socket_path(self.spec.run_dir, "controller")),
+            image=lambda: cluster.image,
+            applied=lambda: cluster.applied,
+            take=self._apply,
+            on_open=cluster.controller_connected,
+            on_closed=partial(cluster.controller_connected, None),
+            longest_s=CONTROLLER_S,
+        )
+
+    def _apply(self, message: m.Committed) -> None:
+        self._cluster.apply(message.offset, message.next_offset, message.records, message.snapshot)
+        self.registry.replica.follow()
+        self._cluster.changed()
+
+    # Other actors
+
+    def _on_lane(self, lane: Lane) -> None:
+        lane.on_message = self._on_message
+
+    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        task = self.loop.create_task(self._reply(lane, request, message))
+        self._answers.add(task)
+        task.add_done_callback(self._answers.discard)
+        task.add_done_callback(raise_errors)
+
+    async def _reply(self, lane: Lane, request: int, message: m.AnyMessage) -> None:
+        try:
+            answer = await self._answer(message)
+        except (LaneError, LogeionError) as error:
+            answer = m.Refused(code=RequestTimedOutError.code, reason=str(error))
+        lane.reply(request, answer)
+
+    async def _answer(self, message: m.AnyMessage) -> m.Message:
+        replica = self.registry.replica
+        match message:
+            case m.ReadSchemas():
+                return await replica.writer(message.topic_id, message.epoch).page(message.offset)
+            case m.ChangeSchemas():
+                return await replica.writer(message.topic_id, message.epoch).ask(message.change)
+            case m.FindSchema():
+                identity = message.guid.lower() or message.id
+                if message.fresh or not replica.store.having(identity):
+                    await replica.refresh()
+                return _found(replica.store, identity)
+            case m.AskRegistry():
+                status, body = await rest.get(self.registry, message.path)
+                return m.RegistryAnswered(status=status, body=body)
+        return m.Refused(code=InvalidRequestError.code, reason=f"a registry does not answer {type(message).__name__}")
+
+
+def _found(store: Store, identity: int | str) -> m.SchemaFound:
+    if not (versions := store.having(identity)):
+        return m.SchemaFound()
+    version, subjects = versions[-1], sorted({version.subject for version in versions if not version.deleted})
+    return m.SchemaFound(id=version.id, guid=version.guid, subjects=subjects, sources=store.sources(version.content))

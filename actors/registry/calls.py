@@ -1,0 +1,153 @@
+"""One request of the REST API: its parts, checked, and the rights of its client. All raise ``RegistryError``. Pure.
+
+Kafka's ACLs know no subjects. So a subject has the rights of its topic: ``orders-value`` and ``orders-key`` those of
+``orders``, and any other subject those of a topic of its own name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+import msgspec
+
+from logeion.schemas import FORMATS, SchemaError
+from logeion.schemas.errors import shortened
+from logeion.schemas.limits import REFERENCES_MAX, SCHEMA_BYTES_MAX, check_size
+from logeion.wire.acls import Operation
+
+from ..gateway.core.rights import CLUSTER, DESCRIBE, EVERYTHING, TOPIC, Rights
+from .errors import Code, RegistryError
+from .records import ID_MAX, Content, SchemaFields
+from .store import CONTEXT, LATEST
+
+T = TypeVar("T")
+
+NAME_MAX = 1_000
+# The bytes of a schema's metadata and rules.
+EXTRAS_MAX = 65_536
+DEFAULT_CONTEXT = ":.:"
+
+
+@dataclass
+class Call:
+    """``names`` are the variable segments of the path."""
+
+    query: dict[str, str]
+    rights: Rights = EVERYTHING
+    body: bytes = b""
+    names: dict[str, str] = field(default_factory=dict)
+
+    # Path and query
+
+    def flag(self, name: str) -> bool:
+        """Python's client writes True and False with a capital."""
+        return self.query.get(name, "").lower() == "true"
+
+    def page(self, items: Sequence[T], most: int = ID_MAX) -> list[T]:
+        """The part that ``offset`` and ``limit`` ask for. A negative limit is none."""
+        offset, limit = (
+            _integer(self.query.get(name, default)) for name, default in (("offset", "0"), ("limit", "-1"))
+        )
+        if offset is None or limit is None or offset < 0:
+            raise RegistryError(Code.BAD_REQUEST, "offset and limit must be whole numbers, and offset not negative")
+        return list(items[offset : offset + (most if limit < 0 else min(limit, most))])
+
+    @property
+    def subject(self) -> str:
+        return self.names["subject"].removeprefix(DEFAULT_CONTEXT)
+
+    @property
+    def scope(self) -> str | None:
+        """The subject of a config or a mode; None for all subjects."""
+        return (self.subject or None) if "subject" in self.names else None
+
+    @property
+    def version(self) -> int:
+        text = self.names["version"]
+        number = LATEST if text.lower() == "latest" else _integer(text)
+        if number is None or not (number == LATEST or number > 0):
+            message = f"'{shortened(text)}' is no version: give a number from 1 to {ID_MAX}, or latest"
+            raise RegistryError(Code.BAD_VERSION, message)
+        return number
+
+    @property
+    def identity(self) -> int | str:
+        """The id or the GUID in the path."""
+        if "guid" in self.names:
+            return self.names["guid"].lower()
+        number = _integer(self.names["id"])
+        if number is None:
+            raise RegistryError(Code.NO_SCHEMA, f"'{shortened(self.names['id'])}' is no schema's id")
+        return number
+
+    # The body
+
+    def json(self, kind: type[T], code: Code) -> T:
+        """The body. ``code`` is for JSON of the wrong shape."""
+        try:
+            return msgspec.json.decode(self.body, type=kind)
+        except msgspec.ValidationError as error:
+            raise RegistryError(code, f"the request's body does not fit: {shortened(str(error), 300)}") from None
+        except (ValueError, RecursionError) as error:
+            raise RegistryError(Code.BAD_REQUEST, f"the request's body is not JSON: {error}") from None
+
+    def schema(self) -> tuple[SchemaFields, Content]:
+        """The body with a schema. The client must be allowed to read what the schema refers to."""
+        fields = self.json(SchemaFields, Code.BAD_SCHEMA)
+        try:
+            check_size(fields.schema)
+            content = fields.content()
+        except (SchemaError, RecursionError):
+            message = f"a schema may have {SCHEMA_BYTES_MAX:,} bytes; move parts of it into schemas that it refers to"
+            raise RegistryError(Code.TOO_LARGE, message) from None
+        if content.type not in FORMATS:
+            message = f"'{shortened(content.type)}' is no schemaType: use one of {', '.join(FORMATS)}"
+            raise RegistryError(Code.BAD_SCHEMA, message)
+        if len(content.references) > REFERENCES_MAX or len(content.metadata + content.rules) > EXTRAS_MAX:
+            message = f"a schema may have {REFERENCES_MAX} references, and {EXTRAS_MAX:,} bytes of metadata and rules"
+            raise RegistryError(Code.TOO_LARGE, message)
+        if len({reference.name for reference in content.references}) < len(content.references):
+            raise RegistryError(Code.BAD_SCHEMA, "two references have the same name")
+        for reference in content.references:
+            if max(len(reference.name), len(reference.subject)) > NAME_MAX or not LATEST <= reference.version <= ID_MAX:
+                message = f"the reference '{shortened(reference.name)}' has too long a name, or no valid version"
+                raise RegistryError(Code.BAD_SCHEMA, message)
+            self.need(DESCRIBE, reference.subject)
+        return fields, content
+
+    # Rights
+
+    def sees(self, subject: str) -> bool:
+        """Whether the client may read this subject."""
+        return self.rights.access is None or self.rights.allows(DESCRIBE, TOPIC, topic_of(subject))
+
+    def need(self, operation: Operation, subject: str | None) -> None:
+        """Check the right on the subject; for None on the cluster."""
+        if subject is None:
+            denial, what = self.rights.denial(operation, CLUSTER), ""
+        else:
+            denial = self.rights.denial(operation, TOPIC, topic_of(subject))
+            what = f": subject '{shortened(subject)}' has the rights of topic '{shortened(topic_of(subject))}'"
+        if denial is not None:
+            raise RegistryError(Code.NO_RIGHT, f"{denial}{what}")
+
+
+def topic_of(subject: str) -> str:
+    """The name under which the ACLs know this subject."""
+    topic, _, part = subject.rpartition("-")
+    return topic if topic and part in ("key", "value") else subject
+
+
+def check_subject(subject: str) -> None:
+    """Refuse a name that no new record may have."""
+    if subject.startswith(CONTEXT):
+        raise RegistryError(Code.BAD_SUBJECT, "this registry has only the default context: leave out the context")
+    if not 0 < len(subject) <= NAME_MAX or not subject.isprintable():
+        raise RegistryError(Code.BAD_SUBJECT, f"a subject has 1 to {NAME_MAX} characters, all of them printable")
+
+
+def _integer(text: str) -> int | None:
+    digits = text.removeprefix("-")
+    return int(text) if digits.isascii() and digits.isdigit() and len(digits) <= 10 and int(digits) <= ID_MAX else None

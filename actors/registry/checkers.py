@@ -1,0 +1,140 @@
+"""The registry's checkers: child processes that parse and compare, so that a monstrous schema holds up nothing else.
+
+A checker starts when a job needs it, and ends after some minutes without one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import pickle
+import signal
+import socket
+import subprocess
+import sys
+from typing import Protocol, TypeVar
+
+from logeion.schemas import SchemaError, SchemaLimitError
+
+from . import checker
+from .errors import Code, RegistryError
+
+log: logging.Logger = logging.getLogger(__name__)
+
+T_co = TypeVar("T_co", covariant=True)
+
+# Two, so that one long job leaves a checker to the others.
+CHECKERS = 2
+# How long a job may take with its wait for a checker, however little CPU it gets.
+JOB_S = 30.0
+IDLE_S = 300.0
+
+
+class Job(Protocol[T_co]):
+    """One of ``jobs.py``."""
+
+    def run(self) -> T_co: ...
+
+
+class _Checker:
+    def __init__(self, title: str) -> None:
+        self._socket, theirs = socket.socketpair()
+        self._socket.setblocking(False)
+        self.idle: asyncio.TimerHandle | None = None
+        # The child finds the modules where this process has found them, and not in the working directory.
+        environment = os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
+        command = [sys.executable, "-P", "-m", checker.__name__, title]
+        try:
+            # A group of its own, so that a kill reaches the compiler that it may have started.
+            self.process = subprocess.Popen(command, stdin=theirs, stdout=theirs, env=environment, process_group=0)
+        except OSError:
+            self._socket.close()
+            raise
+        finally:
+            theirs.close()
+
+    async def ask(self, job: object) -> object:
+        """Raises ``ConnectionError`` if the process ends."""
+        await asyncio.get_running_loop().sock_sendall(self._socket, checker.frame(job))
+        return pickle.loads(await self._read(int.from_bytes(await self._read(4))))
+
+    async def _read(self, size: int) -> bytearray:
+        data = bytearray()
+        while len(data) < size:
+            more = await asyncio.get_running_loop().sock_recv(self._socket, min(size - len(data), 1 << 20))
+            if not more:
+                raise ConnectionResetError("the checker has ended")
+            data += more
+        return data
+
+    def kill(self) -> None:
+        if self.process.returncode is None:
+            with contextlib.suppress(OSError):
+                os.killpg(self.process.pid, signal.SIGKILL)
+        self._socket.close()
+
+
+class Checkers:
+    """``title`` names the processes, for people who list processes."""
+
+    def __init__(self, title: str) -> None:
+        self._title = title
+        self._turns = asyncio.Semaphore(CHECKERS)
+        self._idle: list[_Checker] = []
+
+    async def run(self, job: Job[T_co]) -> T_co:
+        """The job's result. Raises ``RegistryError``."""
+        try:
+            async with asyncio.timeout(JOB_S), self._turns:
+                result = await self._ask(job)
+        except TimeoutError:
+            raise RegistryError(Code.TIMED_OUT, f"no checker has finished the schema within {JOB_S:.0f} s") from None
+        except OSError as error:
+            raise RegistryError(Code.STORE, f"no process can be started to check the schema: {error}") from error
+        if isinstance(result, SchemaError):
+            raise RegistryError(
+                Code.TOO_LARGE if isinstance(result, SchemaLimitError) else Code.BAD_SCHEMA, str(result)
+            )
+        return result  # type: ignore[return-value]  # the checker has pickled what ``job.run`` returned
+
+    async def _ask(self, job: object) -> object:
+        one = self._take()
+        try:
+            result = await one.ask(job)
+        except ConnectionError:
+            raise _ended(await self._end(one)) from None
+        except BaseException:
+            self._end(one)
+            raise
+        one.idle = asyncio.get_running_loop().call_later(IDLE_S, self._retire, one)
+        self._idle.append(one)
+        return result
+
+    def _take(self) -> _Checker:
+        while self._idle:
+            one = self._idle.pop()
+            assert one.idle is not None
+            one.idle.cancel()
+            if one.process.poll() is None:
+                return one
+            one.kill()
+        return _Checker(self._title)
+
+    def _retire(self, one: _Checker) -> None:
+        self._idle.remove(one)
+        self._end(one)
+
+    def _end(self, one: _Checker) -> asyncio.Future[int]:
+        one.kill()
+        return asyncio.get_running_loop().run_in_executor(None, one.process.wait)
+
+
+def _ended(status: int) -> RegistryError:
+    if status == -signal.SIGPROF:
+        return RegistryError(
+            Code.TOO_LARGE, f"the work on the schema takes more than {checker.CPU_S:.0f} s of CPU time; simplify it"
+        )
+    log.warning("a checker has ended with status %d", status)
+    return RegistryError(Code.STORE, f"the process that checked the schema has ended with status {status}")

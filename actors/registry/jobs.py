@@ -1,0 +1,99 @@
+"""The work on schemas that only a checker does, because a limit on its time may have to end it (``checkers.py``).
+
+Each ``run`` raises ``SchemaError``. A list of sources has the schema last, behind all that it refers to.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from logeion.schemas import InvalidSchemaError, Schema, incompatibilities, parse
+from logeion.schemas.limits import check_size
+
+from ..messages import SchemaSource
+
+# A checker forgets its parsed schemas when their texts have more characters than this.
+PARSED_SIZE_MAX = 2 * 1024 * 1024
+
+
+class _Parsed:
+    """The schemas that this process has parsed. Protobuf's compiler takes a tenth of a second for each."""
+
+    def __init__(self) -> None:
+        self._known: dict[object, Schema] = {}
+        self._size = 0
+
+    def of(self, sources: list[SchemaSource], *, stored: bool = True) -> Schema:
+        """``stored`` False holds the last source to the rules for new schemas."""
+        if self._size > PARSED_SIZE_MAX:
+            self._known, self._size = {}, 0
+        schemas: list[Schema] = []
+        for source in sources:
+            references = {name: schemas[place] for name, place in source.references}
+            schemas.append(self._one(source, references, stored or source is not sources[-1]))
+        return schemas[-1]
+
+    def _one(self, source: SchemaSource, references: dict[str, Schema], stored: bool) -> Schema:
+        rest = (source.type, *references.items())
+        schema = self._known.get((source.text, stored, rest))
+        if schema is None:
+            schema = parse(source.type, source.text, references, stored=stored)
+            self._known[source.text, stored, rest] = self._known[schema.text, True, rest] = schema
+            self._size += len(source.text) + len(schema.text)
+        return schema
+
+
+parsed: _Parsed = _Parsed()
+
+
+class Printed(NamedTuple):
+    """A schema's text in two spellings. With a ``flaw`` the schema may exist already, but is not taken as a new one."""
+
+    text: str
+    normalized: str
+    flaw: str
+
+
+@dataclass
+class Print:
+    """Parse a schema, and print it."""
+
+    sources: list[SchemaSource]
+
+    def run(self) -> Printed:
+        try:
+            schema, flaw = parsed.of(self.sources, stored=False), ""
+        except InvalidSchemaError as error:
+            schema, flaw = parsed.of(self.sources), str(error)
+        check_size(schema.text)
+        return Printed(schema.text, schema.normalized(), flaw)
+
+
+@dataclass
+class Serialize:
+    """The schema as ``?format=serialized`` asks for it."""
+
+    sources: list[SchemaSource]
+
+    def run(self) -> str:
+        return parsed.of(self.sources).serialized()
+
+
+@dataclass
+class Compare:
+    """Why the ``new`` schema may not follow the version of this ``number``, whose schema is ``old``."""
+
+    level: str
+    lenient: bool
+    new: list[SchemaSource]
+    number: int
+    old: list[SchemaSource]
+
+    def run(self) -> list[str]:
+        new = parsed.of(self.new)
+        try:
+            old = parsed.of(self.old)
+        except InvalidSchemaError as error:
+            return [f"Version {self.number} cannot be parsed: {error}. Delete that version, or set the level NONE."]
+        return list(map(str, incompatibilities(self.level, new, [(self.number, old)], lenient=self.lenient)))

@@ -1,0 +1,86 @@
+"""Who a client of the REST API is. It proves itself as it would at a Kafka listener of this node.
+
+Basic stands for PLAIN and SCRAM, Bearer for OAUTHBEARER. Without either, a client's certificate names the user.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import logging
+
+from logeion.wire.errors import SaslAuthenticationFailedError
+from logeion.wire.sasl import OAUTHBEARER
+
+from ..gateway.core.cluster_view import ClusterView
+from ..gateway.core.log_limit import LogLimit
+from ..gateway.core.rights import Rights
+from ..gateway.port.identities import Identities
+from ..gateway.port.sasl_session import REFUSAL_DELAY_S
+from ..gateway.port.subjects import subject_of, user_of
+from ..settings.listeners import ANONYMOUS
+from .errors import Code, RegistryError
+
+log: logging.Logger = logging.getLogger(__name__)
+
+
+class Logins:
+    """The constructor raises ``ConfigError``."""
+
+    def __init__(self, cluster: ClusterView) -> None:
+        config = cluster.config
+        self._cluster = cluster
+        self._identities = Identities(config)
+        self._log_limit = LogLimit(cluster.loop.time)
+        with_sasl = [listener for listener in config.listeners.all() if listener.uses_sasl]
+        offered = {mechanism for listener in with_sasl for mechanism in self._identities.mechanisms(listener)}
+        self._schemes = sorted({"Bearer" if mechanism == OAUTHBEARER else "Basic" for mechanism in offered})
+
+    @property
+    def challenge(self) -> str:
+        """The header WWW-Authenticate."""
+        return ", ".join(f'{scheme} realm="logeion"' for scheme in self._schemes)
+
+    async def rights(self, authorization: str, certificate: bytes | None, host: str) -> Rights:
+        """The rights of the client with this header and this certificate. Raises ``RegistryError``."""
+        try:
+            user = await self._user(authorization, certificate)
+        except SaslAuthenticationFailedError as error:
+            if self._log_limit.due(host, "login"):
+                log.warning("a client at %s is refused: %s", host, error)
+            await asyncio.sleep(REFUSAL_DELAY_S)
+            raise RegistryError(Code.NO_LOGIN, "authentication failed: the credentials are not valid") from None
+        except ConnectionError as error:
+            raise RegistryError(Code.TIMED_OUT, str(error)) from None
+        if not user and self._cluster.config.registry_needs_login():
+            ways = " or ".join(f"Authorization: {scheme}" for scheme in self._schemes) or "a certificate"
+            raise RegistryError(Code.NO_LOGIN, f"this registry needs a user of the cluster: send {ways}")
+        return Rights(self._cluster.access, f"User:{user}" if user else ANONYMOUS, host)
+
+    async def _user(self, authorization: str, certificate: bytes | None) -> str:
+        """The user's name; empty if the client has shown nothing that this node checks."""
+        scheme, _, secret = authorization.partition(" ")
+        identities, scheme = self._identities, scheme.capitalize()
+        if scheme == "Basic" and scheme in self._schemes:
+            return await self._by_password(secret)
+        if scheme == "Bearer" and identities.tokens is not None:
+            return (await identities.tokens.check(secret.strip(), identities.first_thread)).user
+        if certificate is None:
+            return ""
+        try:
+            subject = await self._cluster.loop.run_in_executor(identities.first_thread, subject_of, certificate)
+        except ValueError as error:
+            raise SaslAuthenticationFailedError(f"the certificate's subject cannot be read: {error}") from error
+        if not (user := user_of(identities.rules, subject)):
+            raise SaslAuthenticationFailedError(f"tls.principal_rules give no user for the certificate: {subject!r}")
+        return user
+
+    async def _by_password(self, secret: str) -> str:
+        try:
+            user, _, password = base64.b64decode(secret.strip(), validate=True).decode().partition(":")
+        except ValueError:
+            raise SaslAuthenticationFailedError("the header is not USER:PASSWORD in base64") from None
+        account = self._identities.passwords.account(self._cluster.image, user)
+        if not await self._cluster.loop.run_in_executor(self._identities.first_thread, account.accepts, password):
+            raise SaslAuthenticationFailedError(f"the user {user[:80]!r} is unknown or the password is wrong")
+        return user

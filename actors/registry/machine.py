@@ -1,0 +1,234 @@
+"""What the writer decides: the records of each change, and its answer. Pure.
+
+The store changes only when these records are read back from the log. The machine never parses a schema. The node that
+was asked has parsed and compared it, and ``Basis`` tells against what.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple, assert_never
+
+import msgspec
+
+from logeion.schemas import versions_to_compare
+
+from . import changes
+from .changes import Basis, Change
+from .errors import Code, RegistryError
+from .records import CONFIG, DELETE_SUBJECT, HIGHEST_ID, ID_MAX, MODE, Content, Key, Record, Version
+from .store import IMPORT, LATEST, LEVEL, POLICY, READWRITE, Store
+
+# An error names so many ids at most.
+NAMED_MAX = 10
+
+
+class Decision(NamedTuple):
+    """The records to append as one batch, and the answer once they are committed."""
+
+    records: list[Record]
+    result: Any
+
+
+def decide(store: Store, change: Change, size_max: int) -> Decision:
+    """Raises ``RegistryError``. ``size_max`` limits the characters of all versions."""
+    match change:
+        case changes.Register():
+            return _register(store, change, size_max)
+        case changes.Import():
+            return _import(store, change, size_max)
+        case changes.DeleteVersion():
+            return _delete_version(store, change)
+        case changes.DeleteSubject():
+            return _delete_subject(store, change)
+        case changes.SetConfig():
+            _check_writable(store, change.subject)
+            fields = {"subject": change.subject, **store.configs.get(change.subject, {}), **change.fields}
+            return Decision([Key(CONFIG, change.subject).record(fields)], None)
+        case changes.DeleteConfig():
+            _check_writable(store, change.subject)
+            return _reset(store, Key(CONFIG, change.subject), store.configs, store.config(change.subject))
+        case changes.SetMode():
+            return _set_mode(store, change)
+        case changes.DeleteMode():
+            return _reset(store, Key(MODE, change.subject), store.modes, {"mode": store.mode(change.subject)})
+        case _:
+            assert_never(change)
+
+
+# Registering
+
+
+def compared(store: Store, subject: str) -> list[Version]:
+    """The versions with which the subject's next version must be compatible, newest first."""
+    return list(versions_to_compare(store.config(subject)[LEVEL], store.versions(subject)))[::-1]
+
+
+def basis(store: Store, subject: str, content: Content) -> Basis:
+    """Raises ``RegistryError`` if a reference leads to no live version."""
+    config = store.config(subject)
+    referred = [store.referred(reference, deleted=False).id for reference in content.references]
+    return Basis(
+        str(config[LEVEL]), str(config.get(POLICY, "")), [old.id for old in compared(store, subject)], referred
+    )
+
+
+def check_registering(store: Store, subject: str) -> None:
+    """Raises ``RegistryError`` unless the mode lets the registry choose an id."""
+    _check_writable(store, subject)
+    if store.mode(subject) == IMPORT:
+        raise RegistryError(
+            Code.NOT_PERMITTED, f"subject {subject!r} is in the mode IMPORT: give the schema's id, or set READWRITE"
+        )
+
+
+def _register(store: Store, change: changes.Register, size_max: int) -> Decision:
+    subject, content = change.subject, change.content
+    if (known := store.find(subject, content)) is not None:
+        return _registered(known, [])
+    check_registering(store, subject)
+    if basis(store, subject, content) != change.basis:
+        raise RegistryError(Code.OUTDATED, f"subject {subject!r} has changed")
+    number = _next_number(store, subject)
+    if change.version not in (0, number):
+        raise RegistryError(
+            Code.BAD_SCHEMA, f"the next version of subject {subject!r} is {number}; only the mode IMPORT takes another"
+        )
+    if same := store.having(content):
+        first = min(same, key=lambda version: version.id)
+        return _add(store, Version(subject, number, first.id, first.guid, content), size_max)
+    return _add(store, Version(subject, number, store.highest_id + 1, content.guid(), content), size_max)
+
+
+def _import(store: Store, change: changes.Import, size_max: int) -> Decision:
+    subject, content = change.subject, change.content
+    same_id = store.having(change.id)
+    if any(other.content != content for other in same_id):
+        raise RegistryError(Code.NOT_PERMITTED, f"the id {change.id} belongs to another schema")
+    for known in same_id:
+        if known.subject == subject and change.version in (0, known.number) and not known.deleted:
+            return _registered(known, [])
+    if store.mode(subject) != IMPORT:
+        raise RegistryError(
+            Code.NOT_PERMITTED, f"only the mode IMPORT takes an id, and subject {subject!r} is in {store.mode(subject)}"
+        )
+    number = change.version or _next_number(store, subject)
+    before = store.subjects.get(subject, {}).get(number)
+    if before is not None and before.id != change.id:
+        raise RegistryError(Code.NOT_PERMITTED, f"{before} exists, with the id {before.id}")
+    guid = same_id[0].guid if same_id else change.guid or content.guid()
+    return _add(store, Version(subject, number, change.id, guid, content), size_max)
+
+
+def _next_number(store: Store, subject: str) -> int:
+    return max(store.subjects.get(subject, ()), default=0) + 1
+
+
+def _add(store: Store, version: Version, size_max: int) -> Decision:
+    if max(version.id, version.number) > ID_MAX:
+        raise RegistryError(Code.NOT_PERMITTED, f"no id and no version may be above {ID_MAX}")
+    if any(other.content != version.content for other in store.having(version.guid)):
+        raise RegistryError(Code.BAD_SCHEMA, f"another schema has the GUID {version.guid}: change this schema's text")
+    if store.size + version.content.size > size_max:
+        raise RegistryError(
+            Code.TOO_LARGE,
+            f"the registry is full at {size_max} characters: raise registry.max_size, or delete versions permanently",
+        )
+    return _registered(version, [version.record()])
+
+
+def _registered(version: Version, records: list[Record]) -> Decision:
+    return Decision(records, {"version": version.number, "id": version.id, "guid": version.guid})
+
+
+# Deleting
+
+
+def _delete_version(store: Store, change: changes.DeleteVersion) -> Decision:
+    subject = change.subject
+    _check_writable(store, subject)
+    version = store.version(subject, change.version, deleted=change.permanent or change.version != LATEST)
+    if change.permanent and not version.deleted:
+        raise RegistryError(Code.VERSION_NOT_DELETED, f"{version} needs a soft delete before the permanent one")
+    if change.permanent:
+        return Decision(_purge(store, [version]), version.number)
+    if version.deleted:
+        raise RegistryError(Code.VERSION_DELETED, f"{version} is soft-deleted; ?permanent=true removes it for good")
+    _check_unreferenced(store, [version])
+    records = [msgspec.structs.replace(version, deleted=True).record()]
+    if store.versions(subject) == [version]:
+        records += _without_settings(store, subject)
+    return Decision(records, version.number)
+
+
+def _delete_subject(store: Store, change: changes.DeleteSubject) -> Decision:
+    subject, key = change.subject, Key(DELETE_SUBJECT, change.subject)
+    _check_writable(store, subject)
+    every, live = store.existing(subject, deleted=True), store.versions(subject)
+    if change.permanent and live:
+        raise RegistryError(
+            Code.SUBJECT_NOT_DELETED, f"subject {subject!r} needs a soft delete before the permanent one"
+        )
+    if change.permanent:
+        return Decision(_purge(store, every) + store.tombstones(key), [version.number for version in every])
+    if not live:
+        raise RegistryError(
+            Code.SUBJECT_DELETED, f"subject {subject!r} is soft-deleted; ?permanent=true removes it for good"
+        )
+    _check_unreferenced(store, live)
+    # Compaction keeps only the last record with this key. So that record must also cover the earlier deletes.
+    records = [key.record({"subject": subject, "version": every[-1].number}), *_without_settings(store, subject)]
+    return Decision(records, [version.number for version in live])
+
+
+def _purge(store: Store, versions: list[Version]) -> list[Record]:
+    _check_unreferenced(store, versions)
+    return note_highest_id(store) + [record for version in versions for record in store.tombstones(version.key)]
+
+
+def note_highest_id(store: Store) -> list[Record]:
+    """The record that keeps all ids so far from being given again, if the log lacks that record."""
+    return [HIGHEST_ID.record({"id": store.highest_id})] if store.highest_id > store.noted_id else []
+
+
+def _check_unreferenced(store: Store, versions: list[Version]) -> None:
+    """A soft-deleted schema is still read by its id. So only such a schema's permanent delete frees its references."""
+    leaving = set(versions)
+    for version in versions:
+        others = [other for other in store.referrers(version) if other not in leaving]
+        if ids := sorted({other.id for other in others if version.deleted or not other.deleted}):
+            how = "permanently " if version.deleted else ""
+            raise RegistryError(
+                Code.REFERENCED,
+                f"the schemas with the ids {ids[:NAMED_MAX]} refer to {version}: {how}delete them first",
+            )
+
+
+def _without_settings(store: Store, subject: str) -> list[Record]:
+    """A subject's config and mode end with its last live version."""
+    keys = [Key(keytype, subject) for keytype, own in ((CONFIG, store.configs), (MODE, store.modes)) if subject in own]
+    return [record for key in keys for record in store.tombstones(key)]
+
+
+# Configs and modes
+
+
+def _check_writable(store: Store, subject: str | None) -> None:
+    if (mode := store.mode(subject)) not in (READWRITE, IMPORT):
+        what = "the registry" if subject is None else f"subject {subject!r}"
+        raise RegistryError(Code.NOT_PERMITTED, f"{what} is in the mode {mode}: set the mode READWRITE first")
+
+
+def _set_mode(store: Store, change: changes.SetMode) -> Decision:
+    subject = change.subject
+    enters_import = change.mode == IMPORT and store.mode(subject) != IMPORT
+    if enters_import and not change.force and any(map(store.versions, [subject] if subject else store.subjects)):
+        raise RegistryError(
+            Code.NOT_PERMITTED, "the mode IMPORT needs ?force=true while there are live versions that it applies to"
+        )
+    return Decision([Key(MODE, subject).record({"subject": subject, "mode": change.mode})], None)
+
+
+def _reset(store: Store, key: Key, own: dict[str | None, Any], before: object) -> Decision:
+    if key.subject is not None and key.subject not in own:
+        raise RegistryError(Code.NO_SUBJECT, f"subject {key.subject!r} has no {key.keytype.lower()} of its own")
+    return Decision(store.tombstones(key), before)

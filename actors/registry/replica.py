@@ -1,0 +1,206 @@
+"""A node's copy of the registry: it follows the leader of ``_schemas``, and passes changes on to the writer."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+import msgspec
+
+from logeion.wire import errors
+
+from .. import messages as m
+from ..gateway.core.cluster_view import ClusterView
+from ..gateway.core.requests import Deadline, ask_through, until_applied
+from ..lanes.kept_lane import raise_errors
+from ..lanes.lane import LaneError, RefusedError
+from ..rules.schemas_topic import SCHEMAS_TOPIC
+from .changes import Change
+from .errors import Code, RegistryError
+from .sessions import Follower, Route, Session, Writer, not_done
+from .store import Store
+
+log: logging.Logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+# How long a request waits for a writer. A failover takes a second or two.
+WRITER_S = 10.0
+# How long a read waits for the writer before the copy answers: at first, and after the writer was missed once.
+FRESH_S, MISSED_S = 3.0, 0.1
+# The pauses between two sessions.
+AGAIN_S, AGAIN_MAX_S = 0.02, 0.5
+CONFIGS: dict[str, str | None] = {
+    "cleanup.policy": "compact",
+    "min.insync.replicas": "2",
+    "unclean.leader.election.enable": "false",
+    "max.message.bytes": str(8 * 1024 * 1024),
+}
+
+
+class Replica:
+    """``store`` is the newest whole copy. It stays in use while the next session loads."""
+
+    def __init__(self, cluster: ClusterView) -> None:
+        self.store: Store = Store()
+        self._cluster = cluster
+        self._is_whole = False
+        # None while there is no topic.
+        self._route: Route | None = None
+        self._task: asyncio.Task[None] | None = None
+        # The session of ``_route``, once it has loaded the log.
+        self._session: Session | None = None
+        self._trouble = f"{SCHEMAS_TOPIC} is being read"
+        self._missed = False
+
+    # Sessions
+
+    def follow(self) -> None:
+        """The metadata has changed: begin a new session if the leader epoch has."""
+        topic = self._cluster.image.topic(SCHEMAS_TOPIC)
+        state = topic and self._cluster.image.partition(topic.topic_id, 0)
+        route = Route(state.topic_id, state.leader, state.leader_epoch) if state else None
+        if route == self._route:
+            return
+        if self._route is not None and (route is None or route.topic_id != self._route.topic_id):
+            log.warning("%s was deleted, and with it all schemas", SCHEMAS_TOPIC)
+            self.store, self._is_whole = Store(), False
+        self.close()
+        self._route = route
+        if route is not None:
+            self._task = self._cluster.loop.create_task(self._keep_session(route))
+            self._task.add_done_callback(raise_errors)
+
+    def close(self) -> None:
+        """End the session."""
+        if self._task is not None:
+            self._task.cancel()
+        self._task = self._session = None
+
+    async def _keep_session(self, route: Route) -> None:
+        cluster, pause_s = self._cluster, AGAIN_S
+        while True:
+            session = Writer(cluster, route) if route.leader == cluster.node else Follower(cluster, route)
+            try:
+                await session.run(self._announcer(session))
+            except (OSError, LaneError, errors.LogeionError) as error:
+                trouble = str(error) or "no answer in time"
+                if pause_s == AGAIN_MAX_S and trouble != self._trouble:
+                    log.warning("the schemas cannot be read: %s", trouble)
+                if pause_s == AGAIN_MAX_S or self._session is session:
+                    self._trouble = trouble
+                if self._session is session:
+                    self._session, pause_s = None, AGAIN_S
+            finally:
+                # Requests that wait for this session's records give up.
+                cluster.changed()
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, AGAIN_MAX_S)
+
+    def _announcer(self, session: Session) -> Callable[[], None]:
+        began = self._cluster.loop.time()
+
+        def loaded() -> None:
+            store = session.store
+            self._session, self.store, self._is_whole = session, store, True
+            took = self._cluster.loop.time() - began
+            log.info("read %d subjects in %.2f s; node %d writes", len(store.subjects), took, session.route.leader)
+            if store.skipped:
+                log.warning("%d records of %s are unreadable or of other contexts", store.skipped, SCHEMAS_TOPIC)
+            self._cluster.changed()
+
+        return loaded
+
+    def writer(self, topic_id: str, epoch: int) -> Writer:
+        """This node's writer, for the request of another registry. Raises ``RefusedError``."""
+        session = self._session
+        if not isinstance(session, Writer) or (session.route.topic_id, session.route.epoch) != (topic_id, epoch):
+            raise not_done(f"the registry of node {self._cluster.node} is not ready to write in leader epoch {epoch}")
+        return session
+
+    async def _current(self, deadline: Deadline) -> Session | None:
+        """The session of the newest leader epoch; None if there is no topic. Raises ``RegistryError``.
+
+        A node that is cut off may follow a writer that was replaced. So the quorum confirms the metadata first.
+        """
+        cluster = self._cluster
+        if not await cluster.confirmation.confirm(deadline.left, began=cluster.loop.time()):
+            raise _no_writer("the metadata quorum has no leader")
+        if not await cluster.wait_until(lambda: self._route is None or self._session is not None, deadline.left):
+            raise _no_writer(self._trouble)
+        return self._session
+
+    # Reading
+
+    async def refresh(self, timeout_s: float = WRITER_S) -> None:
+        """Wait until ``store`` has every change that any node has answered so far. Raises ``RegistryError``."""
+        deadline = Deadline(timeout_s)
+        while (session := await self._current(deadline)) is not None:
+            with contextlib.suppress(RefusedError, TimeoutError):
+                async with asyncio.timeout(deadline.left):
+                    reply = await session.ask(b"")
+                if not reply.error_code and await session.reach(reply.end, deadline.left):
+                    break
+            await self._pause(deadline, f"the writer on node {session.route.leader} does not answer")
+        self._missed = False
+
+    async def read(self, look_up: Callable[[Store], Awaitable[T]]) -> T:
+        """The result of this look-up in the newest store.
+
+        Without a writer the copy answers, unless the look-up raises ``RegistryError``: only the writer can confirm that
+        something does not exist.
+        """
+        try:
+            await self.refresh(MISSED_S if self._missed else FRESH_S)
+        except RegistryError:
+            self._missed = True
+            if self._is_whole:
+                with contextlib.suppress(RegistryError):
+                    return await look_up(self.store)
+            await self.refresh()
+        return await look_up(self.store)
+
+    # Writing
+
+    async def change(self, change: Change) -> Any:
+        """The writer's answer. Raises ``RegistryError``."""
+        deadline, data = Deadline(WRITER_S), msgspec.msgpack.encode(change)
+        while True:
+            session = await self._current(deadline)
+            if session is None:
+                await self._create_topic(deadline)
+                continue
+            try:
+                reply = await session.ask(data)
+            except RefusedError as error:
+                await self._pause(deadline, error.reason)
+                continue
+            if not reply.error_code:
+                return msgspec.json.decode(reply.result)
+            again = reply.error_code == Code.NO_WRITER or (reply.error_code == Code.TIMED_OUT and change.repeatable)
+            if not again or deadline.left < AGAIN_S:
+                raise RegistryError(Code(reply.error_code), reply.reason)
+            await asyncio.sleep(AGAIN_S)
+
+    async def _pause(self, deadline: Deadline, cause: str) -> None:
+        if deadline.left < AGAIN_S:
+            raise _no_writer(cause)
+        await asyncio.sleep(AGAIN_S)
+
+    async def _create_topic(self, deadline: Deadline) -> None:
+        """Only the first change creates the topic. Until then a back-up or another registry's log can take the name."""
+        wanted = m.TopicToCreate(name=SCHEMAS_TOPIC, partitions=1, replication_factor=-1, configs=CONFIGS)
+        try:
+            reply, _ = await ask_through(self._cluster, m.CreateTopics(topics=[wanted]), m.TopicsChanged, deadline)
+            if (result := reply.results[0]).code not in (0, errors.TopicAlreadyExistsError.code):
+                raise errors.for_code(result.code)(result.reason)
+            await until_applied(self._cluster, reply.committed, deadline)
+        except errors.KafkaError as error:
+            raise RegistryError(Code.STORE, f"{SCHEMAS_TOPIC} cannot be created: {error}") from error
+
+
+def _no_writer(cause: str) -> RegistryError:
+    return RegistryError(Code.NO_WRITER, f"the registry has no writer now: {cause}")

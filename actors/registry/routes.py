@@ -1,0 +1,333 @@
+"""The routes of Confluent's REST API, each with the right that it needs. All raise ``RegistryError``."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, NamedTuple
+from urllib.parse import unquote
+
+from logeion.schemas import FORMATS, LEVELS
+from logeion.schemas.errors import shortened
+from logeion.wire.acls import Operation
+
+from ..gateway.core.rights import ALTER_CONFIGS, DELETE, DESCRIBE, WRITE
+from . import changes, machine
+from .calls import DEFAULT_CONTEXT, Call, check_subject
+from .errors import Code, RegistryError
+from .records import ID_MAX, SchemaFields, Version
+from .registry import Registry
+from .store import LATEST, LEVEL, MODES, NORMALIZE, POLICY, Store
+
+# The most schemas in one answer.
+SCHEMAS_MAX = 1_000
+# The fields of a config, with their values.
+CHOICES: dict[str, tuple[object, ...]] = {
+    "compatibility": LEVELS,
+    POLICY: ("STRICT", "LENIENT"),
+    NORMALIZE: (True, False),
+}
+
+Handler = Callable[[Registry, Call], Awaitable[Any]]
+LookUp = Callable[[Registry, Call, Store], Awaitable[Any]]
+
+
+class Bare(NamedTuple):
+    """An answer that is this text, and not a JSON string of it."""
+
+    text: str
+
+
+class Route(NamedTuple):
+    """``need`` is the right on the subject in the path, or on the cluster for a path without a subject."""
+
+    method: str
+    path: str
+    handler: Handler
+    need: Operation | None = None
+
+    def admit(self, call: Call) -> None:
+        """Check the client's right, before the request's body is read."""
+        if self.need is not None:
+            call.need(self.need, call.scope)
+
+
+def reading(look_up: LookUp) -> Handler:
+    """The handler that answers from the newest store."""
+    return lambda registry, call: registry.replica.read(partial(look_up, registry, call))
+
+
+def by_identity(look_up: LookUp) -> Handler:
+    """``reading`` for an id or a GUID. Its schema never changes, so a copy that has it need not ask the writer."""
+
+    def handler(registry: Registry, call: Call) -> Awaitable[Any]:
+        store = registry.replica.store
+        known = any(call.sees(version.subject) for version in store.having(call.identity))
+        return look_up(registry, call, store) if known else reading(look_up)(registry, call)
+
+    return handler
+
+
+async def _text(registry: Registry, call: Call, store: Store, version: Version) -> str:
+    serialized = call.query.get("format", "").lower() == "serialized"
+    return await registry.serialized(store, version) if serialized else version.content.text
+
+
+async def _shown(registry: Registry, call: Call, store: Store, version: Version) -> dict[str, Any]:
+    return {**version.fields(), "schema": await _text(registry, call, store, version)}
+
+
+def _constant(answer: object) -> Handler:
+    async def handler(registry: Registry, call: Call) -> object:
+        return answer
+
+    return handler
+
+
+# Schemas
+
+
+def _having(call: Call, store: Store) -> list[Version]:
+    """The versions with the path's id or GUID that the client may read."""
+    if not (versions := store.having(call.identity)):
+        raise RegistryError(Code.NO_SCHEMA, f"there is no schema {shortened(str(call.identity))}")
+    if not (seen := [version for version in versions if call.sees(version.subject)]):
+        message = f"{call.rights.principal} lacks the right DESCRIBE on the topics of all subjects with this schema"
+        raise RegistryError(Code.NO_RIGHT, message)
+    return seen
+
+
+async def _schema(registry: Registry, call: Call, store: Store) -> object:
+    version = _having(call, store)[-1]
+    text = await _text(registry, call, store, version)
+    return {"id": version.id, "guid": version.guid, **version.content.fields(), "schema": text}
+
+
+async def _schema_text(registry: Registry, call: Call, store: Store) -> Bare:
+    return Bare(await _text(registry, call, store, _having(call, store)[-1]))
+
+
+def _uses(call: Call, store: Store) -> list[tuple[str, int]]:
+    versions = _having(call, store)
+    return sorted((one.subject, one.number) for one in versions if call.flag("deleted") or not one.deleted)
+
+
+async def _schema_subjects(registry: Registry, call: Call, store: Store) -> object:
+    return call.page(list(dict.fromkeys(subject for subject, _ in _uses(call, store))))
+
+
+async def _schema_versions(registry: Registry, call: Call, store: Store) -> object:
+    return [{"subject": subject, "version": number} for subject, number in call.page(_uses(call, store))]
+
+
+def _subject_names(call: Call, store: Store) -> list[str]:
+    # ":*:" stands for all contexts.
+    prefix = call.query.get("subjectPrefix", "").removeprefix(":*:").removeprefix(DEFAULT_CONTEXT)
+    deleted, only_deleted = call.flag("deleted"), call.flag("deletedOnly")
+    found = []
+    for subject, versions in store.subjects.items():
+        if subject.startswith(prefix) and call.sees(subject):
+            lives = not all(version.deleted for version in versions.values())
+            if not lives if only_deleted else lives or deleted:
+                found.append(subject)
+    return sorted(found)
+
+
+async def _schemas(registry: Registry, call: Call, store: Store) -> object:
+    deleted, first = call.flag("deleted"), -1 if call.flag("latestOnly") else 0
+    every = [one for subject in _subject_names(call, store) for one in store.versions(subject, deleted=deleted)[first:]]
+    return [await _shown(registry, call, store, version) for version in call.page(every, SCHEMAS_MAX)]
+
+
+# Subjects
+
+
+async def _subjects(registry: Registry, call: Call, store: Store) -> object:
+    return call.page(_subject_names(call, store))
+
+
+async def _versions(registry: Registry, call: Call, store: Store) -> object:
+    only_deleted = call.flag("deletedOnly")
+    versions = store.existing(call.subject, deleted=only_deleted or call.flag("deleted"))
+    return call.page([version.number for version in versions if version.deleted or not only_deleted])
+
+
+def _named(call: Call, store: Store) -> Version:
+    return store.version(call.subject, call.version, deleted=call.flag("deleted"))
+
+
+async def _version(registry: Registry, call: Call, store: Store) -> object:
+    return await _shown(registry, call, store, _named(call, store))
+
+
+async def _version_text(registry: Registry, call: Call, store: Store) -> Bare:
+    return Bare(await _text(registry, call, store, _named(call, store)))
+
+
+async def _referenced_by(registry: Registry, call: Call, store: Store) -> object:
+    referrers = store.referrers(store.version(call.subject, call.version, deleted=call.version != LATEST))
+    return call.page(sorted({one.id for one in referrers if not one.deleted and call.sees(one.subject)}))
+
+
+async def _find(registry: Registry, call: Call, store: Store) -> object:
+    _, content = call.schema()
+    version = await registry.find(store, call.subject, content, call.flag(NORMALIZE), call.flag("deleted"))
+    return await _shown(registry, call, store, version)
+
+
+async def _register(registry: Registry, call: Call) -> object:
+    check_subject(call.subject)
+    fields, content = call.schema()
+    # Clients send 0 or -1 for an id or a version that they leave to the registry.
+    schema_id, number = max(fields.id or 0, 0), max(fields.version or 0, 0)
+    if max(schema_id, number) > ID_MAX:
+        raise RegistryError(Code.BAD_VERSION, f"no id and no version may be above {ID_MAX}")
+    if schema_id:
+        # Ids are shared by all subjects.
+        call.need(ALTER_CONFIGS, None)
+        version = await registry.write(changes.Import(call.subject, content, schema_id, number, _guid(fields)))
+    else:
+        version = await registry.register(call.subject, content, call.flag(NORMALIZE), number)
+    return await _shown(registry, call, registry.replica.store, version)
+
+
+def _guid(fields: SchemaFields) -> str:
+    try:
+        return str(uuid.UUID(fields.guid)) if fields.guid else ""
+    except ValueError:
+        raise RegistryError(Code.BAD_SCHEMA, "the guid is no UUID") from None
+
+
+async def _compatibility(registry: Registry, call: Call) -> object:
+    _, content = call.schema()
+    # A verdict must not come from an old copy.
+    await registry.replica.refresh()
+    store = registry.replica.store
+    if "version" not in call.names:
+        versions = machine.compared(store, call.subject)
+    else:
+        versions = store.versions(call.subject)[-1:] if call.version == LATEST else [_named(call, store)]
+    reasons = await registry.check(store, call.subject, content, versions)
+    return {"is_compatible": not reasons, **({"messages": reasons} if call.flag("verbose") else {})}
+
+
+async def _delete_subject(registry: Registry, call: Call) -> object:
+    return await registry.replica.change(changes.DeleteSubject(call.subject, call.flag("permanent")))
+
+
+async def _delete_version(registry: Registry, call: Call) -> object:
+    return await registry.replica.change(changes.DeleteVersion(call.subject, call.version, call.flag("permanent")))
+
+
+# Configs and modes
+
+
+def _check_own(call: Call, own: dict[str | None, Any], code: Code, what: str) -> None:
+    if call.scope is not None and call.scope not in own and not call.flag("defaultToGlobal"):
+        raise RegistryError(code, f"subject '{shortened(call.subject)}' has no {what} of its own")
+
+
+async def _config(registry: Registry, call: Call, store: Store) -> object:
+    _check_own(call, store.configs, Code.NO_CONFIG, "config")
+    return store.config(call.scope)
+
+
+async def _mode(registry: Registry, call: Call, store: Store) -> object:
+    _check_own(call, store.modes, Code.NO_MODE, "mode")
+    return {"mode": store.mode(call.scope)}
+
+
+def _choice(name: str, value: object, choices: tuple[object, ...], code: Code) -> object:
+    chosen = value.upper() if isinstance(value, str) else value
+    if chosen not in choices or type(chosen) is not type(choices[0]):
+        raise RegistryError(code, f"{name} must be one of {', '.join(map(str, choices))}")
+    return chosen
+
+
+def _new_scope(call: Call) -> str | None:
+    if call.scope is not None:
+        check_subject(call.scope)
+    return call.scope
+
+
+async def _set_config(registry: Registry, call: Call) -> object:
+    given = {name: value for name, value in call.json(dict[str, Any], Code.BAD_LEVEL).items() if value is not None}
+    # A client may send back what it has read, where the level has its other name.
+    if LEVEL in given:
+        given = {"compatibility": given.pop(LEVEL), **given}
+    if unknown := [name for name, value in given.items() if name not in CHOICES and value]:
+        message = f"a config has the fields {', '.join(CHOICES)}, but not '{shortened(unknown[0])}'"
+        raise RegistryError(Code.BAD_LEVEL, message)
+    chosen = {name: _choice(name, given[name], CHOICES[name], Code.BAD_LEVEL) for name in CHOICES if name in given}
+    fields = {LEVEL if name == "compatibility" else name: value for name, value in chosen.items()}
+    await registry.replica.change(changes.SetConfig(_new_scope(call), fields))
+    return chosen
+
+
+async def _set_mode(registry: Registry, call: Call) -> object:
+    mode = str(_choice("mode", call.json(dict[str, Any], Code.BAD_MODE).get("mode"), MODES, Code.BAD_MODE))
+    await registry.replica.change(changes.SetMode(_new_scope(call), mode, call.flag("force")))
+    return {"mode": mode}
+
+
+async def _delete_config(registry: Registry, call: Call) -> object:
+    return await registry.replica.change(changes.DeleteConfig(call.scope))
+
+
+async def _delete_mode(registry: Registry, call: Call) -> object:
+    return await registry.replica.change(changes.DeleteMode(call.scope))
+
+
+ROUTES = (
+    Route("GET", "", _constant({})),
+    Route("GET", "contexts", _constant(["."])),
+    Route("GET", "schemas", reading(_schemas)),
+    Route("GET", "schemas/types", _constant(list(FORMATS))),
+    Route("GET", "schemas/guids/{guid}", by_identity(_schema)),
+    Route("GET", "schemas/ids/{id}", by_identity(_schema)),
+    Route("GET", "schemas/ids/{id}/schema", by_identity(_schema_text)),
+    Route("GET", "schemas/ids/{id}/subjects", reading(_schema_subjects)),
+    Route("GET", "schemas/ids/{id}/versions", reading(_schema_versions)),
+    Route("GET", "subjects", reading(_subjects)),
+    Route("POST", "subjects/{subject}", reading(_find), DESCRIBE),
+    Route("DELETE", "subjects/{subject}", _delete_subject, DELETE),
+    Route("GET", "subjects/{subject}/versions", reading(_versions), DESCRIBE),
+    Route("POST", "subjects/{subject}/versions", _register, WRITE),
+    Route("GET", "subjects/{subject}/versions/{version}", reading(_version), DESCRIBE),
+    Route("DELETE", "subjects/{subject}/versions/{version}", _delete_version, DELETE),
+    Route("GET", "subjects/{subject}/versions/{version}/schema", reading(_version_text), DESCRIBE),
+    Route("GET", "subjects/{subject}/versions/{version}/referencedby", reading(_referenced_by), DESCRIBE),
+    Route("POST", "compatibility/subjects/{subject}/versions", _compatibility, DESCRIBE),
+    Route("POST", "compatibility/subjects/{subject}/versions/{version}", _compatibility, DESCRIBE),
+    Route("GET", "config", reading(_config)),
+    Route("PUT", "config", _set_config, ALTER_CONFIGS),
+    Route("DELETE", "config", _delete_config, ALTER_CONFIGS),
+    Route("GET", "config/{subject}", reading(_config), DESCRIBE),
+    Route("PUT", "config/{subject}", _set_config, ALTER_CONFIGS),
+    Route("DELETE", "config/{subject}", _delete_config, ALTER_CONFIGS),
+    Route("GET", "mode", reading(_mode)),
+    Route("PUT", "mode", _set_mode, ALTER_CONFIGS),
+    Route("DELETE", "mode", _delete_mode, ALTER_CONFIGS),
+    Route("GET", "mode/{subject}", reading(_mode), DESCRIBE),
+    Route("PUT", "mode/{subject}", _set_mode, ALTER_CONFIGS),
+    Route("DELETE", "mode/{subject}", _delete_mode, ALTER_CONFIGS),
+)
+_PATTERNS = [(route, route.path.split("/")) for route in ROUTES]
+
+
+def find_route(method: str, raw_path: str, call: Call) -> Route:
+    """The route, and its variable segments in ``call.names``. A subject may hold a slash as %2F."""
+    segments, others = raw_path.removeprefix("/").removesuffix("/").split("/"), []
+    for route, pattern in _PATTERNS:
+        pairs = list(zip(pattern, segments, strict=False))
+        if len(pattern) != len(segments) or any(part != given and part[:1] != "{" for part, given in pairs):
+            continue
+        if route.method == method:
+            call.names = {part[1:-1]: unquote(given) for part, given in pairs if part[:1] == "{"}
+            return route
+        others.append(route.method)
+    if others:
+        raise RegistryError(Code.NO_METHOD, f"this path takes only {' and '.join(others)}")
+    # Confluent's serializers ask for routes that only its newer servers have, and go on after this very error.
+    raise RegistryError(Code.NO_ROUTE, "HTTP 404 Not Found")

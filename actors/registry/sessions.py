@@ -1,0 +1,263 @@
+"""How a registry gets its copy of the log during one leader epoch: as the writer, or from the writer.
+
+The writer is the registry on the node that leads ``_schemas``. It opens a session at the partition, which then refuses
+the appends of all earlier sessions, and reads the log up to the end of that moment. It makes one change at a time, and
+reads that change back before it decides the next one. After a doubtful append the session ends, and a new one reads the
+log again. So each decision has seen every record that can ever stand before its own records.
+
+Each session fills a new store. So a copy never lacks a tombstone that compaction has removed meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from typing import NamedTuple, NoReturn
+
+import msgspec
+
+from logeion.log.view import Descriptors, LogView
+from logeion.wire import errors
+from logeion.wire.batch import iter_headers
+from logeion.wire.records import Record as LogRecord
+from logeion.wire.records import batch_records, build_batch
+
+from .. import messages as m
+from ..gateway.core.cluster_view import ClusterView
+from ..gateway.core.lane_errors import checked
+from ..lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, RefusedError, socket_path
+from ..rules.schemas_topic import SCHEMAS_TOPIC
+from ..runtime.pacer import Line
+from ..storage.state_log import APPEND_MS
+from ..storage.tail import BATCH_BYTES_MAX, STATE_S, WATCH_S, Tail
+from .changes import Change
+from .errors import Code, RegistryError
+from .machine import decide, note_highest_id
+from .records import Record
+from .store import Store
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# The bytes of the log in one answer to another registry.
+PAGE_BYTES = 262_144
+# How long the writer holds a read back while there are no new records, and how long any answer of the writer may take.
+HOLD_S, ANSWER_S = 20.0, 30.0
+DIAL_S = 5.0
+
+_change: msgspec.msgpack.Decoder[Change] = msgspec.msgpack.Decoder(Change)
+
+
+class Route(NamedTuple):
+    """The partition of ``_schemas`` in one leader epoch."""
+
+    topic_id: str
+    leader: int
+    epoch: int
+
+
+def not_done(reason: object) -> RefusedError:
+    """The error that says that a change was not made, and may be sent again."""
+    return RefusedError(errors.NotLeaderOrFollowerError.code, str(reason))
+
+
+def _in_doubt(reason: object) -> m.SchemasChanged:
+    text = f"it is not known whether the change was made ({reason}): look before you send it again"
+    return m.SchemasChanged(end=0, error_code=Code.TIMED_OUT.value, reason=text)
+
+
+class Session(ABC):
+    """``store`` has the records below ``offset``. The cluster's waiters are woken when the offset has grown."""
+
+    lane: Lane
+
+    def __init__(self, cluster: ClusterView, route: Route) -> None:
+        self.cluster = cluster
+        self.route = route
+        self.store: Store = Store()
+        self.offset: int = 0
+
+    @abstractmethod
+    async def run(self, on_loaded: Callable[[], None]) -> NoReturn:
+        """Load the log, and follow it until an error is raised."""
+
+    @abstractmethod
+    async def ask(self, change: bytes) -> m.SchemasChanged:
+        """What ``ChangeSchemas`` answers. Raises ``RefusedError`` if nothing was done."""
+
+    async def reach(self, end: int, timeout_s: float) -> bool:
+        """Wait for the records below ``end``. False if they take too long, or if the session ends."""
+        await self.cluster.wait_until(lambda: self.offset >= end or self.lane.closed, timeout_s)
+        return self.offset >= end
+
+    def _advance(self, offset: int) -> None:
+        self.offset = offset
+        self.cluster.changed()
+
+
+class Follower(Session):
+    """The session of a registry whose node does not lead the log."""
+
+    async def run(self, on_loaded: Callable[[], None]) -> NoReturn:
+        cluster, route = self.cluster, self.route
+        broker = cluster.image.brokers.get(route.leader)
+        if broker is None:
+            raise LaneClosed(f"{SCHEMAS_TOPIC} has no leader")
+        try:
+            async with asyncio.timeout(DIAL_S):
+                self.lane = await cluster.system.dial_host(broker.cluster_host, broker.cluster_port, m.REGISTRY)
+        except (OSError, LaneError) as error:
+            raise LaneClosed(
+                f"node {route.leader} leads {SCHEMAS_TOPIC}, but its registry does not answer ({error}); "
+                "check that all nodes have the setting registry.port"
+            ) from error
+        with contextlib.closing(self.lane):
+            question = m.ChangeSchemas(topic_id=route.topic_id, epoch=route.epoch)
+            end = checked(await self.lane.request(question, timeout_s=ANSWER_S), m.SchemasChanged).end
+            while self.offset < end:
+                await self._read()
+            on_loaded()
+            while True:
+                await self._read()
+
+    async def _read(self) -> None:
+        loop, route = self.cluster.loop, self.route
+        question, asked = m.ReadSchemas(topic_id=route.topic_id, epoch=route.epoch, offset=self.offset), loop.time()
+        page = checked(await self.lane.request(question, timeout_s=ANSWER_S), m.SchemasRead)
+        if loop.time() > asked + ANSWER_S:
+            # This process was suspended. The tombstones of that time may be gone from the log.
+            raise LaneTimeout("the writer's answer is too old")
+        for key, value in page.records:
+            self.store.apply(key, value)
+        self._advance(page.next_offset)
+
+    async def ask(self, change: bytes) -> m.SchemasChanged:
+        if self.lane.closed:
+            raise not_done("the lane to the writer is closed")
+        question = m.ChangeSchemas(topic_id=self.route.topic_id, epoch=self.route.epoch, change=change)
+        try:
+            return checked(await self.lane.request(question, timeout_s=ANSWER_S), m.SchemasChanged)
+        except RefusedError:
+            raise
+        except LaneError as error:
+            return _in_doubt(error)
+
+
+class Writer(Session):
+    """The session of the registry beside the log's leader."""
+
+    def __init__(self, cluster: ClusterView, route: Route) -> None:
+        super().__init__(cluster, route)
+        # All sessions of a leader epoch are on one host, whose clock never goes back.
+        self._opening = m.OpenWriter(epoch=route.epoch, writer=m.REGISTRY, incarnation=int(cluster.loop.time() * 1e6))
+        self._view = LogView(cluster.data_dir / f"{SCHEMAS_TOPIC}-0", descriptors=Descriptors(cluster.system.files))
+        self._one_change = asyncio.Lock()
+
+    async def run(self, on_loaded: Callable[[], None]) -> NoReturn:
+        cluster, epoch = self.cluster, self.route.epoch
+        path = socket_path(cluster.data_dir / "run", m.leader_socket(self.route.topic_id, 0))
+        async with asyncio.timeout(DIAL_S):
+            lane = self.lane = await cluster.system.dial(path)
+        line = Line(cluster.system.pacer, cluster.loop)
+        tail = Tail(
+            lane, epoch=epoch, view=self._view, line=line, on_record=self.store.apply, suspicion=cluster.suspicion
+        )
+        with contextlib.closing(lane), contextlib.closing(line), contextlib.closing(tail):
+            opened = checked(await lane.request(self._opening, timeout_s=ANSWER_S), m.WriterOpened)
+            await tail.reach(opened.end, WATCH_S)
+            self._advance(tail.read_to)
+            await self._keep_highest_id(tail)
+            on_loaded()
+            while True:
+                with contextlib.suppress(LaneTimeout):
+                    await lane.request(m.Watch(epoch=epoch, offset=tail.read_to), timeout_s=WATCH_S)
+                await tail.catch_up()
+                self._advance(tail.read_to)
+
+    async def _keep_highest_id(self, tail: Tail) -> None:
+        """Another registry may have deleted the schema with the highest id. Compaction would then free that id."""
+        if not self.store.having(self.store.highest_id) and (records := note_highest_id(self.store)):
+            # After a refusal nothing is written, and the next session tries again.
+            with contextlib.suppress(RegistryError):
+                await self._append(records)
+                await tail.catch_up()
+                self._advance(tail.read_to)
+
+    async def ask(self, change: bytes) -> m.SchemasChanged:
+        if not change:
+            return m.SchemasChanged(end=self.offset)
+        async with self._one_change:
+            if self.lane.closed:
+                raise not_done("the writer has lost its partition")
+            try:
+                records, result = decide(self.store, _change.decode(change), self.cluster.config.registry.max_size)
+                if records and not await self.reach(await self._append(records), ANSWER_S):
+                    raise LaneTimeout("the records cannot be read back")
+            except RegistryError as error:
+                return m.SchemasChanged(end=self.offset, error_code=error.code.value, reason=str(error))
+            except LaneError as error:
+                self.lane.close(f"an append is in doubt: {error}")
+                return _in_doubt(error)
+            return m.SchemasChanged(end=self.offset, result=msgspec.json.encode(result))
+
+    async def _append(self, records: list[Record]) -> int:
+        """The offset behind these records, once they are committed. After a ``RegistryError`` nothing is written."""
+        self._check_topic()
+        now_ms, opening = self.cluster.system.now_ms(), self._opening
+        batch = [
+            LogRecord(offset=at, timestamp=now_ms, key=key, value=value) for at, (key, value) in enumerate(records)
+        ]
+        append = m.Append(
+            epoch=opening.epoch, acks=-1, timeout_ms=APPEND_MS, writer=opening.writer, incarnation=opening.incarnation
+        )
+        try:
+            reply = await self.lane.request(append, (build_batch(batch, base_offset=0),), timeout_s=ANSWER_S)
+        except RefusedError as error:
+            if error.code == errors.MessageTooLargeError.code:
+                raise RegistryError(Code.TOO_LARGE, f"{SCHEMAS_TOPIC} refuses the change: {error}") from error
+            if error.code == errors.NotEnoughReplicasError.code:
+                raise RegistryError(Code.NO_WRITER, f"{SCHEMAS_TOPIC} refuses the change: {error}") from error
+            raise
+        return checked(reply, m.Appended).base_offset + len(records)
+
+    def _check_topic(self) -> None:
+        """A client may have created the topic by asking for it, with a retention that would delete schemas."""
+        image = self.cluster.image
+        topic = image.topic_by_id(self.route.topic_id)
+        if topic is not None and len(topic.partitions) != 1:
+            raise RegistryError(
+                Code.STORE, f"{SCHEMAS_TOPIC} has {len(topic.partitions)} partitions: create it again with one"
+            )
+        if (policy := image.topic_config(SCHEMAS_TOPIC, "cleanup.policy").strip()) != "compact":
+            raise RegistryError(
+                Code.STORE,
+                f"{SCHEMAS_TOPIC} has cleanup.policy={policy}, which would delete schemas: set cleanup.policy=compact",
+            )
+
+    async def page(self, offset: int) -> m.SchemasRead:
+        """What ``ReadSchemas`` answers. Raises ``LaneError`` and the errors of ``LogView.slice``."""
+        await self.reach(offset + 1, HOLD_S)
+        question = m.Watch(epoch=self.route.epoch, offset=-1)
+        state = checked(await self.lane.request(question, timeout_s=STATE_S), m.Advanced)
+        if self.lane.closed:
+            raise LaneClosed("the writer has lost its partition")
+        offset, start = max(offset, state.log_start), state.log_start
+        found = None
+        if offset < state.high_watermark:
+            end = {"end_segment": state.segment, "end_position": state.position}
+            found = self._view.slice(offset, PAGE_BYTES, log_start=start, **end)
+        if found is None:
+            return m.SchemasRead(records=[], next_offset=max(offset, state.high_watermark))
+        try:
+            data = memoryview(found.read())
+        finally:
+            found.release()
+        records: list[Record] = []
+        for at, header in iter_headers(data):
+            if not header.is_control:
+                stored = batch_records(data[at : at + header.size], header, max_bytes=BATCH_BYTES_MAX)
+                records += ((one.key, one.value) for one in stored if one.offset >= offset and one.key is not None)
+            offset = max(offset, header.next_offset)
+        return m.SchemasRead(records=records, next_offset=offset)
