@@ -14,7 +14,7 @@ from ..messages import AVAILABLE, StoredRange
 _LAST = attrgetter("last")
 
 
-class Run(msgspec.Struct, frozen=True, gc=False):
+class Run(msgspec.Struct, frozen=True):
     """Offsets in one state. The first six fields are those of ``StoredRange``.
 
     In a locked run, ``due_ms`` is the end of the lock, which ``member`` has acquired on ``lane``. ``width`` is the size

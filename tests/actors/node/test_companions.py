@@ -273,3 +273,47 @@ def test_a_group_lies_where_kafka_puts_it() -> None:
     assert [partition_of(group, 50) for group in ("", "g", "group", "polygenelubricants")] == [0, 3, 47, 0]
     assert partition_of("anything", 1) == 0
     assert len(coordinator_socket("x" * 30_000)) < 60
+
+
+def want_queue(host: Host, group: str, topic: str = "jobs") -> None:
+    found = host.controller.image.topic(topic)
+    assert found is not None
+    host.step(Wanted(actor=GATEWAY.actor, wish=m.EnsureQueue(group=group, topic_id=found.topic_id, partition=0)))
+    host.settle()
+
+
+def with_jobs() -> Host:
+    host = hosting()
+    host.ask(m.CreateTopics(topics=[m.TopicToCreate(name="jobs", partitions=1)]))
+    host.settle()
+    return host
+
+
+def test_a_queue_runs_on_demand_for_one_epoch_of_its_partitions_leader() -> None:
+    host, queue, leader = with_jobs(), "queue/jobs-0/mail/eu-1", "partition/jobs-0"
+    want_queue(host, "mail/eu-1")
+    for victim in (queue, leader):
+        before = host.processes[queue].incarnation
+        host.kill(victim)
+        host.settle()
+        start = host.processes[queue]
+        assert (start.topic, start.group, start.epoch) == ("jobs", "mail/eu-1", host.processes[leader].epoch)
+        assert start.incarnation > before
+    assert not told(host, m.CoordinatorRunning)
+    host.join(2)
+    host.change("jobs", replicas=[1, 2], isr=[1, 2])
+    host.elect("jobs", 2)
+    host.settle()
+    want_queue(host, "mail/eu-1")
+    assert queue not in host.processes and queue not in host.node.companions.all
+
+
+def test_queues_have_a_limit_of_their_own() -> None:
+    host = with_jobs()
+    host.node.companions.coordinators_max = 2
+    for group in "abc":
+        want_queue(host, group)
+    assert [refused.group for refused in told(host, m.QueueRefused)] == ["c"]
+    want(host, "g")
+    host.settle()
+    assert "coordinator/g" in host.processes

@@ -1,0 +1,96 @@
+"""A Queue's machine beside a log that is a list of batches, and a ledger that stores its progress."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from typing import Any
+
+from logeion.actors import messages as m
+from logeion.actors.queues import records
+from logeion.actors.queues.ledger import Ledger
+from logeion.actors.queues.machine import Batch, QueueMachine
+from logeion.actors.rules.queue_settings import QueueSettings
+
+GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
+RECORD_BYTES = 10
+TOPIC = "a" * 32
+
+
+def hello(epoch: int = 0, *, node: int = 1, incarnation: int = 1, topic_id: str = TOPIC) -> m.Hello:
+    return m.Hello(
+        actor="queue",
+        kind="queue",
+        node=node,
+        pid=1,
+        incarnation=incarnation,
+        topic_id=topic_id,
+        partition=0,
+        epoch=epoch,
+    )
+
+
+def replayed(log: list[tuple[records.QueueKey, records.Value]], end: int = 0) -> Ledger:
+    """A new store's ledger, from these records as the log holds them."""
+    ledger = Ledger(end or len(log))
+    for key, value in log:
+        record = records.encode(key, value)
+        assert record.key is not None
+        ledger.apply(*records.decode(record.key, record.value))
+    return ledger
+
+
+class World:
+    """``sizes`` are the records of each batch. A negative size is so many offsets with nothing to deliver."""
+
+    def __init__(self, *sizes: int, **settings: Any) -> None:
+        self.batches: list[Batch] = []
+        self.now = 1_000_000
+        self.epoch = 0
+        self.ledger = Ledger(0)
+        self.machine = QueueMachine(m.Progress(0), QueueSettings(**settings), self.now)
+        self.ledger.open("lane", hello(), m.OpenProgress(group="g"))
+        self.store(whole=True)
+        self.append(*sizes)
+
+    @property
+    def end(self) -> int:
+        return self.batches[-1].last + 1 if self.batches else 0
+
+    def append(self, *sizes: int) -> None:
+        for size in sizes:
+            first = self.end
+            span = m.FileSpan(0, (1, 1), first * RECORD_BYTES, size * RECORD_BYTES, first) if size > 0 else None
+            self.batches.append(Batch(first, first + abs(size) - 1, span))
+
+    def batch_at(self, offset: int) -> Batch | None:
+        at = bisect_left(self.batches, offset, key=lambda batch: batch.last)
+        return self.batches[at] if at < len(self.batches) else None
+
+    def fetch(
+        self, member: str = "a", most: int = 500, *, exact: bool = False, max_bytes: int = 1 << 20, lane: str = "one"
+    ) -> list[tuple[int, int, int]]:
+        wish = m.Acquire(member=member, max_records=most, max_bytes=max_bytes, exact=exact)
+        ranges, self.spans = self.machine.acquire(wish, lane, self.batch_at, self.now)
+        return ranges
+
+    def ack(self, *ranges: tuple[int, ...], member: str = "a", renews: bool = False) -> None:
+        typed = [(first, last, bytes(types)) for first, last, *types in ranges]
+        self.machine.acknowledge(m.Acknowledge(member=member, ranges=typed, renews=renews), self.now)
+
+    def wait(self, ms: int) -> None:
+        self.now += ms
+        self.machine.elapsed(self.now)
+
+    def store(self, *, whole: bool = False) -> None:
+        self.ledger.store("lane", 1, m.StoreProgress(progress=self.machine.take_changes(whole=whole), whole=whole))
+
+    def change_leaders(self) -> None:
+        """Store the changes. Then the Queue and its store end, and new ones go on from the log."""
+        self.store()
+        log, self.epoch = self.ledger.records, self.epoch + 1
+        self.ledger = replayed(log)
+        self.ledger.records = log
+        opened = self.ledger.open("lane", hello(self.epoch), m.OpenProgress(group="g"))
+        assert opened.progress is not None
+        self.machine = QueueMachine(opened.progress, self.machine.settings, self.now, self.end)
+        self.store(whole=True)

@@ -1,0 +1,153 @@
+"""What a QueueStore keeps, and whom it lets write."""
+
+from __future__ import annotations
+
+import pytest
+
+from logeion.actors import messages as m
+from logeion.actors.queues import ledger as ledgers
+from logeion.actors.queues import records
+from logeion.actors.queues.ledger import Ledger, cut
+from logeion.actors.queues.records import QueueKey
+from logeion.wire import errors
+
+from .queue_world import ACCEPT, REJECT, RELEASE, TOPIC, World, hello, replayed
+
+KEY = QueueKey("g", TOPIC, 0)
+OPEN = m.OpenProgress(group="g")
+
+
+def begun(end: int = 5) -> tuple[Ledger, int]:
+    """A ledger that the lane "old" writes to in leader epoch 3, and its state epoch."""
+    ledger = Ledger(0)
+    opened = ledger.open("old", hello(3), OPEN)
+    ledger.store("old", 1, m.StoreProgress(progress=m.Progress(end), whole=True))
+    return ledger, opened.state_epoch
+
+
+def test_a_newer_queue_fences_the_older_one_also_at_the_next_store() -> None:
+    ledger, state_epoch = begun()
+    assert ledger.open("new", hello(4), OPEN).progress == m.Progress(5)
+    assert ledger.dismissed == ["old"]
+    with pytest.raises(errors.FencedLeaderEpochError):
+        ledger.store("old", 1, m.StoreProgress(progress=m.Progress(9)))
+    with pytest.raises(errors.FencedLeaderEpochError):
+        replayed(ledger.records).open("old", hello(3), m.OpenProgress(group="g", state_epoch=state_epoch))
+
+
+def test_the_late_request_of_an_earlier_incarnation_is_refused() -> None:
+    ledger, _ = begun()
+    ledger.open("new", hello(3, incarnation=2), OPEN)
+    with pytest.raises(errors.FencedLeaderEpochError):
+        ledger.open("late", hello(3, incarnation=1), OPEN)
+
+
+def test_each_queue_on_another_node_waits_for_the_lease_until_one_has_written() -> None:
+    ledger, _ = begun()
+    assert not ledger.open("same", hello(4), OPEN).moved
+    assert ledger.open("first", hello(5, node=2), OPEN).moved
+    assert ledger.open("second", hello(5, node=2, incarnation=2), OPEN).moved
+    ledger.store("second", 2, m.StoreProgress(progress=m.Progress(5), whole=True))
+    assert not ledger.open("third", hello(5, node=2, incarnation=3), OPEN).moved
+
+
+@pytest.mark.parametrize("deleted", [False, True])
+def test_a_queue_cannot_write_over_a_reset_or_a_deletion(deleted: bool) -> None:
+    ledger, state_epoch = begun()
+    if deleted:
+        ledger.delete(m.DeleteQueues(group="g"))
+    else:
+        ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.Progress(2))]))
+    assert ledger.dismissed == ["old"]
+    ledger = replayed(ledger.records)
+    opened = ledger.open("new", hello(3, incarnation=2), OPEN)
+    assert (opened.progress, opened.written_in) == (None if deleted else m.Progress(2), -1)
+    with pytest.raises(errors.FencedStateEpochError):
+        ledger.open("old", hello(3), m.OpenProgress(group="g", state_epoch=state_epoch))
+
+
+@pytest.mark.parametrize(
+    "progress",
+    [
+        m.Progress(-1),
+        m.Progress(3, [m.StoredRange(0, 3, m.AVAILABLE)]),
+        m.Progress(9, [m.StoredRange(0, 3, m.AVAILABLE), m.StoredRange(3, 4, m.AVAILABLE)]),
+        m.Progress(9, [m.StoredRange(0, 3, 1)]),
+        m.Progress(9, [m.StoredRange(0, 3, m.AVAILABLE, -1)]),
+    ],
+)
+def test_a_reset_with_a_faulty_progress_changes_nothing(progress: m.Progress) -> None:
+    ledger = Ledger(0)
+    with pytest.raises(errors.InvalidRequestError):
+        ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.Progress(1)), (TOPIC, 1, progress)]))
+    assert not ledger.accounts and not ledger.records
+
+
+def test_a_deletion_takes_only_its_group_and_its_topics() -> None:
+    ledger = Ledger(0)
+    for group in "gh":
+        ledger.reset(m.ResetQueues(group=group, partitions=[(topic, 0, m.Progress(1)) for topic in "xy"]))
+    ledger.delete(m.DeleteQueues(group="g", topic_ids=["x"]))
+    assert [key[:2] for key in replayed(ledger.records).accounts] == [("g", "y"), ("h", "x"), ("h", "y")]
+
+
+def test_a_topic_counts_as_deleted_only_in_an_image_that_is_new_enough() -> None:
+    ledger = Ledger(0)
+    ledger.open("lane", hello(), m.OpenProgress(group="g", applied=40))
+    ledger.forget_deleted((), 39)
+    ledger.forget_deleted((TOPIC,), 40)
+    assert KEY in ledger.accounts
+    ledger.forget_deleted((), 41)
+    assert not replayed(ledger.records).accounts and ledger.dismissed == ["lane"]
+
+
+def test_the_number_of_keys_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ledgers, "KEYS_MAX", 1)
+    ledger, _ = begun()
+    with pytest.raises(errors.GroupMaxSizeReachedError, match="delete queues"):
+        ledger.open("other", hello(), m.OpenProgress(group="h"))
+    ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.Progress(1))]))
+
+
+def test_the_log_may_be_cut_anywhere_below_a_new_snapshot() -> None:
+    world = World(10)
+    world.fetch()
+    for offset in (1, 4, 7):
+        world.ack((offset, offset + 1, ACCEPT, RELEASE))
+        world.store()
+        if offset == 4:
+            snapshot_at = len(world.ledger.records)
+            world.ledger.write_again(KEY)
+    for start in range(snapshot_at + 1):
+        assert replayed(world.ledger.records[start:]).accounts[KEY].snapshot() == world.ledger.accounts[KEY].snapshot()
+
+
+def test_the_lag_is_the_sum_of_the_waiting_locked_delayed_and_archiving_records() -> None:
+    world = World(10, 10, 10, retry_delay_ms=1_000, dead_letter_topic="dlq.x")
+    world.fetch(most=10)
+    world.ack((0, 1, ACCEPT), (3, 5, RELEASE), (6, 6, REJECT), (9, 9, ACCEPT))
+    world.store()
+    world.fetch(most=10)
+    account = world.ledger.accounts[KEY]
+    entry = account.described(KEY, (0, 30), world.machine.locked.size, world.now)
+    counts = (entry.start, entry.lag, entry.waiting, entry.locked, entry.delayed, entry.archiving, entry.dead)
+    assert counts == (2, 27, 10, 13, 3, 1, 1)
+    entry = account.described(KEY, (25, 30), 0, world.now)
+    assert (entry.start, entry.waiting, entry.delayed) == (25, 5, 0)
+    assert account.described(KEY, None, 0, world.now).lag == -1
+
+
+def test_progress_beyond_the_end_of_a_truncated_log_is_dropped() -> None:
+    ranges = [m.StoredRange(0, 1, m.AVAILABLE), m.StoredRange(3, 6, m.AVAILABLE, 2), m.StoredRange(8, 8, m.ARCHIVING)]
+    assert cut(m.Progress(9, ranges), 5) == m.Progress(5, [ranges[0], m.StoredRange(3, 4, m.AVAILABLE, 2)])
+
+
+def test_the_records_keep_their_bytes() -> None:
+    """Later releases must read these bytes. docs/internals/queues.md explains them."""
+    progress = m.Progress(9, [m.StoredRange(3, 4, m.ARCHIVING, 2, 0, True)], 1)
+    snapshot = records.encode(QueueKey("g", "t", 5), records.Snapshot(7, 6, 6, 1, progress))
+    assert snapshot.key == bytes.fromhex("93 a167 a174 05")
+    assert snapshot.value == bytes.fromhex("96 00 07 06 06 01 93 09 91 96 03 04 03 02 00 c3 01")
+    assert records.encode(KEY, records.Update(m.Progress(9))).value == bytes.fromhex("92 01 93 09 90 00")
+    with pytest.raises(errors.StorageError, match="cannot read"):
+        records.decode(snapshot.key, bytes.fromhex("91 02"))
