@@ -141,6 +141,9 @@ client-peer: tools ## run the client's integration tests against a real Apache K
 	$(PY) -m tests.harness.peers run kafka -- $(PY) -m pytest tests/client/test_broker.py tests/client/test_sync.py \
 		tests/client/test_subscriber.py tests/client/test_compat.py tests/client/test_guide.py \
 		tests/client/test_transactions.py
+	$(PY) -m tests.harness.peers fetch queues
+	$(PY) -m tests.harness.peers run --queues kafka -- $(PY) -m pytest tests/client/test_queues.py \
+		tests/client/test_queues_guide.py tests/cli/test_queue.py tests/interop/test_share_groups.py
 
 .PHONY: plots
 plots: install ## draw bench/results into docs/images

@@ -9,6 +9,7 @@ LogeionError
    ├─ ClosedError           used after close
    ├─ RegistryError         the schema registry refuses a request
    │  └─ RegistryUnavailableError  the schema registry gives no answer
+   ├─ LockLostError         a job of a queue may run again
    └─ TransactionError
       ├─ TransactionFailedError    abort, and repeat the work in a new transaction
       ├─ TransactionPendingError   retry the same call
@@ -72,6 +73,10 @@ class RegistryUnavailableError(RegistryError):
     """The schema registry cannot be reached, or cannot answer now. The same call may succeed later."""
 
 
+class LockLostError(ClientError):
+    """The broker has not confirmed the outcome of a queue's job, and the job's lock is gone. The job may run again."""
+
+
 class TransactionError(ClientError):
     """The base class of the errors of transactions. The subclass says what to do, ``__cause__`` what has happened."""
 
@@ -97,7 +102,7 @@ def said(error: BaseException) -> str:
     return error.message if isinstance(error, ClientError) else str(error)
 
 
-def refusal(code: int, what: str) -> KafkaError:
-    """The error for a broker's code that came without a text. It names what was asked for, and the cause."""
+def refusal(code: int, what: str, text: str | None = None) -> KafkaError:
+    """The error for a broker's code. It names what was asked for, and the cause: the broker's ``text``, if any."""
     kind = for_code(code)
-    return kind(f"{what}: {(kind.__doc__ or '').strip()}")
+    return kind(f"{what}: {text or (kind.__doc__ or '').strip()}")

@@ -110,6 +110,20 @@ class ConsumerSettings(FetchSettings, total=False):
     partition_assignment_strategy: Sequence[str]
 
 
+class QueueSettings(TypedDict, total=False):
+    """Settings of a queue's worker.
+
+    ``max_jobs`` (1) limits the jobs that the worker holds: those that run, and those that were fetched with them. A job
+    that runs longer than ``job_timeout_ms`` (12 hours) is released. ``auto_offset_reset`` ("earliest") says where a new
+    group begins; "latest" leaves that to the group's own setting.
+    """
+
+    max_jobs: int
+    job_timeout_ms: int
+    auto_offset_reset: Literal["earliest", "latest"]
+    fetch_max_bytes: int
+
+
 class StandaloneProducerSettings(ProducerSettings, SecuritySettings, RegistrySettings, total=False):
     """Settings of a producer with its own connection."""
 

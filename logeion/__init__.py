@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from logeion.client.blocking.client import Client as Client
     from logeion.client.blocking.client import Consumer as Consumer
     from logeion.client.blocking.client import Producer as Producer
+    from logeion.client.blocking.client import Queue as Queue
     from logeion.client.blocking.client import connect as connect
 
     from . import aio as aio
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     from .client.errors import ConnectError as ConnectError
     from .client.errors import ConnectionLostError as ConnectionLostError
     from .client.errors import DeadlineError as DeadlineError
+    from .client.errors import LockLostError as LockLostError
     from .client.errors import RegistryError as RegistryError
     from .client.errors import RegistryUnavailableError as RegistryUnavailableError
     from .client.errors import TransactionError as TransactionError
@@ -35,6 +37,8 @@ if TYPE_CHECKING:
     from .client.errors import TransactionFatalError as TransactionFatalError
     from .client.errors import TransactionPendingError as TransactionPendingError
     from .client.errors import TransactionStateError as TransactionStateError
+    from .client.queues.jobs import Job as Job
+    from .client.queues.jobs import Receipt as Receipt
     from .client.topics import DecodeError as DecodeError
     from .client.topics import Record as Record
     from .client.topics import Topic as Topic
@@ -52,6 +56,10 @@ _HOMES = {
     "Client": "logeion.client.blocking.client",
     "Consumer": "logeion.client.blocking.client",
     "Producer": "logeion.client.blocking.client",
+    "Queue": "logeion.client.blocking.client",
+    "Job": "logeion.client.queues.jobs",
+    "Receipt": "logeion.client.queues.jobs",
+    "LockLostError": "logeion.client.errors",
     "connect": "logeion.client.blocking.client",
     "RecordMetadata": "logeion.client",
     "Start": "logeion.client",

@@ -12,6 +12,7 @@ from logeion.client import connect as connect
 from logeion.client.acls import Acl as Acl
 from logeion.client.aio.clients import Consumer as Consumer
 from logeion.client.aio.clients import Producer as Producer
+from logeion.client.aio.queue import Queue as Queue
 from logeion.client.aio.subscriber import Batch as Batch
 from logeion.client.aio.subscriber import Subscriber as Subscriber
 from logeion.client.errors import BufferFullError as BufferFullError
@@ -20,6 +21,7 @@ from logeion.client.errors import ClosedError as ClosedError
 from logeion.client.errors import ConnectError as ConnectError
 from logeion.client.errors import ConnectionLostError as ConnectionLostError
 from logeion.client.errors import DeadlineError as DeadlineError
+from logeion.client.errors import LockLostError as LockLostError
 from logeion.client.errors import RegistryError as RegistryError
 from logeion.client.errors import RegistryUnavailableError as RegistryUnavailableError
 from logeion.client.errors import TransactionError as TransactionError
@@ -27,6 +29,8 @@ from logeion.client.errors import TransactionFailedError as TransactionFailedErr
 from logeion.client.errors import TransactionFatalError as TransactionFatalError
 from logeion.client.errors import TransactionPendingError as TransactionPendingError
 from logeion.client.errors import TransactionStateError as TransactionStateError
+from logeion.client.queues.jobs import Job as Job
+from logeion.client.queues.jobs import Receipt as Receipt
 from logeion.client.topics import DecodeError as DecodeError
 from logeion.client.topics import Record as Record
 from logeion.client.topics import Topic as Topic

@@ -48,12 +48,14 @@ cli/test_cluster.py
 cli/test_commands.py
 cli/test_group.py
 cli/test_publishing.py
+cli/test_queue.py
 cli/test_transaction.py::test_a_transaction_that_its_coordinator
 client/test_backoff.py::test_a_program_that_lost
 client/test_examples.py
 client/test_faults.py::*costs_a_pause
 client/test_forks.py
 client/test_memory.py
+client/test_queues
 client/test_transaction_faults.py
 cluster/test_as_on_a_mac.py
 cluster/test_bad_input.py::test_a_connection_that_asks

@@ -19,17 +19,19 @@ from ..settings import ClientSettings, checked
 from .access import MECHANISMS, Access, Quota, User
 from .controller import REQUEST, Controller
 from .groups import GroupInfo, GroupListing, Groups
+from .queues import DEAD_LETTER_TOPIC, Backlog, Queues
+from .redrive import Redrive, Redriven
 from .transaction_info import HANGING_AFTER_S, HangingTransaction, ProducerInfo, TransactionInfo, TransactionListing
 from .transactions import Transactions
 
 CREATE_TOPICS, DELETE_TOPICS, DELETE_RECORDS = 19, 20, 21
 DESCRIBE_CONFIGS, CREATE_PARTITIONS, INCREMENTAL_ALTER_CONFIGS = 32, 37, 44
-TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
+TOPIC_RESOURCE, BROKER_RESOURCE, GROUP_RESOURCE = 2, 4, 32
 SET, DELETE = 0, 1
 # Logeion shows its losses as the settings of a broker with this name.
 LOSSES = "losses"
 # Where a value comes from (Kafka's ConfigSource).
-SOURCES = {1: "topic", 2: "broker (dynamic)", 3: "brokers (dynamic)", 4: "broker", 5: "default"}
+SOURCES = {1: "topic", 2: "broker (dynamic)", 3: "brokers (dynamic)", 4: "broker", 5: "default", 8: "group"}
 SETTINGS_BY_NAME = "Admin takes its settings by name, as in Admin(bootstrap_servers=…), or else a client's connection"
 
 R = TypeVar("R")
@@ -80,6 +82,7 @@ class Admin:
         self._cluster = cluster
         self._controller = Controller(cluster)
         self._groups = Groups(cluster)
+        self._queues = Queues(cluster)
         self._access = Access(cluster)
         self._transactions = Transactions(cluster)
 
@@ -250,6 +253,53 @@ class Admin:
     async def delete_group(self, name: str) -> None:
         """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""
         await self._groups.delete(name)
+
+    # Queues
+
+    async def queues(self) -> list[GroupListing]:
+        """The queues (share groups) of all brokers, sorted by name."""
+        return await self._queues.queues()
+
+    async def queue(self, name: str) -> GroupInfo:
+        """One queue with its workers. Raises GroupIdNotFoundError."""
+        return await self._queues.queue(name)
+
+    async def queue_backlog(self, name: str) -> dict[TopicPartition, Backlog]:
+        """The queue's start offset and its unfinished records, by partition."""
+        return await self._queues.backlog(name)
+
+    async def queue_configs(self, name: str, *, node: int | None = None) -> list[ConfigValue]:
+        """The group's settings, sorted by name, as broker ``node`` or any broker knows them."""
+        return await self._configs(GROUP_RESOURCE, name, None, node)
+
+    async def alter_queue(
+        self, name: str, *, set_values: Mapping[str, str] | None = None, unset: Iterable[str] = ()
+    ) -> None:
+        """Sets some settings of a queue, which need not exist yet, and resets others. Raises InvalidConfigError."""
+        await self._alter(GROUP_RESOURCE, name, set_values, unset, f"queue {name!r}")
+
+    async def reset_queue(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
+        """Makes all records from these offsets on new jobs. Raises NonEmptyGroupError if the queue has workers."""
+        await self._queues.reset(name, offsets)
+
+    async def delete_queue(self, name: str, *, topics: Iterable[str] | None = None) -> None:
+        """Deletes a queue, or only its state in ``topics``. Raises GroupIdNotFoundError, NonEmptyGroupError."""
+        await self._queues.remove(name, topics)
+
+    async def redrive_queue(
+        self, name: str, *, to: str | None = None, limit: int | None = None, dry_run: bool = False
+    ) -> Redriven:
+        """Sends the queue's new dead letters back to their topics, or ``to`` another topic. Raises ConfigError.
+
+        Every other group of these topics gets the jobs a second time. ``dry_run`` only counts the letters.
+        """
+        letters = next((one.value for one in await self.queue_configs(name) if one.name == DEAD_LETTER_TOPIC), None)
+        if not letters:
+            raise errors.ConfigError(f"queue {name!r} keeps no dead letters: its setting {DEAD_LETTER_TOPIC} is empty")
+        if to is not None:
+            await self.topic(to)
+        topics = {where.topic for where in await self.queue_backlog(name)}
+        return await Redrive(self._cluster, name, letters, topics, to).run(limit, dry_run=dry_run)
 
     # Users, ACLs and quotas
 

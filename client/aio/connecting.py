@@ -16,12 +16,14 @@ from ..settings import (
     ConsumerSettings,
     FetchSettings,
     ProducerSettings,
+    QueueSettings,
     checked,
     cluster_settings,
 )
 from ..topics import Topic
 from .clients import Consumer as GroupConsumer
 from .clients import OpenClients, Producer
+from .queue import Queue
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -109,6 +111,29 @@ class Client:
             settings["group_id"] = group
         taken = checked(ConsumerSettings, settings, config)
         return GroupConsumer.of(self.cluster, self._open_clients, topics, (on_assigned, on_revoked, on_lost), taken)
+
+    @overload
+    def queue(
+        self,
+        *topics: Topic[K, V],
+        group: str,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[QueueSettings],
+    ) -> Queue[K, V]: ...
+
+    @overload
+    def queue(
+        self, *topics: str, group: str, config: Mapping[str, Any] | None = None, **settings: Unpack[QueueSettings]
+    ) -> Queue[bytes, bytes]: ...
+
+    def queue(
+        self, *topics: Any, group: str, config: Mapping[str, Any] | None = None, **settings: Unpack[QueueSettings]
+    ) -> Queue[Any, Any]:
+        """A worker of the share group ``group``, whose workers share the records of these topics one by one.
+
+        See ``QueueSettings`` for the settings. Raises ConfigError.
+        """
+        return Queue(self.cluster, topics, group, checked(QueueSettings, settings, config), left=self._open_clients)
 
 
 def connect(

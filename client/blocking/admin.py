@@ -12,6 +12,8 @@ from ..admin.access import MECHANISMS, Quota, User
 from ..admin.admin import SETTINGS_BY_NAME, ClusterInfo, ConfigValue
 from ..admin.admin import Admin as Core
 from ..admin.groups import GroupInfo, GroupListing
+from ..admin.queues import Backlog
+from ..admin.redrive import Redriven
 from ..admin.transaction_info import (
     HANGING_AFTER_S,
     HangingTransaction,
@@ -197,6 +199,43 @@ class Admin:
     def delete_group(self, name: str) -> None:
         """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""
         self._run(self._core.delete_group(name))
+
+    def queues(self) -> list[GroupListing]:
+        """The queues (share groups) of all brokers, sorted by name."""
+        return self._run(self._core.queues())
+
+    def queue(self, name: str) -> GroupInfo:
+        """One queue with its workers. Raises GroupIdNotFoundError."""
+        return self._run(self._core.queue(name))
+
+    def queue_backlog(self, name: str) -> dict[TopicPartition, Backlog]:
+        """The queue's start offset and its unfinished records, by partition."""
+        return self._run(self._core.queue_backlog(name))
+
+    def queue_configs(self, name: str, *, node: int | None = None) -> list[ConfigValue]:
+        """The group's settings, sorted by name, as broker ``node`` or any broker knows them."""
+        return self._run(self._core.queue_configs(name, node=node))
+
+    def alter_queue(self, name: str, *, set_values: Mapping[str, str] | None = None, unset: Iterable[str] = ()) -> None:
+        """Sets some settings of a queue, which need not exist yet, and resets others. Raises InvalidConfigError."""
+        self._run(self._core.alter_queue(name, set_values=set_values, unset=unset))
+
+    def reset_queue(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
+        """Makes all records from these offsets on new jobs. Raises NonEmptyGroupError if the queue has workers."""
+        self._run(self._core.reset_queue(name, offsets))
+
+    def delete_queue(self, name: str, *, topics: Iterable[str] | None = None) -> None:
+        """Deletes a queue, or only its state in ``topics``. Raises GroupIdNotFoundError, NonEmptyGroupError."""
+        self._run(self._core.delete_queue(name, topics=topics))
+
+    def redrive_queue(
+        self, name: str, *, to: str | None = None, limit: int | None = None, dry_run: bool = False
+    ) -> Redriven:
+        """Sends the queue's new dead letters back to their topics, or ``to`` another topic. Raises ConfigError.
+
+        Every other group of these topics gets the jobs a second time. ``dry_run`` only counts the letters.
+        """
+        return self._run(self._core.redrive_queue(name, to=to, limit=limit, dry_run=dry_run))
 
     def transactions(self, *, states: Iterable[str] = ()) -> list[TransactionListing]:
         """The transactional ids of all brokers, sorted: those in ``states``, such as "Ongoing", or all."""

@@ -9,12 +9,13 @@ from typing import Any, TypeVar, Unpack, overload
 
 from ..aio.connecting import cluster_of
 from ..consumer.member import Callback
-from ..settings import ClientSettings, ConsumerSettings, ProducerSettings, checked
+from ..settings import ClientSettings, ConsumerSettings, ProducerSettings, QueueSettings, checked
 from ..topics import Topic
 from .admin import Admin as Admin
 from .background import background, leaving_s
 from .consumer import Consumer as Consumer
 from .producer import Producer as Producer
+from .queue import Queue as Queue
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -37,7 +38,7 @@ class Client:
         self._background = background()
         self._cluster = cluster_of(bootstrap, config, settings)
         # Weak: ``background.opened`` keeps started consumers and producers alive, and the others need no closing.
-        self._made: weakref.WeakSet[Producer | Consumer[Any, Any]] = weakref.WeakSet()
+        self._made: weakref.WeakSet[Producer | Consumer[Any, Any] | Queue[Any, Any]] = weakref.WeakSet()
         self._closed = False
         try:
             self._background.run(self._cluster.start())
@@ -112,8 +113,34 @@ class Client:
         self._made.add(consumer)
         return consumer
 
+    @overload
+    def queue(
+        self,
+        *topics: Topic[K, V],
+        group: str,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[QueueSettings],
+    ) -> Queue[K, V]: ...
+
+    @overload
+    def queue(
+        self, *topics: str, group: str, config: Mapping[str, Any] | None = None, **settings: Unpack[QueueSettings]
+    ) -> Queue[bytes, bytes]: ...
+
+    def queue(
+        self, *topics: Any, group: str, config: Mapping[str, Any] | None = None, **settings: Unpack[QueueSettings]
+    ) -> Queue[Any, Any]:
+        """A worker of the share group ``group``, whose workers share the records of these topics one by one.
+
+        See ``QueueSettings`` for the settings. Raises ConfigError.
+        """
+        taken = checked(QueueSettings, settings, config)
+        queue: Queue[Any, Any] = Queue(self._cluster, self._background, topics, group, taken)
+        self._made.add(queue)
+        return queue
+
     def close(self) -> None:
-        """Flushes and closes the client's producers, closes its consumers, and disconnects."""
+        """Flushes and closes the client's producers, closes its consumers and queues, and disconnects."""
         self._close(None)
 
     def _close(self, flush_s: float | None) -> None:

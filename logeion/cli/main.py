@@ -21,6 +21,7 @@ COMMANDS = {
     "consume": ("logeion.cli.records.consume", "Read the records of topics."),
     "cluster": ("logeion.cli.admin.cluster", "Show health and nodes; rebalance, drain, restart, upgrade."),
     "group": ("logeion.cli.admin.group", "List, describe, watch, reset and delete consumer groups."),
+    "queue": ("logeion.cli.admin.queue", "Show and steer queues (share groups), and send dead letters back."),
     "transaction": ("logeion.cli.admin.transaction", "List, describe and abort transactions."),
     "backup": ("logeion.cli.backups.backup", "Save topics or a whole cluster into a folder, and restore them."),
     "recover": ("logeion.cli.node.recover", "Bring a cluster back after most voters are lost."),

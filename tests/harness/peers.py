@@ -33,6 +33,8 @@ from tests.harness.tools import ROOT, TOOLS
 KAFKA_POM = ROOT / "tests/interop/java/pom.xml"
 KAFKA_LIBS = TOOLS / "kafka/libs"
 KAFKA_CLASSES = KAFKA_LIBS / "clients.jsa"
+# The first release of Kafka with dead letters.
+QUEUES_VERSION, QUEUES_LIBS = "4.4.0", TOOLS / "queues/libs"
 MIRROR_POM = ROOT / "tests/interop/java/mirror.xml"
 MIRROR_LIBS = TOOLS / "mirror/libs"
 STREAMS_LIBS, FLINK_LIBS = TOOLS / "streams/libs", TOOLS / "flink/libs"
@@ -57,10 +59,11 @@ TYPICAL_RUNS = (
     "kafka.admin.ConfigCommand --describe --entity-type topics",
 )
 READY_WITHIN_S = 60.0
-# Kafka's defaults would make a test wait five minutes for retention.
+# Kafka's defaults would make a test wait five minutes for retention, and 15 seconds for a lock's end.
 KAFKA_FOR_TESTS = {
     "log.retention.check.interval.ms": "1000",
     "log.initial.task.delay.ms": "1000",
+    "group.share.min.record.lock.duration.ms": "1000",
 }
 
 
@@ -168,8 +171,9 @@ FETCHERS: dict[str, Callable[[], None]] = {
     "tansu": fetch_tansu,
     **{name: partial(fetch_environment, name) for name in ENVIRONMENTS},
 }
-# Fetched only by name: they are large, and only `make exactly-once` needs them.
+# Fetched only by name: they are large, and only `make exactly-once` and the trials of queues need them.
 FRAMEWORKS: dict[str, Callable[[], None]] = {
+    "queues": partial(fetch_jars, KAFKA_POM, QUEUES_LIBS, f"-Dkafka.version={QUEUES_VERSION}"),
     "streams": partial(fetch_jars, KAFKA_POM.with_name("streams.xml"), STREAMS_LIBS),
     "flink": partial(fetch_jars, KAFKA_POM.with_name("flink.xml"), FLINK_LIBS),
 }
@@ -250,7 +254,7 @@ def kafka_properties(data: Path, port: int, controller_port: int, overrides: Map
 
 @contextlib.contextmanager
 def kafka_broker(
-    folder: Path, overrides: Mapping[str, str] | None = None, *, ready: Ready = wait_ready
+    folder: Path, overrides: Mapping[str, str] | None = None, *, ready: Ready = wait_ready, libs: Path = KAFKA_LIBS
 ) -> Iterator[Peer]:
     """Start Apache Kafka (one KRaft node) on the data in a folder, formatted first if it is new; stopped at the end."""
     port, controller_port = free_ports(2)
@@ -258,9 +262,10 @@ def kafka_broker(
     properties = folder / "server.properties"
     properties.write_text(kafka_properties(folder / "data", port, controller_port, overrides or {}))
     format_it = ["format", "--standalone", "--ignore-formatted", "-t", "AAAAAAAAQACAAAAAAAAAAQ", "-c", str(properties)]
-    subprocess.run(java("kafka.tools.StorageTool", *format_it), check=True, capture_output=True)
-    command = java("kafka.Kafka", str(properties), jvm=KAFKA_JVM)
-    with running("Apache Kafka", kafka_version(), command, port, folder / "kafka.log", ready) as peer:
+    subprocess.run(java("kafka.tools.StorageTool", *format_it, libs=[libs]), check=True, capture_output=True)
+    command = java("kafka.Kafka", str(properties), jvm=KAFKA_JVM, libs=[libs])
+    version = QUEUES_VERSION if libs == QUEUES_LIBS else kafka_version()
+    with running("Apache Kafka", version, command, port, folder / "kafka.log", ready) as peer:
         yield peer
 
 
@@ -298,6 +303,7 @@ def main() -> int:
     fetch = commands.add_parser("fetch", help="fetch peers into .tools/")
     fetch.add_argument("what", nargs="*", choices=[[], *FETCHERS, *FRAMEWORKS], help="default: all but frameworks")
     run = commands.add_parser("run", help="run a command with KAFKA_BOOTSTRAP naming a fresh broker")
+    run.add_argument("--queues", action="store_true", help=f"Apache Kafka {QUEUES_VERSION}, which has dead letters")
     run.add_argument("peer", choices=["kafka", "tansu"])
     run.add_argument("arguments", nargs=argparse.REMAINDER, metavar="-- COMMAND…")
     options = parser.parse_args()
@@ -307,7 +313,8 @@ def main() -> int:
         return 0
     command = options.arguments[1:] if options.arguments[:1] == ["--"] else options.arguments
     with tempfile.TemporaryDirectory() as folder:
-        start = partial(kafka_broker, overrides=KAFKA_FOR_TESTS) if options.peer == "kafka" else tansu_broker
+        libs = QUEUES_LIBS if options.queues else KAFKA_LIBS
+        start = partial(kafka_broker, overrides=KAFKA_FOR_TESTS, libs=libs) if options.peer == "kafka" else tansu_broker
         with start(Path(folder)) as peer:
             named = os.environ | {"KAFKA_BOOTSTRAP": peer.bootstrap, "KAFKA_PEER": options.peer}
             print(f"{peer.name} {peer.version} at {peer.bootstrap}", flush=True)

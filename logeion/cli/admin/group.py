@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 
 import click
 
+from logeion.cli.admin.targets import preview_option, target, target_options, time_of
 from logeion.cli.kit.common import (
     CliError,
     confirm,
     connection_options,
     count,
     delete_each,
-    milliseconds,
     output_option,
     print_json,
     print_table,
@@ -186,24 +186,13 @@ def _partitions(partitions: list[TopicPartition]) -> str:
 
 @group.command()
 @click.argument("name")
-@click.option(
-    "-t",
-    "--topic",
-    "topics",
-    multiple=True,
-    metavar="TOPIC[:PARTITION]",
-    help="Move only these partitions.  [default: all]",
-)
-@click.option("--to-earliest", is_flag=True, help="To the oldest record.")
-@click.option("--to-latest", is_flag=True, help="To the end, after the newest record.")
-@click.option("--to-offset", type=click.IntRange(min=0), metavar="N", help="To this offset.")
-@click.option("--to-time", metavar="TIME", help="To the first record from this time on, in ISO form or ms.")
+@target_options
 @click.option("--shift-by", type=int, metavar="N", help="Forward by N records, or back if N is negative.")
 @click.option(
     "--committed", "read_committed", is_flag=True,
     help="For a read_committed group: count no aborted records, and stop before open transactions.",
 )  # fmt: skip
-@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation. Without --yes, a script changes nothing.")
+@preview_option
 @output_option
 @connection_options
 def reset(
@@ -223,7 +212,7 @@ def reset(
     """Move the committed positions of group NAME. The group must have no members."""
     if [to_earliest, to_latest, to_offset is not None, to_time is not None, shift_by is not None].count(True) != 1:
         raise click.UsageError("give exactly one of --to-earliest, --to-latest, --to-offset, --to-time and --shift-by")
-    when = _time(to_time) if to_time is not None else None
+    when = time_of(to_time)
 
     async def work(cluster: Cluster, do_it: bool) -> list[tuple[str, int, int | None, int]]:
         from logeion.cli.admin.lag import bounds, describe
@@ -247,14 +236,8 @@ def reset(
             found = await shifted(cluster, spans, shift_by, committed=read_committed)
         moved = []
         for where in sorted(wanted & ends.keys()):
-            if to_earliest:
-                target = starts[where]
-            elif to_offset is not None:
-                target = to_offset
-            else:
-                target = found.get(where, -1)
-                target = ends[where] if target < 0 else target
-            moved.append((where, committed.get(where), min(max(target, starts[where]), ends[where])))
+            new = target(starts[where], ends[where], to_earliest, to_offset, found.get(where, -1))
+            moved.append((where, committed.get(where), new))
         if do_it:
             info = await _state(groups, name)
             if info is not None and info.members:
@@ -262,8 +245,8 @@ def reset(
                     f"group {name!r} has {len(info.members)} members, whose commits would overwrite the new positions",
                     f"stop the group's consumers first; `{again(f'group members {name}')}` shows them",
                 )
-            await groups.commit(name, {where: target for where, _, target in moved})
-        return [(where.topic, where.partition, before, target) for where, before, target in moved]
+            await groups.commit(name, {where: new for where, _, new in moved})
+        return [(where.topic, where.partition, before, new) for where, before, new in moved]
 
     moved = run_client(bootstrap, timeout_s, lambda cluster: work(cluster, yes))
     if output == "json":
@@ -313,16 +296,6 @@ async def _wanted(
     from logeion.cli.kit.names import named
 
     return set(await named(cluster, topics)) if topics else set(committed)
-
-
-def _time(text: str) -> int:
-    """Milliseconds since 1970. A time without a zone is local time. Raises click.UsageError."""
-    try:
-        return milliseconds(text)
-    except ValueError as cause:
-        raise click.UsageError(
-            f"--to-time {text!r}: {cause}; write 2026-11-01T12:30, or milliseconds since 1970"
-        ) from None
 
 
 @group.command()

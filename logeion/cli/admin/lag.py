@@ -83,7 +83,7 @@ async def all_rows(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
             denied.append(name)
             return None
 
-    found = await _together(known, [group.group for group in await groups.ls()])
+    found = await together(known, [group.group for group in await groups.ls()])
     if denied:
         names = ", ".join(map(repr, sorted(denied)[:5])) + ", …" * (len(denied) > 5)
         note(f"warning: this user may not describe {count(len(denied), 'group')}: {names}")
@@ -93,7 +93,7 @@ async def all_rows(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
 
 async def rows_of(infos: Sequence[GroupInfo], cluster: Cluster) -> list[list[Row]]:
     """The partitions of each group, in order. A partition of several groups is requested only once."""
-    positions = await _together(Groups(cluster).offsets, [info.group for info in infos])
+    positions = await together(Groups(cluster).offsets, [info.group for info in infos])
     owners = [{where: member for member in info.members for where in member.partitions} for info in infos]
     known = set[TopicPartition]().union(*positions, *owners)
     starts, ends = await asyncio.gather(bounds(cluster, known, EARLIEST), bounds(cluster, known, LATEST))
@@ -124,7 +124,7 @@ async def rows_of(infos: Sequence[GroupInfo], cluster: Cluster) -> list[list[Row
     ]
 
 
-async def _together(ask: Callable[[str], Awaitable[T]], names: Sequence[str]) -> list[T]:
+async def together(ask: Callable[[str], Awaitable[T]], names: Sequence[str]) -> list[T]:
     """The answers in the order of ``names``, with AT_ONCE requests at a time."""
     found: list[T] = []
     for start in range(0, len(names), AT_ONCE):

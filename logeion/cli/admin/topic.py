@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from logeion.cli.admin.settings import print_settings, settings_options, wanted_settings
 from logeion.cli.kit.common import (
     confirm,
     connection_options,
@@ -202,16 +203,14 @@ def _state(partition: PartitionState, least: int) -> str:
 
 @topic.command()
 @click.argument("name")
-@click.option("--set", "changes", multiple=True, metavar="KEY=VALUE", help="Change a setting; may be repeated.")
-@click.option("--unset", multiple=True, metavar="KEY", help="Reset a setting to its default; may be repeated.")
+@settings_options
 @output_option
 @connection_options
 def config(
     name: str, changes: tuple[str, ...], unset: tuple[str, ...], output: str, bootstrap: str, timeout_s: float
 ) -> None:
     """Show or change the settings of topic NAME."""
-    wanted = setting_values(changes, "--set")
-    keys = ",".join(unset).replace(",", " ").split()
+    wanted, keys = wanted_settings(changes, unset)
 
     async def work(cluster: Cluster) -> list[ConfigValue]:
         from logeion.cli.kit.names import existing_topic
@@ -226,11 +225,7 @@ def config(
             await admin.alter_topic(name, set_values=wanted, unset=keys)
         return await admin.topic_configs(name)
 
-    values = run_client(bootstrap, timeout_s, work)
-    if output == "json":
-        print_json([{"name": value.name, "value": value.value, "source": value.source} for value in values])
-    else:
-        print_table(["name", "value", "source"], [(value.name, value.value, value.source) for value in values])
+    print_settings(run_client(bootstrap, timeout_s, work), output)
 
 
 @topic.command()

@@ -45,6 +45,11 @@ cluster features --set metadata.version=2
 group lag -w  # watch how far each group is behind
 group describe billing
 group reset billing --to-time 2026-11-01T12:30
+queue ls  # workers and unfinished jobs
+queue describe mail
+queue config mail --set share.retry.delay.ms=1000
+queue reset mail --to-earliest  # do all jobs again
+queue redrive mail  # send the dead letters back
 transaction ls --open
 transaction describe billing-1
 transaction abort --hanging  # let blocked readers go on

@@ -13,6 +13,7 @@ from logeion.client.positions import TopicPartition
 from logeion.errors import LogeionError, UnknownTopicOrPartitionError
 
 if TYPE_CHECKING:
+    from logeion.client.admin.admin import Admin
     from logeion.client.net.cluster import Cluster
     from logeion.client.net.metadata import TopicInfo
 
@@ -91,11 +92,24 @@ async def no_group(cluster: Cluster, name: str) -> CliError:
     from logeion.client.admin.groups import Groups
 
     try:
-        near = nearest(name, [group.group for group in await Groups(cluster).ls()])
+        kinds = {group.group: group.kind.lower() for group in await Groups(cluster).ls()}
+    except LogeionError:
+        kinds = {}
+    if kinds.get(name) == "share":
+        return CliError(f"{name!r} is a queue", f"`{again(f'queue describe {name}')}` shows it", NOT_FOUND)
+    near = nearest(name, kinds)
+    meant = f"; did you mean {near!r}?" if near else ""
+    return CliError(f"there is no group {name!r}{meant}", f"`{again('group ls')}` lists the groups", NOT_FOUND)
+
+
+async def no_queue(admin: Admin, name: str) -> CliError:
+    """The error for a queue that does not exist, with the nearest name."""
+    try:
+        near = nearest(name, [queue.group for queue in await admin.queues()])
     except LogeionError:
         near = None
     meant = f"; did you mean {near!r}?" if near else ""
-    return CliError(f"there is no group {name!r}{meant}", f"`{again('group ls')}` lists the groups", NOT_FOUND)
+    return CliError(f"there is no queue {name!r}{meant}", f"`{again('queue ls')}` lists the queues", NOT_FOUND)
 
 
 async def topic_to_write(cluster: Cluster, name: str) -> None:

@@ -44,7 +44,7 @@ class LiveNames:
         self.status, self.well = ", ".join([count(len(there), "node"), *away]), not away
 
     def of(self, kind: str) -> list[str]:
-        """The names of each topic, group, node, actor or target. A silent cluster leaves the last names in use."""
+        """The names of each topic, group, queue, node, actor or target. A silent cluster leaves the last names."""
         if kind == "node":
             return [str(node) for node in sorted(self._brokers)]
         if kind == "target":
@@ -62,7 +62,9 @@ class LiveNames:
 
     def _fetch(self, kind: str) -> set[str]:
         if kind != "actor":
-            return run_client(self._session.bootstrap, ASK_S, _topics if kind == "topic" else _groups)
+            return run_client(
+                self._session.bootstrap, ASK_S, {"topic": _topics, "group": _groups, "queue": _queues}[kind]
+            )
         tree = AnyNode(self._session.bootstrap, ASK_S).get("/api/tree", Tree)
         actors = (actor for node in tree.nodes for actor in node.actors)
         return {f"{actor.id}@{actor.node}" if actor.kind == "replica" else actor.id for actor in actors}
@@ -75,3 +77,7 @@ async def _topics(cluster: Cluster) -> set[str]:
 
 async def _groups(cluster: Cluster) -> set[str]:
     return {group.group for group in await Groups(cluster).ls()}
+
+
+async def _queues(cluster: Cluster) -> set[str]:
+    return {queue.group for queue in await Admin(cluster).queues()}

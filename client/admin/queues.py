@@ -1,0 +1,137 @@
+"""The admin calls for queues (share groups): their members, their backlog, and where they continue."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Iterator, Mapping
+
+import msgspec
+
+from logeion.wire import apis
+from logeion.wire.errors import GroupIdNotFoundError, UnsupportedVersionError
+
+from ..errors import refusal
+from ..positions import TopicPartition, by_topic
+from .groups import GroupInfo, GroupListing, GroupMember, Groups
+
+SHARE_GROUP_DESCRIBE, DESCRIBE_OFFSETS, ALTER_OFFSETS, DELETE_OFFSETS = 77, 90, 91, 92
+SHARE = "share"
+AUTO_OFFSET_RESET = "share.auto.offset.reset"
+DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
+NO_QUEUES = (
+    "this cluster serves no queues: they need Logeion or Apache Kafka 4.2, with the feature share.version "
+    "(`logeion cluster features` shows it)"
+)
+
+
+class Backlog(msgspec.Struct, frozen=True):
+    """A queue's state in one partition. Every record below ``start_offset`` is finished; ``lag`` counts the others.
+
+    A figure that the broker does not know is None. Only Logeion tells the four counts.
+    """
+
+    start_offset: int | None
+    lag: int | None
+    waiting: int | None = None
+    locked: int | None = None
+    delayed: int | None = None
+    dead: int | None = None
+
+
+@contextlib.contextmanager
+def needs_queues() -> Iterator[None]:
+    """Says what an UnsupportedVersionError of a share request means."""
+    try:
+        yield
+    except UnsupportedVersionError as error:
+        raise UnsupportedVersionError(NO_QUEUES) from error
+
+
+class Queues(Groups):
+    """Calls about queues. Each raises the broker's error as a KafkaError, or a ClientError."""
+
+    async def queues(self) -> list[GroupListing]:
+        """The share groups of all brokers, sorted by name."""
+        return [group for group in await self.ls() if group.kind.lower() == SHARE]
+
+    async def queue(self, group: str) -> GroupInfo:
+        """One share group with its workers. Raises GroupIdNotFoundError."""
+        request = apis.ShareGroupDescribeRequest(group_ids=[group])
+        with needs_queues():
+            found = (await self._ask(group, SHARE_GROUP_DESCRIBE, request, apis.ShareGroupDescribeResponse)).groups[0]
+            if found.error_code == GroupIdNotFoundError.code:
+                raise GroupIdNotFoundError(f"there is no queue {group!r}")
+            _check(found.error_code, found.error_message, f"queue {group!r}")
+        workers = [
+            GroupMember(
+                member.member_id,
+                None,
+                member.client_id,
+                member.client_host,
+                [
+                    TopicPartition(topic.topic_name, number)
+                    for topic in member.assignment.topic_partitions
+                    for number in topic.partitions
+                ],
+            )
+            for member in found.members
+        ]
+        return GroupInfo(group, SHARE, found.group_state, found.assignor_name, self._coordinators[group], workers)
+
+    async def backlog(self, group: str) -> dict[TopicPartition, Backlog]:
+        """The queue's state in each of its partitions, in order."""
+        request = apis.DescribeShareGroupOffsetsRequest(
+            [apis.DescribeShareGroupOffsetsRequestGroup(group)], include_counts=True
+        )
+
+        async def ask() -> dict[TopicPartition, Backlog]:
+            answer = await self._once(group, DESCRIBE_OFFSETS, request, apis.DescribeShareGroupOffsetsResponse)
+            _check(answer.groups[0].error_code, answer.groups[0].error_message, f"queue {group!r}")
+            found = {}
+            for topic in answer.groups[0].topics:
+                for row in topic.partitions:
+                    where = TopicPartition(topic.topic_name, row.partition_index)
+                    _check(row.error_code, row.error_message, f"{where.topic}[{where.partition}] of queue {group!r}")
+                    start_offset, lag = (figure if figure >= 0 else None for figure in (row.start_offset, row.lag))
+                    counts = () if row.counts is None else msgspec.structs.astuple(row.counts)
+                    found[where] = Backlog(start_offset, lag, *counts)
+            return dict(sorted(found.items()))
+
+        with needs_queues():
+            return await self._cluster.retrying(ask, what=f"the backlog of queue {group!r}")
+
+    async def reset(self, group: str, offsets: Mapping[TopicPartition, int]) -> None:
+        """Sets start offsets of a queue without workers. Raises NonEmptyGroupError."""
+        topics = [
+            apis.AlterShareGroupOffsetsRequestTopic(
+                name,
+                [apis.AlterShareGroupOffsetsRequestPartition(n, offsets[TopicPartition(name, n)]) for n in numbers],
+            )
+            for name, numbers in by_topic(offsets).items()
+        ]
+        request = apis.AlterShareGroupOffsetsRequest(group, topics)
+        with needs_queues():
+            answer = await self._ask(group, ALTER_OFFSETS, request, apis.AlterShareGroupOffsetsResponse)
+            _check(answer.error_code, answer.error_message, f"queue {group!r}")
+        for topic in answer.responses:
+            for row in topic.partitions:
+                _check(row.error_code, row.error_message, f"{topic.topic_name}[{row.partition_index}]")
+
+    async def remove(self, group: str, topics: Iterable[str] | None = None) -> None:
+        """Deletes a queue without workers, or only its state in ``topics``. A consumer group is not found."""
+        await self.queue(group)
+        if topics is None:
+            await self.delete(group)
+            return
+        request = apis.DeleteShareGroupOffsetsRequest(
+            group, [apis.DeleteShareGroupOffsetsRequestTopic(name) for name in topics]
+        )
+        answer = await self._ask(group, DELETE_OFFSETS, request, apis.DeleteShareGroupOffsetsResponse)
+        _check(answer.error_code, answer.error_message, f"queue {group!r}")
+        for topic in answer.responses:
+            _check(topic.error_code, topic.error_message, f"topic {topic.topic_name!r} of queue {group!r}")
+
+
+def _check(code: int, message: str | None, about: str) -> None:
+    if code:
+        raise refusal(code, about, message)

@@ -1,0 +1,190 @@
+"""Sends the dead letters of a queue back to their topics.
+
+No letter is deleted. A consumer group remembers which letters were sent, and moves on only after the brokers have
+acknowledged them. So an interrupted redrive may send a letter twice, but leaves none out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter, deque
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from logeion.wire.errors import OffsetOutOfRangeError, TopicAuthorizationFailedError
+from logeion.wire.records import Record, batch_records
+
+from ..consumer.consumer import EARLIEST, LATEST, Consumer
+from ..consumer.group_offsets import GroupOffsets
+from ..consumer.scan import Scan
+from ..errors import ClientError
+from ..net.cluster import Cluster
+from ..positions import RECORDS_BYTES_MAX, TopicPartition
+from ..producer.producer import Producer
+
+LETTER_PREFIX = "__dlq.errors."
+REDRIVE_HEADER = "logeion.redrive.group"
+# The most letters between two commits.
+TOGETHER = 500
+# Originals that lie further apart are fetched separately.
+NEAR_OFFSETS = 5000
+# Larger than any record that a broker takes by default: the broker decides what fits.
+REQUEST_BYTES_MAX = 16 * 2**20
+
+
+class Redriven(msgspec.Struct, frozen=True):
+    """The number of sent letters by topic, and of ``empty`` letters: no copy of the job, and the original is gone."""
+
+    sent: dict[str, int]
+    empty: int
+
+
+class Letter(NamedTuple):
+    """A dead letter: the place of its job, and the job as far as the letter has it."""
+
+    place: TopicPartition
+    offset: int
+    job: Record
+
+
+def progress_group(queue: str) -> str:
+    """The consumer group that remembers how far the queue's dead letters were sent back."""
+    return f"logeion-redrive-{queue}"
+
+
+def letter_of(record: Record, queue: str) -> Letter | None:
+    """The record as a dead letter of this queue; None for any other record. Several queues may share the topic."""
+    about = {name.removeprefix(LETTER_PREFIX): value or b"" for name, value in record.headers if _is_note(name)}
+    try:
+        if about["group"].decode() != queue:
+            return None
+        place, offset = TopicPartition(about["topic"].decode(), int(about["partition"])), int(about["offset"])
+    except (KeyError, ValueError):
+        return None
+    own = [header for header in record.headers if not _is_note(header[0])]
+    return Letter(place, offset, Record(key=record.key, value=record.value, headers=own))
+
+
+def job_of(letter: Letter, original: Record | None) -> Record | None:
+    """The record to send; None if there is none. Apache Kafka's letters lack the headers, and by default the rest."""
+    job = letter.job
+    if job.key is None and job.value is None and not job.headers:
+        return original
+    return original if original is not None and (original.key, original.value) == (job.key, job.value) else job
+
+
+def _is_note(header: str) -> bool:
+    return header.startswith(LETTER_PREFIX)
+
+
+class Redrive:
+    """One redrive of the letters that are in ``letters_topic`` at its start. ``topics`` are those of the queue."""
+
+    def __init__(self, cluster: Cluster, queue: str, letters_topic: str, topics: Collection[str], to: str | None):
+        self._cluster, self._queue, self._letters_topic = cluster, queue, letters_topic
+        self._topics, self._to = topics, to
+        self._sent: Counter[str] = Counter()
+        self._empty = 0
+
+    async def run(self, limit: int | None, *, dry_run: bool) -> Redriven:
+        """Sends at most ``limit`` letters; a ``dry_run`` only counts them. Raises LogeionError."""
+        groups, group = GroupOffsets(self._cluster), progress_group(self._queue)
+        done = await groups.offsets(group)
+        async with (
+            Consumer(self._cluster, auto_offset_reset="earliest") as reader,
+            Producer(self._cluster, max_request_size=REQUEST_BYTES_MAX) as producer,
+        ):
+            numbers = [row.index for row in (await self._cluster.topic(self._letters_topic, fresh=True)).partitions]
+            starts = await reader.offsets(self._letters_topic, numbers, EARLIEST)
+            for number, end in (await reader.offsets(self._letters_topic, numbers, LATEST)).items():
+                where = TopicPartition(self._letters_topic, number)
+                offset = done.get(where, -1)
+                reader.place(where, offset if starts[number] <= offset <= end else starts[number], end)
+            while not reader.finished:
+                read = await reader.getmany(timeout_s=self._cluster.deadline_s)
+                if not read and not reader.finished:
+                    raise ClientError(f"topic {self._letters_topic!r} cannot be read", "try again: nothing is lost")
+                for where, records in read.items():
+                    letters = [(one.offset, letter) for one in records if (letter := letter_of(one, self._queue))]
+                    while letters:
+                        left = TOGETHER if limit is None else limit - self._sent.total() - self._empty
+                        if left <= 0:
+                            return Redriven(dict(self._sent), self._empty)
+                        some, letters = letters[: min(left, TOGETHER)], letters[min(left, TOGETHER) :]
+                        await self._send([letter for _, letter in some], None if dry_run else producer)
+                        if not dry_run:
+                            await groups.commit(group, {where: some[-1][0] + 1})
+        return Redriven(dict(self._sent), self._empty)
+
+    async def _send(self, letters: Sequence[Letter], producer: Producer | None) -> None:
+        # A letter's headers are not trusted to choose just any topic.
+        if self._to is None and (strange := {letter.place.topic for letter in letters}.difference(self._topics)):
+            raise ClientError(
+                f"dead letters name the topic {min(strange)!r}, which queue {self._queue!r} does not read",
+                "name the topic that shall get the letters (--to TOPIC)",
+            )
+        originals = await self._originals(letters)
+        deliveries = []
+        for letter in letters:
+            job = job_of(letter, originals.get((letter.place, letter.offset)))
+            if job is None:
+                self._empty += 1
+                continue
+            topic = self._to or letter.place.topic
+            self._sent[topic] += 1
+            if producer is not None:
+                partitions = await producer.prepare(topic, auto_create=False)
+                partition = letter.place.partition if not self._to and letter.place.partition < partitions else None
+                headers = [header for header in job.headers if header[0] != REDRIVE_HEADER]
+                headers.append((REDRIVE_HEADER, self._queue.encode()))
+                await producer.room(len(job.value or b""))
+                deliveries.append(producer.send_nowait(topic, job.value, job.key, headers=headers, partition=partition))
+        await asyncio.gather(*deliveries)
+
+    async def _originals(self, letters: Sequence[Letter]) -> dict[tuple[TopicPartition, int], Record]:
+        """The jobs of the letters without headers of their own, as far as their topics still have them."""
+        wanted: dict[TopicPartition, set[int]] = {}
+        for letter in letters:
+            if not letter.job.headers and letter.place.topic in self._topics:
+                wanted.setdefault(letter.place, set()).add(letter.offset)
+        found = {}
+        reader = Consumer(self._cluster)
+        for place, offsets in wanted.items():
+            # A letter with a copy needs no right to read the topic.
+            whole = all(letter.job.value is not None for letter in letters if letter.place == place)
+            with contextlib.suppress(*[TopicAuthorizationFailedError] * whole):
+                info = await self._cluster.topic(place.topic)
+                if not 0 <= place.partition < len(info.partitions):
+                    continue
+                start, end = [
+                    (await reader.offsets(place.topic, [place.partition], time))[place.partition]
+                    for time in (EARLIEST, LATEST)
+                ]
+                scan = Scan(self._cluster, place, info.topic_id, committed=False)
+                for record in await _records_at(scan, deque(sorted(one for one in offsets if start <= one < end))):
+                    found[place, record.offset] = record
+        return found
+
+
+async def _records_at(scan: Scan, offsets: deque[int]) -> list[Record]:
+    """The records at those of these ascending offsets that have one."""
+    found: list[Record] = []
+    while offsets:
+        try:
+            async for header, batch, shown in scan.batches(offsets[0], offsets[-1] + 1):
+                here = set()
+                while offsets and offsets[0] < header.next_offset:
+                    here.add(offsets.popleft())
+                if here and shown:
+                    records = batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
+                    found += [record for record in records if record.offset in here]
+                if offsets and offsets[0] > header.next_offset + NEAR_OFFSETS:
+                    break
+            else:
+                break
+        except OffsetOutOfRangeError:  # retention has removed the record meanwhile
+            offsets.popleft()
+    return found

@@ -1,0 +1,159 @@
+"""The asyncio queue: the jobs of typed topics, shared among the workers of a share group."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Mapping, Sequence
+from typing import Any, Generic, TypeVar
+
+from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
+
+from .. import clock
+from ..consumer.closing import Closing
+from ..forks import closed_here
+from ..net.cluster import Cluster
+from ..producer.producer import Producer
+from ..queues.jobs import Home, Job, Run
+from ..queues.locks import Lock
+from ..queues.member import log
+from ..queues.worker import Worker
+from ..topics import DecodeError, Topic, dead_letter_headers
+from .clients import OpenClients
+from .subscriber import typed
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+# A loop that has waited this long for room may have forgotten to end its jobs.
+FULL_S = 30.0
+
+
+class Queue(Generic[K, V]):
+    """One worker of a queue: iterate over it, and end each job, best by ``with job:``.
+
+    The worker joins its group when it is first asked for a job. It holds at most ``max_jobs`` jobs, so the loop waits
+    while so many are not ended. Leaving its ``async with``, ``close`` or the end of its client closes the queue.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        topics: Sequence[Any],
+        group: str,
+        settings: Mapping[str, Any],
+        *,
+        left: OpenClients | None = None,
+        run: Run | None = None,
+    ) -> None:
+        """Use ``Client.queue``. ``settings`` are already ``checked``. Raises ConfigError."""
+        self._cluster, self._group, self._open_clients = cluster, group, left
+        self._topics: dict[str, Topic[K, V]] = {topic.name: topic for topic in typed(topics)}
+        self._worker = Worker(cluster, group, list(self._topics), settings)
+        self._home = Home(cluster, self._worker, asyncio.get_running_loop(), run)
+        self._dead_letters: Producer | None = None
+        self._closing = Closing("queue")
+        self._warned = False
+
+    async def __aenter__(self) -> Queue[K, V]:
+        self._start()
+        return self
+
+    async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
+        await self.close()
+
+    def _start(self) -> None:
+        self._cluster.check_here()
+        self._closing.check()
+        self._worker.start()
+        if self._open_clients is not None:
+            self._open_clients.add(self)
+
+    async def __aiter__(self) -> AsyncIterator[Job[K, V]]:
+        job = await self.poll(None)
+        while job is not None:
+            yield job
+            job = None if self.stopped else await self.poll(None)
+
+    async def poll(self, timeout: float | None = 0.0) -> Job[K, V] | None:
+        """The next job; None after ``timeout`` seconds (None: no limit), or once the queue is stopped.
+
+        Raises KafkaError, DecodeError (the job is released), and ClosedError after ``close``.
+        """
+        self._start()
+        until = None if timeout is None else clock.now() + timeout
+        while (lock := await self._take(until)) is not None:
+            try:
+                job = await self._job(lock)
+            except BaseException:
+                self._worker.end(lock, ACK_RELEASE)
+                raise
+            if job is not None:
+                return job
+        return None
+
+    async def _take(self, until: float | None) -> Lock | None:
+        machine, timer = self._worker.machine, None
+        if not self._warned and machine.running >= machine.max_jobs:
+            timer = clock.call_later(FULL_S, self._warn_if_full)
+        try:
+            with contextlib.suppress(TimeoutError):
+                async with clock.timeout_at(until):
+                    return await self._worker.take()
+            return machine.take(clock.now())
+        finally:
+            if timer is not None:
+                timer.cancel()
+
+    def _warn_if_full(self) -> None:
+        machine = self._worker.machine
+        if machine.running >= machine.max_jobs:
+            self._warned = True
+            log.warning(
+                "queue %r: the loop has waited %g s, because its max_jobs=%d jobs have not ended. "
+                "End each job by `with job:`, accept(), release() or reject()",
+                *(self._group, FULL_S, machine.max_jobs),
+            )
+
+    async def _job(self, lock: Lock) -> Job[K, V] | None:
+        """The decoded job; None if the topic's ``on_decode_error`` has ended it."""
+        topic, raw = self._topics[lock.source.topic], lock.record
+        assert raw is not None
+        try:
+            return Job(self._home, lock, topic.read(lock.source.tp, raw))
+        except DecodeError as error:
+            if topic.policy == "raise":
+                raise
+            if topic.policy == "dead-letter":
+                if self._dead_letters is None:
+                    self._dead_letters = await Producer(self._cluster, linger_ms=0).__aenter__()
+                headers, timestamp_ms = dead_letter_headers(error), raw.timestamp if raw.timestamp >= 0 else None
+                await self._dead_letters.send(
+                    topic.dead_letters, raw.value, raw.key, headers=headers, timestamp_ms=timestamp_ms
+                )
+        self._worker.end(lock, ACK_ACCEPT if topic.policy == "dead-letter" else ACK_REJECT)
+        return None
+
+    @property
+    def stopped(self) -> bool:
+        """Whether ``stop`` or ``close`` was called."""
+        return self._worker.stopped
+
+    def stop(self) -> None:
+        """Ends the loops over this queue. Running jobs keep their locks, and can still be ended."""
+        self._worker.stop()
+
+    async def close(self) -> None:
+        """Sends the outcomes of ended jobs, releases all other jobs, and leaves the group. Takes seconds at most."""
+        if self._cluster.elsewhere:
+            closed_here()
+            return
+        self.stop()
+        await self._closing.close(self._close)
+
+    async def _close(self) -> None:
+        await self._worker.close()
+        if self._dead_letters is not None:
+            await self._dead_letters.close(flush=False)
+        if self._open_clients is not None:
+            self._open_clients.discard(self)

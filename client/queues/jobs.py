@@ -1,0 +1,134 @@
+"""A job of a queue, and the receipt of its acknowledgement. Both serve the blocking and the asyncio client."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Generator
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
+
+from ..errors import ClientError
+from ..forks import not_picklable, of_the_parent
+from ..net.cluster import Cluster
+from ..topics import Record
+from .locks import Lock
+from .machine import DONE
+from .member import log
+from .worker import Worker
+
+K = TypeVar("K")
+V = TypeVar("V")
+# Runs a coroutine in the client's loop, and waits for at most so many seconds.
+Run = Callable[[Coroutine[Any, Any, None], float | None], None]
+
+
+class Home(NamedTuple):
+    """Where the jobs of a queue report to. Only the blocking client has ``run``."""
+
+    cluster: Cluster
+    worker: Worker
+    loop: asyncio.AbstractEventLoop
+    run: Run | None
+
+
+class Receipt:
+    """An acknowledgement on its way. ``await`` the receipt, or call ``result``, to wait until it is durable.
+
+    Both raise LockLostError if the broker does not confirm the acknowledgement. A warning is logged in any case.
+    """
+
+    __slots__ = ("_home", "_lock")
+
+    def __init__(self, home: Home, lock: Lock) -> None:
+        self._home, self._lock = home, lock
+
+    def __await__(self) -> Generator[Any, None, None]:
+        if self._home.run is not None:
+            raise ClientError("a receipt of the blocking client cannot be awaited", "call receipt.result()")
+        return self._confirmed().__await__()
+
+    def result(self, timeout: float | None = None) -> None:
+        """Waits for the broker's answer. Raises LockLostError, and TimeoutError after ``timeout`` seconds."""
+        if self._home.run is None:
+            raise ClientError("result() would block the event loop", "await the receipt")
+        self._home.run(self._confirmed(), timeout)
+
+    async def _confirmed(self) -> None:
+        await self._home.worker.until(lambda: self._lock.settled)
+        if self._lock.error is not None:
+            raise self._lock.error
+
+
+class Job(Generic[K, V]):
+    """A record that is locked for this worker. The lock is renewed until the job is accepted, released or rejected.
+
+    ``with job:`` (or ``async with``) accepts the job at the end of the block. An exception releases the job, and is
+    raised on. Any thread may end a job, and no call waits for the broker. ``delivery_count`` is 1 at the first attempt.
+    """
+
+    def __init__(self, home: Home, lock: Lock, record: Record[K, V]) -> None:
+        self._home, self._lock = home, lock
+        self._ended: dict[str, int] = {}
+        self.record: Record[K, V] = record
+        self.topic: str = record.topic
+        self.partition: int = record.partition
+        self.offset: int = record.offset
+        self.timestamp_ms: int = record.timestamp_ms
+        self.key: K | None = record.key
+        self.value: V = record.value
+        self.headers: list[tuple[str, bytes | None]] = record.headers
+        self.delivery_count: int = lock.delivery_count
+
+    def __repr__(self) -> str:
+        return f"Job({self._lock}, delivery {self.delivery_count})"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        raise TypeError(f"{not_picklable()}. Pass job.record or job.value, and end the job in this process")
+
+    @property
+    def lost(self) -> bool:
+        """Whether the client knows that the lock is lost. Another worker may have the job by now."""
+        return self._lock.error is not None
+
+    def accept(self) -> Receipt:
+        """The job is done: the group does not get it again."""
+        return self._end(ACK_ACCEPT)
+
+    def release(self) -> Receipt:
+        """The job shall be tried again, by any worker, unless its attempts are used up."""
+        return self._end(ACK_RELEASE)
+
+    def reject(self) -> Receipt:
+        """The job can never succeed. It becomes a dead letter if the group has a topic for these."""
+        return self._end(ACK_REJECT)
+
+    def __enter__(self) -> Job[K, V]:
+        return self
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        if not self._ended and not self._home.cluster.elsewhere:
+            self._end(ACK_ACCEPT if kind is None else ACK_RELEASE)
+
+    async def __aenter__(self) -> Job[K, V]:
+        return self
+
+    async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
+        self.__exit__(kind, error, traceback)
+
+    def _end(self, outcome: int) -> Receipt:
+        home = self._home
+        if home.cluster.elsewhere:
+            raise of_the_parent()
+        # Of several threads only one sets the outcome. A signal handler could not wait for a lock here.
+        if (earlier := self._ended.setdefault("outcome", outcome)) != outcome:
+            raise ClientError(f"{self._lock}: the job is already {DONE[earlier]}", "end each job once")
+        try:
+            home.loop.call_soon_threadsafe(self._report, outcome)
+        except RuntimeError:
+            log.warning("%s: a job is not %s, and may run again: its event loop has ended", self._lock, DONE[outcome])
+        return Receipt(home, self._lock)
+
+    def _report(self, outcome: int) -> None:
+        if self._lock.running_since is not None:
+            self._home.worker.end(self._lock, outcome)

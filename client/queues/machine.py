@@ -1,0 +1,287 @@
+"""What a queue's worker decides: whom to ask for jobs, when to renew locks, and what an answer means. Pure.
+
+A worker fetches only while its program asks for a job, and from one broker at a time. So it never holds more than
+``max_jobs`` jobs. Giving a surplus job back would not do: that would use up one of the job's attempts.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from logeion.wire import apis
+from logeion.wire.errors import KafkaError, LogeionError
+
+from ..errors import LockLostError, refusal, said
+from ..net.backoff import Troubles
+from ..net.retries import advise
+from .locks import Lock, LockReader, Source
+from .session import Flight, Session
+
+Answer = apis.ShareFetchResponse | apis.ShareAcknowledgeResponse
+
+# An idle worker asks each of its brokers once in this time, and lets each wait for its share of the time.
+ROUND_MS, WAIT_MIN_MS = 500, 50
+# The longest wait of a fetch while jobs run: their acknowledgements stand behind the fetch.
+BUSY_WAIT_MS = 100
+# A broker whose answer is this late may hang. The other brokers are asked meanwhile.
+OVERDUE_S = 1.0 + ROUND_MS / 1000
+# After a final error a broker is asked again, and its error raised again, only after this time.
+QUIET_S = 1.0
+RENEWALS_PER_LOCK = 3
+DONE = {apis.ACK_ACCEPT: "accepted", apis.ACK_RELEASE: "released", apis.ACK_REJECT: "rejected"}
+
+
+@dataclass(slots=True)
+class News:
+    """What the shell must do after a step of the machine."""
+
+    warnings: list[str] = field(default_factory=list)
+    disconnect: list[int] = field(default_factory=list)
+    refresh: bool = False
+
+
+class WorkerMachine:
+    """The sessions and locks of one worker. Times are in seconds of the caller's clock."""
+
+    def __init__(self, group: str, member_id: str, *, max_jobs: int, max_bytes: int, job_timeout_s: float) -> None:
+        self._group, self._member_id = group, member_id
+        self.max_jobs = max_jobs
+        self._max_bytes, self._job_timeout_s = max_bytes, job_timeout_s
+        self._sessions: dict[int, Session] = {}  # the session whose turn it is to fetch comes first
+        self._reader = LockReader()
+        self._troubles = Troubles()
+        self._waiting: deque[Lock] = deque()
+        self._empty_fetches = 0
+        self._active_at = 0.0  # when the program last took or ended a job
+        self._closing = False
+        self._news = News()
+        self.running: int = 0
+        self.askers: int = 0
+        self.error: LogeionError | None = None  # to be raised to the program, once
+
+    def news(self) -> News:
+        """What has happened since the last call."""
+        news, self._news = self._news, News()
+        return news
+
+    def lead(self, leaders: Mapping[Source, int]) -> None:
+        """Sets the assigned partitions that have a leader."""
+        for session in self._sessions.values():
+            session.wanted = set()
+        for source, node in leaders.items():
+            if node not in self._sessions:
+                self._sessions[node] = Session(node, self._group, self._member_id)
+            self._sessions[node].wanted.add(source)
+
+    # The program's side
+
+    def take(self, now: float) -> Lock | None:
+        """The lock of the next job, if a job is there and the program may have it."""
+        if not self._waiting or self.running >= self.max_jobs:
+            return None
+        lock = self._waiting.popleft()
+        lock.running_since = self._active_at = now
+        self.running += 1
+        return lock
+
+    def end(self, lock: Lock, outcome: int, now: float) -> None:
+        """Takes the program's outcome of a running job."""
+        lock.running_since, self._active_at = None, now
+        self.running -= 1
+        if lock.error is None:
+            lock.outcome = self._sessions[lock.node].unsent[lock] = outcome
+        else:
+            self._fail(lock, outcome)
+
+    def close(self) -> None:
+        """From now on ``requests`` only sends the remaining acknowledgements, and closes the sessions."""
+        self._closing = True
+        self._waiting.clear()
+
+    @property
+    def closed(self) -> bool:
+        """Whether no broker has a session of this worker."""
+        return not any(session.is_open or session.flight for session in self._sessions.values())
+
+    def abandon(self) -> None:
+        """Gives up the sessions that could not be closed in time."""
+        for session in self._sessions.values():
+            self._end_session(session, "the queue was closed before the broker answered")
+
+    # The brokers' side
+
+    def requests(self, now: float) -> list[Flight]:
+        """The requests to send now."""
+        flights = []
+        for session in self._sessions.values():
+            if now >= session.renew_at:
+                self._renew(session, now)
+        if (fetch := self._fetch(now)) is not None:
+            flights.append(fetch)
+        for session in self._sessions.values():
+            if session.flight is not None:
+                continue
+            if session.unsent:
+                if now >= session.acknowledge_from:
+                    flights.append(session.acknowledge(now))
+            elif self._closing and session.is_open:
+                flights.append(session.acknowledge(now, close=True))
+        return flights
+
+    def wake_at(self, now: float) -> float:
+        """When ``requests`` may have something new, if nothing else happens until then."""
+        times = [math.inf]
+        for session in self._sessions.values():
+            times += session.renew_at, session.fetch_from, session.acknowledge_from
+            if session.flight is not None and len(self._sessions) > 1:
+                times.append(session.flight.sent_at + OVERDUE_S)
+        return min(time for time in times if time > now)
+
+    def answered(self, flight: Flight, answer: Answer, now: float) -> None:
+        """Takes a broker's answer."""
+        session = self._sessions[flight.node]
+        if answer.error_code:
+            self.failed(flight, refusal(answer.error_code, f"group {self._group!r}", answer.error_message), now)
+            return
+        if flight.request.share_session_epoch == apis.CLOSE_SHARE_SESSION:
+            self._end_session(session, "the queue was closed while the job ran")
+            return
+        session.answered()
+        if answer.acquisition_lock_timeout_ms > 0:
+            session.lock_s = answer.acquisition_lock_timeout_ms / 1000
+        entries = {
+            (topic.topic_id, entry.partition_index): entry for topic in answer.responses for entry in topic.partitions
+        }
+        self._empty_fetches += isinstance(answer, apis.ShareFetchResponse)
+        for source in sorted(flight.sources):
+            entry = entries.get(source[:2])
+            if isinstance(entry, apis.ShareFetchPartitionData):
+                code, message = entry.acknowledge_error_code, entry.acknowledge_error_message
+            else:
+                code, message = (0, None) if entry is None else (entry.error_code, entry.error_message)
+            if source in flight.acknowledged:
+                error = refusal(code, f"group {self._group!r}", message) if code else None
+                self._acknowledged(session, flight.acknowledged[source], error, now)
+            if isinstance(entry, apis.ShareFetchPartitionData):
+                self._fetched(session, source, entry, now)
+
+    def failed(self, flight: Flight, error: LogeionError, now: float) -> None:
+        """Takes the error of a whole request. The session ends, so that both sides agree on its locks."""
+        session = self._sessions[flight.node]
+        self._end_session(session, said(error))
+        self._pause(session, error, now)
+
+    def _fetch(self, now: float) -> Flight | None:
+        room = self.max_jobs - self.running
+        if self._closing or not self.askers or self._waiting or room <= 0:
+            return None
+        leading = [session for session in self._sessions.values() if session.wanted]
+        for session in self._sessions.values():
+            flight = session.flight
+            if flight and isinstance(flight.request, apis.ShareFetchRequest) and now < flight.sent_at + OVERDUE_S:
+                return None
+        for session in leading:
+            if session.flight is not None and now < session.flight.sent_at + OVERDUE_S:
+                return None  # the broker keeps its turn while it confirms acknowledgements
+            if session.flight is None and now >= session.fetch_from and session.can_fetch:
+                wait_ms = max(ROUND_MS // len(leading), WAIT_MIN_MS)
+                if len(leading) > 1 and self._empty_fetches < len(leading):
+                    wait_ms = 0  # another broker may have jobs
+                self._sessions[session.node] = self._sessions.pop(session.node)
+                return session.fetch(
+                    room, self._max_bytes, min(wait_ms, BUSY_WAIT_MS) if self.running else wait_ms, now
+                )
+        return None
+
+    def _fetched(self, session: Session, source: Source, entry: apis.ShareFetchPartitionData, now: float) -> None:
+        if entry.error_code:
+            where = f"{source.topic}[{source.partition}]"
+            self._pause(session, refusal(entry.error_code, where, entry.error_message), now)
+        if not entry.acquired_records:
+            return
+        self._empty_fetches = 0
+        locks, trouble = self._reader.read(session.node, source, entry)
+        self.error = trouble or self.error
+        for lock in locks:
+            if (earlier := session.locks.get((source, lock.first))) is not None:
+                self._lose(session, earlier, "the broker has handed the job out again")
+            session.locks[source, lock.first] = lock
+            if lock.outcome is not None:
+                session.unsent[lock] = lock.outcome
+            elif not self._closing:
+                self._waiting.append(lock)
+        session.renew_at = min(session.renew_at, _next_renewal(session, now))
+
+    def _acknowledged(self, session: Session, sent: dict[Lock, int], error: KafkaError | None, now: float) -> None:
+        if error is not None and error.retriable and not error.refreshes_metadata:
+            session.acknowledge_from = now + self._troubles.wait_s((session.node, error.code), now)
+            session.fetch_from = max(session.fetch_from, session.acknowledge_from)
+        for lock, kind in sent.items():
+            if error is None:
+                if kind != apis.ACK_RENEW:
+                    lock.settled = True
+                    session.drop(lock)
+            elif error.refreshes_metadata:
+                self._news.refresh = True
+                self._lose(session, lock, said(error))
+            elif error.retriable or len(sent) > 1:
+                lock.alone |= not error.retriable
+                session.unsent.setdefault(lock, kind)
+            elif kind == apis.ACK_RENEW and error.name != "INVALID_RECORD_STATE":
+                # The group may forbid renewals. The job can still end in time.
+                lock.renewable, lock.alone = False, True
+                self._news.warnings.append(f"{lock}: the job's lock cannot be renewed: {said(error)}")
+            else:
+                self._lose(session, lock, said(error))
+
+    def _renew(self, session: Session, now: float) -> None:
+        session.renew_at = _next_renewal(session, now)
+        # A program that has left its loop must not keep the jobs that were fetched ahead.
+        left = not self.running and not self.askers and now - self._active_at >= session.lock_s
+        for lock in session.locks.values():
+            if lock.outcome is not None:
+                continue
+            if lock.running_since is None and left and not self._closing:
+                self._waiting.remove(lock)
+                lock.outcome = session.unsent[lock] = apis.ACK_RELEASE
+            elif lock.running_since is not None and now - lock.running_since >= self._job_timeout_s:
+                reason = f"the job ran longer than job_timeout_ms ({self._job_timeout_s:g} s), and was released"
+                lock.error = LockLostError(f"{lock}: {reason}")
+                lock.outcome = session.unsent[lock] = apis.ACK_RELEASE
+                self._news.warnings.append(lock.error.message)
+            elif lock.renewable:
+                session.unsent[lock] = apis.ACK_RENEW
+
+    def _pause(self, session: Session, error: LogeionError, now: float) -> None:
+        advice = advise(error)
+        self._news.refresh |= advice.refresh
+        if advice.retry:
+            session.fetch_from = now + self._troubles.wait_s(session.node, now)
+        else:
+            session.fetch_from, self.error = now + QUIET_S, error
+
+    def _end_session(self, session: Session, reason: str) -> None:
+        self._news.disconnect.append(session.node)
+        for lock in session.end():
+            self._lose(session, lock, reason)
+
+    def _lose(self, session: Session, lock: Lock, reason: str) -> None:
+        session.drop(lock)
+        if lock.error is not None or lock.record is None:
+            return
+        lock.error = LockLostError(f"{lock}: the job's lock is lost: {reason}")
+        if lock.outcome is not None:
+            self._fail(lock, lock.outcome)
+        elif lock.running_since is None and not self._closing:
+            self._waiting.remove(lock)
+
+    def _fail(self, lock: Lock, outcome: int) -> None:
+        lock.settled = True
+        self._news.warnings.append(f"a job may not be {DONE[outcome]}, and may run again: {lock.error}")
+
+
+def _next_renewal(session: Session, now: float) -> float:
+    return now + max(session.lock_s / RENEWALS_PER_LOCK, WAIT_MIN_MS / 1000)

@@ -1,0 +1,247 @@
+"""The shell around ``WorkerMachine``: sends its requests, keeps its timer, and wakes the program."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from typing import Any, cast
+
+from logeion.wire import apis
+from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError, UnsupportedVersionError
+
+from .. import clock
+from ..admin.queues import NO_QUEUES
+from ..errors import ClosedError
+from ..net.backoff import Troubles
+from ..net.cluster import Cluster
+from ..net.connection import Connection
+from ..net.retries import advise
+from .locks import Lock
+from .machine import QUIET_S, ROUND_MS, Answer, WorkerMachine
+from .member import ShareMember, log
+from .session import Flight
+
+SHARE_FETCH, SHARE_ACKNOWLEDGE = 78, 79
+# The first version that limits the number of records, and renews locks.
+SHARE_FETCH_MIN = 2
+# The limits on closing the sessions, and on leaving the group.
+CLOSE_S, LEAVE_S = 5.0, 2.0
+
+
+class Worker:
+    """One member of a share group, with its locks. All methods run in the client's event loop."""
+
+    def __init__(self, cluster: Cluster, group: str, topics: Sequence[str], settings: Mapping[str, Any]) -> None:
+        """``settings`` are already ``checked``. Raises ConfigError."""
+        if not group or not isinstance(group, str):
+            raise ConfigError(f"group={group!r}: a queue needs the name of its group")
+        if not topics:
+            raise ConfigError("a queue needs at least one topic")
+        limits = {"max_jobs": 1, "fetch_max_bytes": 8 * 2**20, "job_timeout_ms": 12 * 3600 * 1000}
+        for name, default in limits.items():
+            limits[name] = value = settings.get(name, default)
+            if not isinstance(value, int) or not 1 <= value < 2**31:
+                raise ConfigError(f"{name}={value!r}: must be a whole number from 1 to {2**31 - 1}")
+        self._cluster, self._group, self._topics = cluster, group, topics
+        self._from_earliest = settings.get("auto_offset_reset", "earliest") == "earliest"
+        self._purposes = cluster.own_purpose("queue"), cluster.own_purpose("heartbeat")
+        self._member = ShareMember(cluster, group, topics, self._purposes[1])
+        self.machine: WorkerMachine = WorkerMachine(
+            group,
+            self._member.member_id,
+            max_jobs=limits["max_jobs"],
+            max_bytes=limits["fetch_max_bytes"],
+            job_timeout_s=limits["job_timeout_ms"] / 1000,
+        )
+        self._connections: dict[int, Connection] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._heartbeats: asyncio.Task[None] | None = None
+        self._refreshing: asyncio.Task[None] | None = None
+        self._troubles = Troubles()
+        self._timer: clock.Timer | None = None
+        self._step_due = False
+        self._changed = asyncio.Event()
+        self._crash: BaseException | None = None
+        self.stopped: bool = False
+
+    def start(self) -> None:
+        """Joins the group in the background. ``take`` raises the errors."""
+        if self._heartbeats is None:
+            self._heartbeats = self._spawn(self._keep_membership())
+
+    async def take(self) -> Lock | None:
+        """Waits for the lock of the next job; None after ``stop``. Raises LogeionError."""
+        machine = self.machine
+        machine.askers += 1
+        try:
+            self._step_soon()
+            # Acknowledgements and renewals leave even if the program's loop never has to wait.
+            await asyncio.sleep(0)
+            while not self.stopped:
+                if self._crash is not None:
+                    raise ClosedError(f"the queue has stopped: {self._crash!r}") from self._crash
+                if machine.error is not None:
+                    error, machine.error = machine.error, None
+                    raise error
+                if (lock := machine.take(clock.now())) is not None:
+                    return lock
+                await self._changed.wait()
+            return None
+        finally:
+            machine.askers -= 1
+            if machine.askers:
+                self._step_soon()
+
+    def end(self, lock: Lock, outcome: int) -> None:
+        """Acknowledges a running job in the background."""
+        self.machine.end(lock, outcome, clock.now())
+        self._step_soon()
+
+    async def until(self, condition: Callable[[], bool]) -> None:
+        """Waits for a condition on the machine or its locks."""
+        while not condition():
+            await self._changed.wait()
+
+    def stop(self) -> None:
+        """Hands out no more jobs."""
+        self.stopped = True
+        self._wake_program()
+
+    async def close(self) -> None:
+        """Sends the remaining acknowledgements, releases all other jobs and leaves the group."""
+        self.stop()
+        self.machine.close()
+        self._step_soon()
+        with contextlib.suppress(TimeoutError):
+            async with clock.timeout(CLOSE_S):
+                await self.until(lambda: self.machine.closed)
+        self.machine.abandon()
+        tasks = list(self._tasks)
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        self._step()
+        with contextlib.suppress(LogeionError, TimeoutError):  # the coordinator drops a silent member by itself
+            async with clock.timeout(LEAVE_S):
+                await self._member.leave()
+        for purpose in self._purposes:
+            self._cluster.release(purpose)
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._ended)
+        return task
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and task.exception() is not None:
+            self._crash = task.exception()
+            self._wake_program()
+
+    def _wake_program(self) -> None:
+        self._changed.set()
+        self._changed.clear()
+
+    def _step_soon(self) -> None:
+        """Steps after this turn of the loop, so that an acknowledgement and the next fetch share a request."""
+        if not self._step_due:
+            self._step_due = True
+            asyncio.get_running_loop().call_soon(self._step)
+
+    def _step(self) -> None:
+        self._step_due, now = False, clock.now()
+        flights, news = self.machine.requests(now), self.machine.news()
+        for warning in news.warnings:
+            log.warning("queue %r: %s", self._group, warning)
+        for node in news.disconnect:
+            if (connection := self._connections.pop(node, None)) is not None:
+                connection.close()
+        for flight in flights:
+            self._spawn(self._send(flight))
+        if news.refresh:
+            self._find_leaders()
+        wake_at = self.machine.wake_at(now)
+        if self._timer is None or self._timer.when != wake_at:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer = None if wake_at == math.inf else clock.Timer(wake_at, self._timer_over)
+        self._wake_program()
+
+    def _timer_over(self) -> None:
+        self._timer = None
+        self._step()
+
+    async def _send(self, flight: Flight) -> None:
+        api_key = SHARE_FETCH if isinstance(flight.request, apis.ShareFetchRequest) else SHARE_ACKNOWLEDGE
+        try:
+            # A session must not continue on a new connection: its locks were released with the old one.
+            connection = self._connections.get(flight.node)
+            if connection is None:
+                connection = await self._cluster.connection(flight.node, self._purposes[0])
+                self._connections[flight.node] = connection
+                if connection.versions.get(SHARE_FETCH, 0) < SHARE_FETCH_MIN:
+                    raise UnsupportedVersionError(NO_QUEUES)
+            timeout_s = self._cluster.request_timeout_s + ROUND_MS / 1000
+            answer = await connection.send(api_key, flight.request, timeout_s=timeout_s)
+        except LogeionError as error:
+            self.machine.failed(flight, error, clock.now())
+        else:
+            self.machine.answered(flight, cast(Answer, answer), clock.now())
+        self._step()
+
+    async def _keep_membership(self) -> None:
+        prepared = False
+        while True:
+            try:
+                if not prepared:
+                    await self._prepare()
+                    prepared = True
+                assigned = self._member.assigned
+                wait_s = await self._member.beat()
+                if self._member.assigned != assigned and not self._follow_metadata():
+                    self._find_leaders()
+            except LogeionError as error:
+                wait_s = QUIET_S
+                self._trouble(error)
+            await clock.sleep(wait_s)
+
+    async def _prepare(self) -> None:
+        for topic in self._topics:
+            try:
+                await self._cluster.topic(topic, fresh=True)
+            except UnknownTopicOrPartitionError:
+                log.warning("queue %r: there is no topic %r yet; the worker waits for it", self._group, topic)
+        if self._from_earliest:
+            await self._member.start_at_earliest()
+
+    def _trouble(self, error: LogeionError) -> None:
+        if advise(error).retry:
+            log.warning("queue %r: trying again after: %s", self._group, error)
+        else:
+            self.machine.error = error
+            self._wake_program()
+
+    def _follow_metadata(self) -> bool:
+        """Tells the machine the known leaders. Returns whether each assigned partition has one."""
+        leaders, complete = self._member.leaders()
+        self.machine.lead(leaders)
+        self._step_soon()
+        return complete
+
+    def _find_leaders(self) -> None:
+        if not self.stopped and (self._refreshing is None or self._refreshing.done()):
+            self._refreshing = self._spawn(self._refresh())
+
+    async def _refresh(self) -> None:
+        while True:
+            try:
+                await self._cluster.refresh(self._topics)
+                if self._follow_metadata():
+                    return
+            except LogeionError as error:
+                if not advise(error).retry:
+                    self._trouble(error)
+            await clock.sleep(self._troubles.wait_s("leaders", clock.now()))

@@ -1,0 +1,300 @@
+"""``logeion queue``: list, describe, configure, reset and delete queues, and send their dead letters back."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import TYPE_CHECKING
+
+import click
+
+from logeion.cli.admin.settings import print_settings, settings_options, wanted_settings
+from logeion.cli.admin.targets import preview_option, target, target_options, time_of
+from logeion.cli.kit.common import (
+    CliError,
+    confirm,
+    connection_options,
+    count,
+    delete_each,
+    output_option,
+    print_json,
+    print_table,
+    run_admin,
+    run_client,
+    yes_option,
+)
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import note, on_terminal, person_at_stdin, say
+
+if TYPE_CHECKING:
+    from logeion.client.admin.admin import Admin, ConfigValue
+    from logeion.client.admin.groups import GroupInfo
+    from logeion.client.admin.queues import Backlog
+    from logeion.client.admin.redrive import Redriven
+    from logeion.client.net.cluster import Cluster
+    from logeion.client.positions import TopicPartition
+
+FIGURES = ("lag", "waiting", "locked", "delayed", "dead")
+
+
+@click.group()
+def queue() -> None:
+    """Show and steer queues (share groups), and send dead letters back."""
+
+
+def _totals(backlogs: Collection[Backlog]) -> dict[str, int | None]:
+    """The sum of each figure; None if no partition has the figure."""
+    known = {name: [one for row in backlogs if (one := getattr(row, name)) is not None] for name in FIGURES}
+    return {name: sum(figures) if figures else None for name, figures in known.items()}
+
+
+async def _existing(admin: Admin, name: str) -> GroupInfo:
+    """The queue. Raises a CliError with the nearest name if it does not exist."""
+    from logeion.cli.kit.names import no_queue
+    from logeion.errors import GroupIdNotFoundError
+
+    try:
+        return await admin.queue(name)
+    except GroupIdNotFoundError:
+        raise await no_queue(admin, name) from None
+
+
+@queue.command()
+@output_option
+@connection_options
+def ls(output: str, bootstrap: str, timeout_s: float) -> None:
+    """List the queues with their workers and unfinished jobs."""
+
+    async def work(admin: Admin) -> list[dict[str, object]]:
+        from logeion.cli.admin.lag import together
+        from logeion.errors import GroupAuthorizationFailedError, GroupIdNotFoundError
+
+        states = {listed.group: listed.state for listed in await admin.queues()}
+
+        async def row(name: str) -> dict[str, object]:
+            try:
+                workers, backlog = len((await admin.queue(name)).members), await admin.queue_backlog(name)
+            except (GroupIdNotFoundError, GroupAuthorizationFailedError):  # just deleted, or only to be listed
+                workers, backlog = None, {}
+            return {"queue": name, "state": states[name], "workers": workers, **_totals(backlog.values())}
+
+        return await together(row, list(states))
+
+    rows = run_admin(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json(rows)
+    else:
+        print_table(["queue", "state", "workers", *FIGURES], [list(row.values()) for row in rows])
+
+
+@queue.command()
+@click.argument("name")
+@output_option
+@connection_options
+def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Show queue NAME: its workers, and the unfinished jobs of each partition."""
+
+    async def work(admin: Admin) -> tuple[GroupInfo, dict[TopicPartition, Backlog]]:
+        return await _existing(admin, name), await admin.queue_backlog(name)
+
+    info, backlog = run_admin(bootstrap, timeout_s, work)
+    rows = [
+        {**where._asdict(), "start": row.start_offset, **{figure: getattr(row, figure) for figure in FIGURES}}
+        for where, row in backlog.items()
+    ]
+    workers = [{"worker": one.member_id, "client": one.client_id, "host": one.host} for one in info.members]
+    if output == "json":
+        about = {"queue": name, "state": info.state, "coordinator": info.coordinator}
+        print_json({**about, **_totals(backlog.values()), "workers": workers, "partitions": rows})
+        return
+    say(f"{name}: {info.state}, {count(len(workers), 'worker')}, coordinated by node {info.coordinator}")
+    print_table(["topic", "partition", "start", *FIGURES], [list(row.values()) for row in rows])
+    if workers:
+        print_table(["worker", "client", "host"], [list(worker.values()) for worker in workers])
+
+
+@queue.command()
+@click.argument("name")
+@settings_options
+@output_option
+@connection_options
+def config(
+    name: str, changes: tuple[str, ...], unset: tuple[str, ...], output: str, bootstrap: str, timeout_s: float
+) -> None:
+    """Show or change the settings of queue NAME. The queue need not exist yet."""
+    wanted, keys = wanted_settings(changes, unset)
+
+    async def work(admin: Admin) -> list[ConfigValue]:
+        if keys and (unknown := set(keys) - {setting.name for setting in await admin.queue_configs(name)}):
+            raise click.UsageError(f"--unset {min(unknown)}: a queue has no such setting")
+        if wanted or keys:
+            await admin.alter_queue(name, set_values=wanted, unset=keys)
+        return [one for one in await admin.queue_configs(name) if not one.name.startswith(("consumer.", "streams."))]
+
+    print_settings(run_admin(bootstrap, timeout_s, work), output)
+
+
+@queue.command()
+@click.argument("name")
+@target_options
+@preview_option
+@output_option
+@connection_options
+def reset(
+    name: str,
+    topics: tuple[str, ...],
+    to_earliest: bool,
+    to_latest: bool,
+    to_offset: int | None,
+    to_time: str | None,
+    yes: bool,
+    output: str,
+    bootstrap: str,
+    timeout_s: float,
+) -> None:
+    """Move the start of queue NAME: all records from there on become new jobs. The queue must have no workers."""
+    if [to_earliest, to_latest, to_offset is not None, to_time is not None].count(True) != 1:
+        raise click.UsageError("give exactly one of --to-earliest, --to-latest, --to-offset and --to-time")
+    when = time_of(to_time)
+
+    async def plan(cluster: Cluster) -> dict[TopicPartition, tuple[int | None, int]]:
+        from logeion.cli.admin.lag import bounds
+        from logeion.cli.kit.names import named
+        from logeion.client.admin.admin import Admin
+        from logeion.client.consumer.consumer import EARLIEST, LATEST
+
+        admin = Admin(cluster)
+        # With topics, a reset may also create the queue.
+        exists = not topics or any(listed.group == name for listed in await admin.queues())
+        if exists and (workers := (await _existing(admin, name)).members):
+            raise CliError(
+                f"queue {name!r} has {count(len(workers), 'worker')}",
+                f"stop the workers first; `{again(f'queue describe {name}')}` shows them",
+            )
+        backlog = await admin.queue_backlog(name) if exists else {}
+        wanted = await named(cluster, topics) if topics else list(backlog)
+        starts, ends = [await bounds(cluster, wanted, time, all_of_them=True) for time in (EARLIEST, LATEST)]
+        found = await bounds(cluster, wanted, when, all_of_them=True) if when is not None else {}
+        return {
+            where: (
+                backlog[where].start_offset if where in backlog else None,
+                target(starts[where], ends[where], to_earliest, to_offset, found.get(where, -1)),
+            )
+            for where in sorted(ends)
+        }
+
+    moves = run_client(bootstrap, timeout_s, plan)
+    columns, rows = ("topic", "partition", "start", "new"), [(*where, *move) for where, move in moves.items()]
+    if output != "json":
+        print_table(columns, rows)
+    if not moves:
+        note(f"queue {name!r} has not read any topic yet; name topics with -t")
+    elif yes := _agreed(yes, output, "Move the start?", "move the start"):
+        offsets = {where: new for where, (_, new) in moves.items()}
+        run_admin(bootstrap, timeout_s, lambda admin: admin.reset_queue(name, offsets))
+    if output == "json":
+        print_json({"queue": name, "done": yes, "partitions": [dict(zip(columns, row, strict=True)) for row in rows]})
+
+
+def _agreed(yes: bool, output: str, question: str, action: str) -> bool:
+    if yes or (output != "json" and person_at_stdin() and on_terminal() and click.confirm(question)):
+        return True
+    note(f"nothing was changed; add --yes to {action}")
+    return False
+
+
+@queue.command()
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@click.option("-t", "--topic", "topics", multiple=True, metavar="TOPIC", help="Only forget the progress in this topic.")
+@yes_option
+@output_option
+@connection_options
+def delete(
+    names: tuple[str, ...], topics: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeout_s: float
+) -> None:
+    """Delete queues without workers, and their progress. The topics stay. Asks first on a terminal."""
+    where = f" in {', '.join(topics)}" if topics else ""
+    confirm(f"Forget which jobs{where} are finished for {', '.join(names)}?", yes, unattended=True)
+
+    async def delete_one(cluster: Cluster, name: str) -> None:
+        from logeion.client.admin.admin import Admin
+
+        await _existing(Admin(cluster), name)
+        await Admin(cluster).delete_queue(name, topics=topics or None)
+
+    delete_each(names, delete_one, output, bootstrap, timeout_s)
+
+
+@queue.command()
+@click.argument("name")
+@click.option("--to", "topic", metavar="TOPIC", help="Send the jobs to this topic.  [default: each job's own]")
+@click.option("-n", "--limit", type=click.IntRange(min=1), metavar="N", help="Send at most N jobs.")
+@click.option("--force", is_flag=True, help="Send even if other groups read the topic, or if it is compacted.")
+@preview_option
+@output_option
+@connection_options
+def redrive(
+    name: str,
+    topic: str | None,
+    limit: int | None,
+    force: bool,
+    yes: bool,
+    output: str,
+    bootstrap: str,
+    timeout_s: float,
+) -> None:
+    """Send the dead letters of queue NAME back as new records. The letters stay, and are not sent again."""
+
+    async def plan(admin: Admin) -> tuple[Redriven, list[str]]:
+        await _existing(admin, name)
+        found = await admin.redrive_queue(name, to=topic, limit=limit, dry_run=True)
+        return found, [] if force or topic else await _harms(admin, name, found.sent)
+
+    result, harms = run_admin(bootstrap, timeout_s, plan)
+    if harms:
+        raise CliError(
+            f"nothing was sent: {'; '.join(harms)}",
+            "add --force to send anyway, or --to TOPIC for a topic that only this queue reads",
+        )
+    if output != "json":
+        print_table(["topic", "jobs"], sorted(result.sent.items()))
+    if not result.sent and not result.empty:
+        note(f"queue {name!r} has no new dead letters")
+    elif yes := _agreed(yes, output, "Send these jobs?", "send the jobs"):
+        planned = sum(result.sent.values()) + result.empty
+        result = run_admin(bootstrap, timeout_s, lambda admin: admin.redrive_queue(name, to=topic, limit=planned))
+    if output == "json":
+        print_json({"queue": name, "done": yes, "sent": result.sent, "empty": result.empty})
+    if result.empty:
+        raise CliError(
+            f"{count(result.empty, 'dead letter')} cannot be sent: no copy of the job, and the original is gone",
+            f"`{again(f'queue config {name} --set errors.deadletterqueue.copy.record.enable=true')}` keeps copies",
+        )
+
+
+async def _harms(admin: Admin, name: str, topics: Iterable[str]) -> list[str]:
+    """What else a second copy of a job would do in these topics."""
+    from logeion.cli.admin.lag import together
+    from logeion.client.admin.queues import SHARE
+    from logeion.errors import GroupAuthorizationFailedError, GroupIdNotFoundError
+
+    kinds = {listed.group: listed.kind.lower() for listed in await admin.groups() if listed.group != name}
+
+    async def topics_of(group: str) -> set[str]:
+        try:
+            if kinds[group] == SHARE:
+                return {where.topic for where in await admin.queue_backlog(group)}
+            members = (await admin.group(group)).members
+            assigned = (where for member in members for where in member.partitions)
+            return {where.topic for where in (*await admin.group_offsets(group), *assigned)}
+        except (GroupIdNotFoundError, GroupAuthorizationFailedError):
+            return set()
+
+    read = dict(zip(kinds, await together(topics_of, list(kinds)), strict=True))
+    harms = []
+    for topic in sorted(topics):
+        if others := [group for group in read if topic in read[group]]:
+            harms.append(f"other groups of topic {topic!r} would get the jobs a second time ({', '.join(others[:10])})")
+        settings = {setting.name: setting.value or "" for setting in await admin.topic_configs(topic)}
+        if "compact" in settings.get("cleanup.policy", ""):
+            harms.append(f"topic {topic!r} is compacted, so an old job would replace the newest record of its key")
+    return harms

@@ -1,0 +1,47 @@
+"""Where ``group reset`` and ``queue reset`` move to: their common options, and the offsets that these mean."""
+
+from __future__ import annotations
+
+import click
+
+from logeion.cli.kit.common import F, milliseconds
+
+_OPTIONS = (
+    click.option(
+        "-t", "--topic", "topics", multiple=True, metavar="TOPIC[:PARTITION]",
+        help="Move only these partitions.  [default: all]",
+    ),
+    click.option("--to-earliest", is_flag=True, help="To the oldest record."),
+    click.option("--to-latest", is_flag=True, help="To the end, after the newest record."),
+    click.option("--to-offset", type=click.IntRange(min=0), metavar="N", help="To this offset."),
+    click.option("--to-time", metavar="TIME", help="To the first record from this time on, in ISO form or ms."),
+)  # fmt: skip
+
+
+def target_options(command: F) -> F:
+    """-t/--topic, --to-earliest, --to-latest, --to-offset and --to-time."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def preview_option(command: F) -> F:
+    """-y/--yes, for commands that first show what they would do."""
+    text = "Do not ask for confirmation. Without --yes, a script changes nothing."
+    return click.option("-y", "--yes", is_flag=True, help=text)(command)
+
+
+def time_of(text: str | None) -> int | None:
+    """--to-time in milliseconds since 1970. A time without a zone is local time. Raises click.UsageError."""
+    try:
+        return None if text is None else milliseconds(text)
+    except ValueError as cause:
+        raise click.UsageError(
+            f"--to-time {text!r}: {cause}; write 2026-11-01T12:30, or milliseconds since 1970"
+        ) from None
+
+
+def target(start: int, end: int, to_earliest: bool, to_offset: int | None, found: int) -> int:
+    """The new offset in a log from ``start`` to ``end``. ``found`` is the result of a search; -1 means the end."""
+    wanted = start if to_earliest else to_offset if to_offset is not None else end if found < 0 else found
+    return min(max(wanted, start), end)

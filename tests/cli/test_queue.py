@@ -1,0 +1,111 @@
+"""``logeion queue`` against a real broker, as a shell runs it: Logeion, or Apache Kafka with `make client-peer`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+
+import pytest
+
+from logeion import Client, TopicPartition, connect
+from tests.cli.commands import as_json, logeion
+from tests.client.brokers import some_broker
+from tests.client.queues import PATIENCE_S, jobs, keep_dead_letters, lags, next_job, records, wait_until_finished
+from tests.harness.polling import until
+
+ON_LOGEION = "KAFKA_BOOTSTRAP" not in os.environ
+
+
+@pytest.fixture(scope="module")
+def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with some_broker(tmp_path_factory) as (address, _):
+        yield address
+
+
+@pytest.fixture(scope="module")
+def client(bootstrap: str) -> Iterator[Client]:
+    with connect(bootstrap) as connected:
+        yield connected
+
+
+def reject(client: Client, topic: str, group: str, count: int) -> None:
+    with client.queue(topic, group=group) as queue:
+        for _ in range(count):
+            next_job(queue).reject().result(PATIENCE_S)
+    wait_until_finished(client, group)
+
+
+def test_a_queue_is_listed_described_reset_and_deleted(bootstrap: str, client: Client) -> None:
+    name = jobs(client, [b"a", b"b", b"c"])
+    with client.queue(name, group=name) as queue:
+        next_job(queue).accept().result(PATIENCE_S)
+        next_job(queue)
+        until(lambda: lags(client, name) == {2}, PATIENCE_S)
+        (listed,) = (row for row in as_json(bootstrap, "queue", "ls") if row["queue"] == name)
+        assert (listed["state"], listed["workers"], listed["lag"]) == ("Stable", 1, 2)
+        assert (listed["waiting"], listed["locked"]) == ((1, 1) if ON_LOGEION else (None, None))
+        shown = logeion(bootstrap, "queue", "describe", name).stdout.splitlines()
+        assert "1 worker," in shown[0] and shown[2].split()[:4] == [name, "0", "1", "2"] and "127.0.0.1" in shown[4]
+        refused = logeion(bootstrap, "queue", "reset", name, "--to-earliest", "--yes")
+        assert refused.returncode == 1 and "has 1 worker" in refused.stderr
+        assert logeion(bootstrap, "queue", "delete", name).returncode == 1
+    assert "is a queue" in logeion(bootstrap, "group", "describe", name).stderr
+    assert "nothing was changed" in logeion(bootstrap, "queue", "reset", name, "--to-earliest").stderr
+    assert as_json(bootstrap, "queue", "reset", name, "--to-earliest", "--yes")["partitions"] == [
+        {"topic": name, "partition": 0, "start": 1, "new": 0}
+    ]
+    with client.queue(name, group=name) as queue:
+        job = next_job(queue)
+        assert (job.value, job.delivery_count) == (b"a", 1)
+    assert logeion(bootstrap, "queue", "delete", name, "-t", name).returncode == 0
+    assert client.admin.queue_backlog(name) == {}
+    mistyped = logeion(bootstrap, "queue", "describe", name[:-1])
+    assert mistyped.returncode == 3 and f"did you mean {name!r}" in mistyped.stderr
+    assert logeion(bootstrap, "queue", "delete", name).stdout == f"deleted {name}\n"
+    assert name not in [listed.group for listed in client.admin.queues()]
+
+
+def test_a_new_queue_is_configured_and_placed(bootstrap: str, client: Client) -> None:
+    name = jobs(client, [b"a", b"b"])
+    assert logeion(bootstrap, "queue", "config", name, "--set", "share.delivery.count.limit=3").returncode == 0
+    wanted = {"name": "share.delivery.count.limit", "value": "3", "source": "group"}
+    until(lambda: wanted in as_json(bootstrap, "queue", "config", name), PATIENCE_S)
+    assert logeion(bootstrap, "queue", "config", name, "--unset", "share.nothing").returncode == 2
+    assert as_json(bootstrap, "queue", "reset", name, "-t", name, "--to-offset", "1", "--yes")["done"]
+    with client.queue(name, group=name) as queue:
+        assert next_job(queue).value == b"b"
+    assert "keeps no dead letters" in logeion(bootstrap, "queue", "redrive", name).stderr
+
+
+@pytest.mark.parametrize("copies", [True, False])
+def test_dead_letters_go_back_whole_and_once(bootstrap: str, client: Client, copies: bool) -> None:
+    name, stranger = jobs(client, [b"a", b"b", b"c"]), jobs(client, [b"not ours"])
+    letters = keep_dead_letters(client, name, copies=copies)
+    keep_dead_letters(client, stranger, copies=copies, topic=letters)
+    reject(client, stranger, stranger, 1)
+    reject(client, name, name, 3)
+    records(client, letters, 4)
+    assert as_json(bootstrap, "queue", "redrive", name) == {"queue": name, "done": False, "sent": {name: 3}, "empty": 0}
+    assert as_json(bootstrap, "queue", "redrive", name, "-n", "1", "--yes")["sent"] == {name: 1}
+    assert client.admin.redrive_queue(name).sent == {name: 2}
+    assert client.admin.redrive_queue(name).sent == {}
+    with client.queue(name, group=name, max_jobs=3) as queue:
+        again = sorted((job.value, job.key, job.headers) for job in (next_job(queue) for _ in range(3)))
+    marked = ("logeion.redrive.group", name.encode())
+    assert again == [(value, b"key of " + value, [("own", value), marked]) for value in (b"a", b"b", b"c")]
+
+
+def test_redrive_warns_of_other_groups_and_of_letters_without_a_job(bootstrap: str, client: Client) -> None:
+    name, retries = jobs(client, [b"gone", b"kept"]), jobs(client, [])
+    letters = keep_dead_letters(client, name, copies=False)
+    reject(client, name, name, 2)
+    records(client, letters, 2)
+    client.admin.delete_records(name, 0, 1)
+    client.admin.commit_group_offsets(f"audit-{name}", {TopicPartition(name, 0): 2})
+    client.admin.alter_topic(name, set_values={"cleanup.policy": "compact"})
+    refused = logeion(bootstrap, "queue", "redrive", name, "--yes")
+    assert refused.returncode == 1 and f"a second time (audit-{name})" in refused.stderr
+    assert "is compacted" in refused.stderr
+    sent = logeion(bootstrap, "queue", "redrive", name, "--to", retries, "--yes")
+    assert sent.returncode == 1 and "1 dead letter cannot be sent" in sent.stderr
+    assert records(client, retries, 1)[0].value == b"kept"

@@ -1,0 +1,235 @@
+"""``client.queue`` against a real broker: Logeion, or Apache Kafka with `make client-peer`."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+
+import msgspec
+import pytest
+
+import logeion
+import logeion.aio
+from tests.client.queues import (
+    LOCK,
+    PATIENCE_S,
+    configure,
+    jobs,
+    keep_dead_letters,
+    lags,
+    next_job,
+    records,
+    wait_until_finished,
+)
+from tests.harness.polling import until
+
+
+class Order(msgspec.Struct):
+    number: int
+
+
+@pytest.fixture(scope="module")
+def client(bootstrap: str) -> Iterator[logeion.Client]:
+    with logeion.connect(bootstrap) as connected:
+        yield connected
+
+
+def test_a_first_worker_gets_the_typed_jobs_that_were_sent_before_it(client: logeion.Client) -> None:
+    name = jobs(client, [b'{"number":%d}' % number for number in range(30)], partitions=3)
+    done = []
+    with client.queue(logeion.Topic(name, key=str, value=Order), group=name) as queue:
+        for job in queue:
+            with job:
+                done.append(job.value.number)
+                assert job.delivery_count == 1 and job.key == f'key of {{"number":{job.value.number}}}'
+                if len(done) == 30:
+                    queue.stop()
+    assert sorted(done) == list(range(30))
+    wait_until_finished(client, name)
+    assert client.admin.queue(name).members == []
+
+
+def test_a_group_keeps_its_own_start(client: logeion.Client) -> None:
+    name = jobs(client, [b"old"], {"share.auto.offset.reset": "latest"})
+    with client.queue(name, group=name) as queue, client.producer() as producer:
+        job = until(lambda: producer.send(name, b"new") and queue.poll(0.2), PATIENCE_S, "a job")
+        assert job.value == b"new"
+
+
+def test_an_exception_releases_and_a_rejected_job_becomes_a_dead_letter(client: logeion.Client) -> None:
+    name = jobs(client, [b"bad"])
+    letters = keep_dead_letters(client, name, copies=True)
+    with client.queue(name, group=name) as queue:
+        with pytest.raises(KeyError), next_job(queue):
+            raise KeyError
+        with next_job(queue) as job:
+            assert (job.value, job.delivery_count) == (b"bad", 2)
+            job.reject().result(PATIENCE_S)
+        with pytest.raises(logeion.ClientError, match="already rejected"):
+            job.accept()
+    assert records(client, letters, 1)[0].value == b"bad"
+    wait_until_finished(client, name)
+
+
+def test_a_slow_job_keeps_its_lock_and_holds_back_no_other_job(client: logeion.Client) -> None:
+    name = jobs(client, [b"%d" % number for number in range(10)], {LOCK: "3000"})
+    with client.queue(name, group=name) as slow, client.queue(name, group=name) as quick:
+        held, began = next_job(slow), time.monotonic()
+        for number in range(1, 10):
+            with next_job(quick) as job:
+                assert (job.value, job.delivery_count) == (b"%d" % number, 1)
+        assert quick.poll(max(began + 4.5 - time.monotonic(), 0.0)) is None
+        held.accept().result(PATIENCE_S)
+
+
+def test_a_job_that_runs_too_long_goes_to_another_worker(
+    client: logeion.Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    name = jobs(client, [b"hangs"], {LOCK: "3000"})
+    with client.queue(name, group=name, job_timeout_ms=1) as hung, client.queue(name, group=name) as other:
+        job = next_job(hung)
+        assert next_job(other).delivery_count == 2 and job.lost
+        with pytest.raises(logeion.LockLostError, match="job_timeout_ms"):
+            job.accept().result(PATIENCE_S)
+    assert "may not be accepted" in caplog.text
+
+
+def test_a_lock_that_has_run_out_is_reported(client: logeion.Client, caplog: pytest.LogCaptureFixture) -> None:
+    name = jobs(client, [b"late"], {LOCK: "1000", "share.renew.acknowledge.enable": "false"})
+    with client.queue(name, group=name) as late, client.queue(name, group=name) as other:
+        with next_job(late):
+            assert next_job(other).delivery_count == 2
+        until(lambda: "may not be accepted" in caplog.text, PATIENCE_S, caplog.text)
+
+
+def test_closing_sends_the_outcomes_and_releases_the_other_jobs(client: logeion.Client) -> None:
+    name = jobs(client, [b"a", b"b", b"c"], {LOCK: "60000"})
+    with client.queue(name, group=name, max_jobs=3) as queue:
+        first, second = next_job(queue), next_job(queue)
+        receipt = first.accept()
+    receipt.result(PATIENCE_S)
+    with pytest.raises(logeion.LockLostError, match="closed"):
+        second.accept().result(PATIENCE_S)
+    with pytest.raises(logeion.ClosedError):
+        queue.poll()
+    with client.queue(name, group=name, max_jobs=3) as queue:
+        assert {next_job(queue).value, next_job(queue).value} == {b"b", b"c"}
+
+
+def test_the_last_outcome_of_a_program_that_never_closes_counts(client: logeion.Client, bootstrap: str) -> None:
+    name = jobs(client, [b"only"])
+    program = f"import logeion\nfor job in logeion.connect({bootstrap!r}).queue({name!r}, group={name!r}):\n"
+    program += "    with job:\n        break"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=PATIENCE_S)
+    assert (done.returncode, done.stderr) == (0, "")
+    wait_until_finished(client, name)
+
+
+def test_records_that_cannot_be_decoded_follow_the_topics_policy(client: logeion.Client) -> None:
+    name, unreadable = jobs(client, [b"junk", b'{"number":1}']), jobs(client, [])
+    with client.queue(logeion.Topic(name, value=Order), group=name) as queue:
+        with pytest.raises(logeion.DecodeError, match="offset 0"):
+            next_job(queue)
+    for group, policy in ((name, "skip"), (f"{name}-2", f"dead-letter:{unreadable}")):
+        with client.queue(logeion.Topic(name, value=Order, on_decode_error=policy), group=group) as queue:
+            with next_job(queue) as job:
+                assert job.value == Order(1)
+            until(lambda g=group: not queue.poll() and lags(client, g) == {0}, PATIENCE_S)
+    assert records(client, unreadable, 1)[0].value == b"junk"
+
+
+def test_markers_and_aborted_records_are_no_jobs(client: logeion.Client) -> None:
+    name = jobs(client, [], {"share.isolation.level": "read_committed"})
+    with client.producer(transactional_id=name) as producer:
+        for value, end in ((b"a", producer.commit_transaction), (b"x", producer.abort_transaction)) * 2:
+            producer.begin_transaction()
+            producer.send(name, value)
+            producer.flush()
+            end()
+        with producer.transaction():
+            producer.send(name, b"last")
+    with client.queue(name, group=name) as queue:
+        for value in (b"a", b"a", b"last"):
+            with next_job(queue) as job:
+                assert job.value == value
+        until(lambda: not queue.poll() and lags(client, name) == {0}, PATIENCE_S)
+
+
+def test_threads_share_a_queue(client: logeion.Client) -> None:
+    name = jobs(client, [b"%d" % number for number in range(40)])
+    together, done = threading.Barrier(4), []
+    with client.queue(name, group=name, max_jobs=4) as queue:
+
+        def work() -> None:
+            for job in queue:
+                with job:
+                    together.wait(PATIENCE_S)
+                    done.append(int(job.value))
+
+        threads = [threading.Thread(target=work) for _ in range(4)]
+        for thread in threads:
+            thread.start()
+        until(lambda: len(done) == 40, PATIENCE_S, done)
+        queue.stop()
+        for thread in threads:
+            thread.join(PATIENCE_S)
+        assert not any(thread.is_alive() for thread in threads)
+    assert sorted(done) == list(range(40))
+
+
+def test_asyncio_runs_up_to_max_jobs_at_a_time(client: logeion.Client, bootstrap: str) -> None:
+    name = jobs(client, [b"%d" % number for number in range(20)])
+    running: set[int] = set()
+    done: list[int] = []
+
+    async def main() -> None:
+        together = asyncio.Barrier(5)
+        async with logeion.aio.connect(bootstrap) as aio, asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as tasks:
+            queue = aio.queue(name, group=name, max_jobs=5)
+
+            async def work(job: logeion.Job[bytes, bytes]) -> None:
+                async with job:
+                    await together.wait()
+                    running.remove(job.offset)
+                    await job.accept()
+                done.append(int(job.value))
+                if len(done) == 20:
+                    queue.stop()
+
+            async for job in queue:
+                running.add(job.offset)
+                assert len(running) <= 5
+                tasks.create_task(work(job))
+
+    asyncio.run(main())
+    assert sorted(done) == list(range(20))
+    wait_until_finished(client, name)
+
+
+def test_a_worker_waits_for_its_topic_and_says_so(client: logeion.Client, caplog: pytest.LogCaptureFixture) -> None:
+    name = f"later-{jobs(client, [])}"
+    with client.queue(name, group=name) as queue:
+        until(lambda: f"no topic {name!r} yet" in caplog.text, PATIENCE_S)
+        client.admin.create_topic(name, partitions=1)
+        with client.producer() as producer:
+            producer.send(name, b"at last")
+        assert next_job(queue).value == b"at last"
+
+
+def test_wrong_arguments_get_clear_errors(client: logeion.Client) -> None:
+    name = jobs(client, [b"a"])
+    with pytest.raises(logeion.ConfigError, match="max_jobs=0"):
+        client.queue(name, group=name, max_jobs=0)
+    with pytest.raises(logeion.ConfigError, match="at least one topic"):
+        client.queue(group=name)
+    client.admin.commit_group_offsets(name, {logeion.TopicPartition(name, 0): 0})
+    with client.queue(name, group=name) as queue, pytest.raises(logeion.KafkaError, match="is a consumer group"):
+        next_job(queue)
+    with pytest.raises(logeion.KafkaError, match="no queue"):
+        client.admin.delete_queue(name)
+    with pytest.raises(logeion.errors.InvalidConfigError):
+        configure(client, name, {LOCK: "soon"})
