@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Any, ClassVar, Self
 
 from .errors import shortened
@@ -25,6 +25,12 @@ class Incompatibility:
         return f"{self.direction}{where}: {self.what} ({self.rule}). {self.remedy}."
 
 
+def within(step: str, reasons: Iterable[Incompatibility]) -> Iterator[Incompatibility]:
+    """Puts a field's name, or ``[]`` for items, in front of each path."""
+    for reason in reasons:
+        yield replace(reason, field=step + ("" if reason.field[:1] in ("", "[") else ".") + reason.field)
+
+
 @dataclass(frozen=True, slots=True)
 class Roles:
     """Which of two schemas is the new one. A refusal speaks of old and new, and only the new one can be changed."""
@@ -39,8 +45,9 @@ class Roles:
     def writer(self) -> str:
         return "the old schema" if self.new_reads else "the new schema"
 
-    def remedy(self, as_reader: str, as_writer: str) -> str:
-        return as_reader if self.new_reads else as_writer
+    def reason(self, rule: str, what: str, as_reader: str, as_writer: str = "", field: str = "") -> Incompatibility:
+        """``as_reader`` and ``as_writer`` are the remedies for a new schema that reads, and for one that writes."""
+        return Incompatibility(field, rule, what, as_reader if self.new_reads else as_writer or as_reader)
 
 
 class Schema(ABC):

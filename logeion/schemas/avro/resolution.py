@@ -6,13 +6,12 @@ The verdicts and the names of the rules are those of Java's ``SchemaCompatibilit
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
 from itertools import islice
 
 from ..compatibility import REASONS_MAX
 from ..errors import shortened
 from ..limits import Budget
-from ..schema import Incompatibility, Roles
+from ..schema import Incompatibility, Roles, within
 from .types import Field, Type
 
 _ALSO_READS = {
@@ -46,14 +45,14 @@ class Resolution:
                 yield from self.reasons(reader, branch)
         elif reader.kind != writer.kind:
             if writer.kind not in _ALSO_READS.get(reader.kind, ()):
-                yield self._reason(
+                yield self._roles.reason(
                     "TYPE_MISMATCH",
                     f"{self._roles.reader} has {_label(reader)}, which cannot read {_label(writer)}",
                     "Keep the old type, or make a union of both types",
                     "Keep the old type, and add a field for the new type",
                 )
         elif not _has_name(reader, writer):
-            yield self._reason(
+            yield self._roles.reason(
                 "NAME_MISMATCH",
                 f"{self._roles.reader} calls the {reader.kind} {_label(reader)}, not {_label(writer)}",
                 f'Keep the old name, or add "{_label(writer)}" to the "aliases"',
@@ -61,14 +60,14 @@ class Resolution:
             )
         elif reader.kind == "record":
             for name, field in reader.fields.items():
-                yield from _within(name, self._field(name, field, writer))
+                yield from within(name, self._field(name, field, writer))
         elif reader.kind == "enum":
             yield from self._symbols(reader, writer)
         elif reader.size != writer.size:
             what = f"{self._roles.reader} has {reader.size} bytes, and {self._roles.writer} has {writer.size}"
             yield Incompatibility("", "FIXED_SIZE_MISMATCH", what, "Keep the old size, and add a field for the new one")
         elif reader.inner:
-            yield from _within("[]", self.reasons(reader.inner[0], writer.inner[0]))
+            yield from within("[]", self.reasons(reader.inner[0], writer.inner[0]))
 
     def _branch(self, union: Type, written: Type) -> list[Incompatibility]:
         self._budget.spend(len(union.inner) // 10)
@@ -79,20 +78,20 @@ class Resolution:
         if namesakes:
             return self.reasons(namesakes[0], written)
         what = f"the union of {self._roles.reader} has no branch for {_label(written)}"
-        return [self._reason("MISSING_UNION_BRANCH", what, "Add that branch to the union", "Leave that type out")]
+        return [self._roles.reason("MISSING_UNION_BRANCH", what, "Add that branch to the union", "Leave that type out")]
 
     def _field(self, name: str, field: Field, writer: Type) -> list[Incompatibility]:
         self._budget.spend(1 + len(field.aliases))
         written = [known for known in dict.fromkeys([name, *field.aliases]) if known in writer.fields]
         if len(written) > 1:
             what = f"its name and aliases match {len(written)} fields of {self._roles.writer}"
-            return [self._reason("AMBIGUOUS_ALIAS", what, "Remove the alias", "Keep only one of these fields")]
+            return [self._roles.reason("AMBIGUOUS_ALIAS", what, "Remove the alias", "Keep only one of these fields")]
         if written:
             return self.reasons(field.type, writer.fields[written[0]].type)
         if "default" in field.properties:
             return []
         return [
-            self._reason(
+            self._roles.reason(
                 "READER_FIELD_MISSING_DEFAULT_VALUE",
                 f"{self._roles.writer} lacks the field, and {self._roles.reader} has no default for it",
                 'Give the field a default, or list its old name in "aliases"',
@@ -104,15 +103,12 @@ class Resolution:
         self._budget.spend(len(writer.symbols) // 10)
         missing = [symbol for symbol in writer.symbols if symbol not in reader.symbols]
         if missing and "default" not in reader.properties:
-            yield self._reason(
+            yield self._roles.reason(
                 "MISSING_ENUM_SYMBOLS",
                 f"the enum of {self._roles.reader} lacks {shortened(', '.join(missing))}",
                 'Keep the symbols, or give the enum a "default"',
                 'Leave the symbols out, or first register a version in which the enum has a "default"',
             )
-
-    def _reason(self, rule: str, what: str, as_reader: str, as_writer: str) -> Incompatibility:
-        return Incompatibility("", rule, what, self._roles.remedy(as_reader, as_writer))
 
 
 def _has_name(reader: Type, writer: Type) -> bool:
@@ -121,8 +117,3 @@ def _has_name(reader: Type, writer: Type) -> bool:
 
 def _label(node: Type) -> str:
     return shortened(node.label)
-
-
-def _within(step: str, reasons: list[Incompatibility]) -> Iterator[Incompatibility]:
-    for reason in reasons:
-        yield replace(reason, field=step + ("" if reason.field[:1] in ("", "[") else ".") + reason.field)

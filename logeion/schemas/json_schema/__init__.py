@@ -1,0 +1,1 @@
+"""JSON Schema. jsonschema-rs checks schemas and payloads; the comparison of two schemas is ours."""

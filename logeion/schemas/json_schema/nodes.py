@@ -1,0 +1,197 @@
+"""A JSON Schema as a graph: each ``$ref`` leads to its target, and all drafts have the keywords of 2020-12. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from graphlib import CycleError, TopologicalSorter
+from typing import Any, NamedTuple
+from urllib.parse import unquote, urldefrag, urljoin
+
+from ..errors import InvalidSchemaError, shown
+
+# The address of a schema without an "$id". Nothing is ever fetched, from here or from elsewhere.
+BASE = "https://schema.invalid/"
+_DRAFTS = {"draft-04": 4, "draft-06": 6, "draft-07": 7, "2019-09": 2019, "2020-12": 2020}
+
+# The keywords that restrict a value, by the first draft that has them.
+_SINCE = {
+    4: "type enum multipleOf minimum maximum exclusiveMinimum exclusiveMaximum minLength maxLength pattern items "
+    "minItems maxItems uniqueItems properties patternProperties additionalProperties required minProperties "
+    "maxProperties allOf anyOf oneOf not",
+    6: "const contains propertyNames",
+    7: "if then else",
+    2019: "dependentRequired dependentSchemas minContains maxContains unevaluatedItems unevaluatedProperties "
+    "$recursiveRef",
+    2020: "prefixItems $dynamicRef",
+}
+_FIRST_DRAFT = {keyword: draft for draft, keywords in _SINCE.items() for keyword in keywords.split()}
+_ONE = {"items", "additionalProperties", "not", "contains", "propertyNames", "if", "then", "else"}
+_ONE |= {"unevaluatedItems", "unevaluatedProperties"}
+_LIST = {"allOf", "anyOf", "oneOf", "prefixItems"}
+_BY_NAME = {"properties", "patternProperties", "dependentSchemas"}
+_IN_PLACE = {"allOf", "anyOf", "oneOf", "not", "if", "then", "else", "dependentSchemas"}
+_DATA = {"enum", "const", "default", "examples"}
+
+
+@dataclass(eq=False, repr=False, slots=True)
+class Node:
+    """A schema's restrictions. Its subschemas are nodes, and a ``$ref`` is a part of ``allOf``."""
+
+    keywords: dict[str, Any] = field(default_factory=dict)
+    has_default: bool = False
+
+
+ANYTHING, NOTHING = Node(), Node({"enum": []})
+
+
+class _Place(NamedTuple):
+    schema: Any
+    base: str
+    draft: int
+
+
+def draft_of(document: Any, otherwise: int = 7) -> int:
+    """Confluent's clients leave ``$schema`` out and mean draft 7."""
+    declared = document.get("$schema") if isinstance(document, dict) else None
+    if declared is None:
+        return otherwise
+    for name, draft in _DRAFTS.items():
+        if f"/{name}/schema" in str(declared):
+            return draft
+    raise InvalidSchemaError(f'unknown "$schema" {shown(declared)}; use one of the drafts {", ".join(_DRAFTS)}')
+
+
+def base_of(schema: Any, outer: str, draft: int) -> str:
+    """The address against which the references within this schema are resolved."""
+    own = schema.get("id" if draft == 4 else "$id") if isinstance(schema, dict) else None
+    return joined(outer, own)[0] if isinstance(own, str) else outer
+
+
+def joined(base: str, reference: str) -> tuple[str, str]:
+    """The address and the fragment that a reference means."""
+    try:
+        address, fragment = urldefrag(reference)
+        return urljoin(base, address), unquote(fragment)
+    except ValueError:
+        raise InvalidSchemaError(f"{shown(reference)} is no valid address of a schema") from None
+
+
+def graph(document: Any, referenced: Mapping[str, Any]) -> Node:
+    """The root's node. ``referenced`` has the other documents, by their addresses."""
+    return _Graph(document, referenced).root
+
+
+class _Graph:
+    def __init__(self, document: Any, referenced: Mapping[str, Any]) -> None:
+        self._named: dict[tuple[str, str], _Place] = {}
+        self._nodes: dict[int, Node] = {}
+        self._empty: list[tuple[Node, _Place]] = []
+        draft = draft_of(document)
+        for address, other in (*referenced.items(), (BASE, document)):
+            place = self._named[address, ""] = _inner(_Place(None, address, draft_of(other, draft)), other)
+            self._note_names(place)
+        self.root = self._node(self._named[BASE, ""])
+        while self._empty:
+            self._fill(*self._empty.pop())
+        try:
+            TopologicalSorter({node: list(_in_place(node)) for node in self._nodes.values()}).prepare()
+        except CycleError:
+            raise InvalidSchemaError(
+                'a "$ref" leads back to itself for the same value; recurse only within properties or items'
+            ) from None
+
+    def _note_names(self, place: _Place) -> None:
+        schema = place.schema
+        if isinstance(schema, dict):
+            own = schema.get("id" if place.draft == 4 else "$id")
+            if isinstance(own, str):
+                self._named[place.base, joined(place.base, own)[1]] = place
+            for anchor in (schema.get("$anchor"), schema.get("$dynamicAnchor")):
+                if isinstance(anchor, str):
+                    self._named[place.base, anchor] = place
+            schema = [value for key, value in schema.items() if key not in _DATA]
+        for value in schema if isinstance(schema, list) else ():
+            if isinstance(value, dict | list):
+                self._note_names(_inner(place, value))
+
+    def _node(self, place: _Place) -> Node:
+        if not isinstance(place.schema, dict):
+            return ANYTHING if place.schema else NOTHING
+        if id(place.schema) not in self._nodes:
+            node = self._nodes[id(place.schema)] = Node(has_default="default" in place.schema)
+            self._empty.append((node, place))
+        return self._nodes[id(place.schema)]
+
+    def _fill(self, node: Node, place: _Place) -> None:
+        reference = place.schema.get("$ref")
+        # Up to draft 7 a "$ref" hides its neighbours.
+        keywords = {} if reference is not None and place.draft <= 7 else _as_2020(place.schema, place.draft)
+        for keyword, value in keywords.items():
+            if keyword in _ONE:
+                keywords[keyword] = self._node(_inner(place, value))
+            elif keyword in _LIST:
+                keywords[keyword] = [self._node(_inner(place, inner)) for inner in value]
+            elif keyword in _BY_NAME:
+                keywords[keyword] = {name: self._node(_inner(place, inner)) for name, inner in value.items()}
+        if reference is not None:
+            keywords["allOf"] = [self._node(self._target(place, reference)), *keywords.get("allOf", ())]
+        if not keywords.keys() & (_IN_PLACE | {"contains", "$dynamicRef", "$recursiveRef"}):
+            for late, plain in (("unevaluatedProperties", "additionalProperties"), ("unevaluatedItems", "items")):
+                if late in keywords:
+                    keywords.setdefault(plain, keywords.pop(late))
+        node.keywords = keywords
+
+    def _target(self, place: _Place, reference: str) -> _Place:
+        address, fragment = joined(place.base, reference)
+        steps = fragment.split("/")[1:] if fragment.startswith("/") else []
+        try:
+            target = self._named[address, "" if steps else fragment]
+            for step in steps:
+                key = int(step) if isinstance(target.schema, list) else step.replace("~1", "/").replace("~0", "~")
+                target = _inner(target, target.schema[key])
+        except (LookupError, TypeError, ValueError):
+            if address.startswith(("http://json-schema.org/", "https://json-schema.org/")):
+                return _Place({"$dynamicRef": reference}, address, 2020)  # the validator knows the drafts' own schemas
+            raise InvalidSchemaError(
+                f'the "$ref" {shown(reference)} leads nowhere. No file or address is ever opened: '
+                "register that schema, and list it in the references under this name"
+            ) from None
+        return target
+
+
+def _inner(outer: _Place, schema: Any) -> _Place:
+    return _Place(schema, base_of(schema, outer.base, outer.draft), outer.draft)
+
+
+def _as_2020(schema: dict[str, Any], draft: int) -> dict[str, Any]:
+    keywords = {key: value for key, value in schema.items() if _FIRST_DRAFT.get(key, 9999) <= draft}
+    if isinstance(keywords.get("items"), list):
+        keywords["prefixItems"], keywords["items"] = keywords["items"], schema.get("additionalItems", True)
+    for bound, exclusive in (("minimum", "exclusiveMinimum"), ("maximum", "exclusiveMaximum")):
+        if isinstance(keywords.get(exclusive), bool) and keywords.pop(exclusive) and bound in keywords:
+            keywords[exclusive] = keywords.pop(bound)
+    for name, needs in schema.get("dependencies", {}).items():
+        keyword = "dependentRequired" if isinstance(needs, list) else "dependentSchemas"
+        keywords[keyword] = keywords.get(keyword, {}) | {name: needs}
+    if isinstance(keywords.get("type"), str):
+        keywords["type"] = [keywords["type"]]
+    if "const" in keywords:
+        only = keywords.pop("const")
+        keywords["enum"] = [only] if identity(only) in map(identity, keywords.get("enum", [only])) else []
+    return keywords
+
+
+def _in_place(node: Node) -> Iterator[Node]:
+    for keyword in node.keywords.keys() & _IN_PLACE:
+        value = node.keywords[keyword]
+        yield from [value] if keyword in _ONE else value if keyword in _LIST else value.values()
+
+
+def identity(value: Any) -> Any:
+    """A key by which JSON's values are equal: 1 equals 1.0, but not true."""
+    if isinstance(value, list):
+        return tuple(map(identity, value))
+    if isinstance(value, dict):
+        return frozenset((name, identity(inner)) for name, inner in value.items())
+    return (bool, value) if isinstance(value, bool) else value

@@ -1,0 +1,122 @@
+"""A JSON Schema. Pure."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from typing import Any, Self
+
+import jsonschema_rs
+import msgspec
+
+from ..errors import InvalidSchemaError, PayloadError, shortened, shown
+from ..limits import PAYLOAD_DEPTH_MAX, REFERENCES_MAX, dump_json, is_deeper, load_json
+from ..schema import Incompatibility, Roles, Schema
+from .bounds import PATTERNS
+from .inclusion import Inclusion
+from .nodes import BASE, base_of, draft_of, graph, joined
+
+_VALIDATORS = {
+    4: jsonschema_rs.Draft4Validator,
+    6: jsonschema_rs.Draft6Validator,
+    7: jsonschema_rs.Draft7Validator,
+    2019: jsonschema_rs.Draft201909Validator,
+    2020: jsonschema_rs.Draft202012Validator,
+}
+_VALUE = "\0the value\0"
+
+
+class JsonSchema(Schema):
+    format = "JSON"
+
+    def __init__(self, text: str, references: Mapping[str, Schema], stored: bool) -> None:
+        super().__init__(references)
+        self.document: Any = load_json(text)
+        if not isinstance(self.document, dict | bool):
+            raise InvalidSchemaError(f"{shown(self.document)} is no JSON Schema: write an object, true or false")
+        self.text = dump_json(self.document)
+        referenced: dict[str, Any] = {}
+        self._collect(BASE, referenced)
+        try:
+            self._root = graph(self.document, referenced)
+        except (AttributeError, TypeError):
+            # A keyword has a value of the wrong type. The library says which, if it looks at that keyword.
+            self._compile(referenced)
+            raise InvalidSchemaError("a keyword of the JSON Schema has a value of the wrong type") from None
+        self._validator = self._compile(referenced)
+
+    def _collect(self, address: str, referenced: dict[str, Any]) -> None:
+        base = base_of(self.document, address, draft_of(self.document))
+        for name, reference in self.references.items():
+            assert isinstance(reference, JsonSchema)
+            target = joined(base, name)[0]
+            if target not in referenced and len(referenced) < 10 * REFERENCES_MAX:
+                referenced[target] = reference.document
+                reference._collect(target, referenced)
+
+    def _compile(self, referenced: dict[str, Any]) -> jsonschema_rs.Validator:
+        def retrieve(uri: str) -> Any:
+            """Without this function the library would open files and addresses."""
+            if uri not in referenced:
+                raise LookupError("it is not among the references")
+            return referenced[uri]
+
+        try:
+            return _VALIDATORS[draft_of(self.document)](
+                self.document,
+                retriever=retrieve,
+                base_uri=BASE,
+                validate_formats=False,
+                pattern_options=PATTERNS,
+                mask=_VALUE,
+            )
+        except jsonschema_rs.ValidationError as error:
+            raise InvalidSchemaError(f"the JSON Schema is invalid: {_misfit(error)}".replace(BASE, "")) from None
+        except (ValueError, jsonschema_rs.ReferencingError) as error:
+            raise InvalidSchemaError(f"the JSON Schema is invalid: {shortened(str(error), 200)}") from None
+
+    def normalized(self) -> str:
+        return dump_json(self.document, sort_keys=True)
+
+    def record_name(self, indexes: Sequence[int] = (0,)) -> str | None:
+        return self.document.get("title") if isinstance(self.document, dict) else None
+
+    def cannot_read(self, writer: Self, roles: Roles, lenient: bool) -> list[Incompatibility]:
+        return Inclusion(roles, lenient).reasons(self._root, writer._root)
+
+    def decode(self, payload: bytes, indexes: Sequence[int] = (0,)) -> Any:
+        """The payload's JSON, also if it does not fit the schema: people want to see such a record, too."""
+        try:
+            value = msgspec.json.decode(payload)
+            if payload.count(b"[") + payload.count(b"{") > PAYLOAD_DEPTH_MAX and is_deeper(value, PAYLOAD_DEPTH_MAX):
+                raise RecursionError
+        except RecursionError:
+            raise PayloadError(f"the payload is nested more than {PAYLOAD_DEPTH_MAX} levels deep") from None
+        except ValueError as error:
+            raise PayloadError(f"the payload is not JSON: {error}") from None
+        return value
+
+    def check(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
+        value = self.decode(payload)
+        if self._validator.is_valid(value):
+            return
+        try:
+            self._validator.validate(value)
+        except jsonschema_rs.ValidationError as error:
+            raise _misfit(error) from None
+
+    def encode(self, value: Any, indexes: Sequence[int] = (0,)) -> bytes:
+        try:
+            payload = json.dumps(value, ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode()
+        except (TypeError, ValueError, RecursionError) as error:
+            raise PayloadError(f"the value cannot be written as JSON: {error}") from None
+        self.check(payload)
+        return payload
+
+
+def _misfit(error: jsonschema_rs.ValidationError) -> PayloadError:
+    misfit = PayloadError(shortened(error.message.replace(_VALUE, shown(error.instance)), 300))
+    missing = getattr(error.kind, "property", None)
+    for step in reversed([*error.instance_path, *([missing] if isinstance(missing, str) else [])]):
+        misfit.within(step)
+    return misfit
