@@ -34,6 +34,7 @@ host/test_broken_ext4.py
 hosts/test_deployment.py
 hosts/test_hosts.py
 interop/
+schemas/test_avro_verdicts.py
 soak/
 steering/test_shell_in_tmux.py
 """
@@ -87,6 +88,10 @@ deploy/test_recover.py::test_health_names
 deploy/test_recover.py::test_lost_voters
 log/test_crash_points.py::*-journal
 log/test_crash_points.py::test_a_crash_during_recovery
+schemas/*-more
+schemas/test_all_formats.py::test_avro_needs
+schemas/test_protobuf.py::test_an_import
+schemas/test_protobuf.py::test_the_descriptor_of
 sim/test_bad_copies.py::test_a_flip_outside
 sim/test_cluster_world.py::test_no_seed_breaks
 sim/test_damage.py::test_any_damage

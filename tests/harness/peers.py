@@ -38,6 +38,7 @@ QUEUES_VERSION, QUEUES_LIBS = "4.4.0", TOOLS / "queues/libs"
 MIRROR_POM = ROOT / "tests/interop/java/mirror.xml"
 MIRROR_LIBS = TOOLS / "mirror/libs"
 STREAMS_LIBS, FLINK_LIBS = TOOLS / "streams/libs", TOOLS / "flink/libs"
+AVRO_LIBS = TOOLS / "avro/libs"
 NODE_PACKAGE = ROOT / "tests/interop/kafkajs/package.json"
 NODE_MODULES = TOOLS / "node/node_modules"
 TANSU_VENV = TOOLS / "tansu"
@@ -167,6 +168,7 @@ def fetch_environment(name: str) -> None:
 FETCHERS: dict[str, Callable[[], None]] = {
     "kafka": fetch_kafka,
     "mirror": fetch_mirror,
+    "avro": partial(fetch_jars, KAFKA_POM.with_name("avro.xml"), AVRO_LIBS),
     "node": fetch_node,
     "tansu": fetch_tansu,
     **{name: partial(fetch_environment, name) for name in ENVIRONMENTS},

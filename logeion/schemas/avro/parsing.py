@@ -17,7 +17,7 @@ from .types import NAMED, PRIMITIVES, Field, Type
 _NAME = re.compile(r"[^\W\d]\w*")
 _STRUCTURE = {"type", "name", "namespace", "fields", "symbols", "size", "items", "values", "aliases"}
 _FASTAVROS_OWN = {"__fastavro_parsed", "__named_schemas"}
-_NEEDS = {
+_NEEDS: dict[str, dict[str, type]] = {
     "record": {"name": str, "fields": list},
     "error": {"name": str, "fields": list},
     "enum": {"name": str, "symbols": list},

@@ -34,7 +34,8 @@ class Writer:
             return _scalar(node, value if plain or not node.properties else from_text(node, value))
         if depth >= PAYLOAD_DEPTH_MAX:
             raise PayloadError(f"the value is nested more than {PAYLOAD_DEPTH_MAX} levels deep")
-        if not isinstance(value, list if node.kind == "array" else dict):
+        expected: type[Any] = list if node.kind == "array" else dict
+        if not isinstance(value, expected):
             raise _misfit(node, value)
         if node.kind == "record":
             return self._record(node, value, plain, depth + 1)

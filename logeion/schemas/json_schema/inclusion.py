@@ -202,9 +202,9 @@ class Inclusion:
                     yield group[0]
         # These two depend on all their neighbours.
         for kind, keyword in (("object", "unevaluatedProperties"), ("array", "unevaluatedItems")):
-            if kind == shape.kind and reader.keywords.get(keyword, ANYTHING).keywords:
-                if not any(self._same(reader, part) for part in shape.parts):
-                    yield keyword
+            restricts = kind == shape.kind and reader.keywords.get(keyword, ANYTHING).keywords
+            if restricts and not any(self._same(reader, part) for part in shape.parts):
+                yield keyword
 
     def _same(self, first: Any, second: Any) -> bool:
         pairs, seen = [(first, second)], set()

@@ -8,11 +8,19 @@ from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 from urllib.parse import unquote, urldefrag, urljoin
 
+import jsonschema_rs
+
 from ..errors import InvalidSchemaError, shown
 
 # The address of a schema without an "$id". Nothing is ever fetched, from here or from elsewhere.
 BASE = "https://schema.invalid/"
-_DRAFTS = {"draft-04": 4, "draft-06": 6, "draft-07": 7, "2019-09": 2019, "2020-12": 2020}
+_DRAFTS = {
+    4: "http://json-schema.org/draft-04/schema",
+    6: "http://json-schema.org/draft-06/schema",
+    7: "http://json-schema.org/draft-07/schema",
+    2019: "https://json-schema.org/draft/2019-09/schema",
+    2020: "https://json-schema.org/draft/2020-12/schema",
+}
 
 # The keywords that restrict a value, by the first draft that has them.
 _SINCE = {
@@ -56,10 +64,10 @@ def draft_of(document: Any, otherwise: int = 7) -> int:
     declared = document.get("$schema") if isinstance(document, dict) else None
     if declared is None:
         return otherwise
-    for name, draft in _DRAFTS.items():
-        if f"/{name}/schema" in str(declared):
+    for draft, address in _DRAFTS.items():
+        if str(declared).partition(":")[2].removesuffix("#") == address.partition(":")[2]:
             return draft
-    raise InvalidSchemaError(f'unknown "$schema" {shown(declared)}; use one of the drafts {", ".join(_DRAFTS)}')
+    raise InvalidSchemaError(f'unknown "$schema" {shown(declared)}; use a draft from {_DRAFTS[4]} to {_DRAFTS[2020]}')
 
 
 def base_of(schema: Any, outer: str, draft: int) -> str:
@@ -78,7 +86,10 @@ def joined(base: str, reference: str) -> tuple[str, str]:
 
 
 def graph(document: Any, referenced: Mapping[str, Any]) -> Node:
-    """The root's node. ``referenced`` has the other documents, by their addresses."""
+    """The root's node. ``referenced`` has the other documents, by their addresses.
+
+    Raises InvalidSchemaError, or the library's ValidationError for a keyword with a wrong value.
+    """
     return _Graph(document, referenced).root
 
 
@@ -91,7 +102,7 @@ class _Graph:
         for address, other in (*referenced.items(), (BASE, document)):
             place = self._named[address, ""] = _inner(_Place(None, address, draft_of(other, draft)), other)
             self._note_names(place)
-        self.root = self._node(self._named[BASE, ""])
+        self.root = self._checked(self._named[BASE, ""])
         while self._empty:
             self._fill(*self._empty.pop())
         try:
@@ -115,6 +126,12 @@ class _Graph:
             if isinstance(value, dict | list):
                 self._note_names(_inner(place, value))
 
+    def _checked(self, place: _Place) -> Node:
+        """The node for the root or for the target of a ``$ref``. A target may lie where no draft expects a schema."""
+        if id(place.schema) not in self._nodes and isinstance(place.schema, dict):
+            jsonschema_rs.meta.validate(place.schema | {"$schema": _DRAFTS[place.draft]})
+        return self._node(place)
+
     def _node(self, place: _Place) -> Node:
         if not isinstance(place.schema, dict):
             return ANYTHING if place.schema else NOTHING
@@ -125,6 +142,8 @@ class _Graph:
 
     def _fill(self, node: Node, place: _Place) -> None:
         reference = place.schema.get("$ref")
+        if not isinstance(reference, str | None):  # draft 4 lets that pass
+            raise InvalidSchemaError(f'the "$ref" {shown(reference)} is no string')
         # Up to draft 7 a "$ref" hides its neighbours.
         keywords = {} if reference is not None and place.draft <= 7 else _as_2020(place.schema, place.draft)
         for keyword, value in keywords.items():
@@ -135,14 +154,14 @@ class _Graph:
             elif keyword in _BY_NAME:
                 keywords[keyword] = {name: self._node(_inner(place, inner)) for name, inner in value.items()}
         if reference is not None:
-            keywords["allOf"] = [self._node(self._target(place, reference)), *keywords.get("allOf", ())]
+            keywords["allOf"] = [self._target(place, reference), *keywords.get("allOf", ())]
         if not keywords.keys() & (_IN_PLACE | {"contains", "$dynamicRef", "$recursiveRef"}):
             for late, plain in (("unevaluatedProperties", "additionalProperties"), ("unevaluatedItems", "items")):
                 if late in keywords:
                     keywords.setdefault(plain, keywords.pop(late))
         node.keywords = keywords
 
-    def _target(self, place: _Place, reference: str) -> _Place:
+    def _target(self, place: _Place, reference: str) -> Node:
         address, fragment = joined(place.base, reference)
         steps = fragment.split("/")[1:] if fragment.startswith("/") else []
         try:
@@ -152,12 +171,14 @@ class _Graph:
                 target = _inner(target, target.schema[key])
         except (LookupError, TypeError, ValueError):
             if address.startswith(("http://json-schema.org/", "https://json-schema.org/")):
-                return _Place({"$dynamicRef": reference}, address, 2020)  # the validator knows the drafts' own schemas
+                return Node({"$dynamicRef": reference})  # the validator knows the drafts' own schemas
             raise InvalidSchemaError(
                 f'the "$ref" {shown(reference)} leads nowhere. No file or address is ever opened: '
                 "register that schema, and list it in the references under this name"
             ) from None
-        return target
+        if not isinstance(target.schema, dict | bool):
+            raise InvalidSchemaError(f'the "$ref" {shown(reference)} leads to {shown(target.schema)}, not to a schema')
+        return self._checked(target)
 
 
 def _inner(outer: _Place, schema: Any) -> _Place:

@@ -37,13 +37,29 @@ class JsonSchema(Schema):
         self.text = dump_json(self.document)
         referenced: dict[str, Any] = {}
         self._collect(BASE, referenced)
+
+        def retrieve(uri: str) -> Any:
+            """Without this function the library would open files and addresses."""
+            if uri not in referenced:
+                raise LookupError("it is not among the references")
+            return referenced[uri]
+
         try:
             self._root = graph(self.document, referenced)
-        except (AttributeError, TypeError):
-            # A keyword has a value of the wrong type. The library says which, if it looks at that keyword.
-            self._compile(referenced)
-            raise InvalidSchemaError("a keyword of the JSON Schema has a value of the wrong type") from None
-        self._validator = self._compile(referenced)
+            self._validator: jsonschema_rs.Validator = _VALIDATORS[draft_of(self.document)](
+                self.document,
+                retriever=retrieve,
+                base_uri=BASE,
+                validate_formats=False,
+                pattern_options=PATTERNS,
+                mask=_VALUE,
+            )
+        except InvalidSchemaError:
+            raise
+        except jsonschema_rs.ValidationError as error:
+            raise InvalidSchemaError(f"the JSON Schema is invalid: {_misfit(error)}".replace(BASE, "")) from None
+        except (ValueError, jsonschema_rs.ReferencingError) as error:
+            raise InvalidSchemaError(f"the JSON Schema is invalid: {shortened(str(error), 200)}") from None
 
     def _collect(self, address: str, referenced: dict[str, Any]) -> None:
         base = base_of(self.document, address, draft_of(self.document))
@@ -53,27 +69,6 @@ class JsonSchema(Schema):
             if target not in referenced and len(referenced) < 10 * REFERENCES_MAX:
                 referenced[target] = reference.document
                 reference._collect(target, referenced)
-
-    def _compile(self, referenced: dict[str, Any]) -> jsonschema_rs.Validator:
-        def retrieve(uri: str) -> Any:
-            """Without this function the library would open files and addresses."""
-            if uri not in referenced:
-                raise LookupError("it is not among the references")
-            return referenced[uri]
-
-        try:
-            return _VALIDATORS[draft_of(self.document)](
-                self.document,
-                retriever=retrieve,
-                base_uri=BASE,
-                validate_formats=False,
-                pattern_options=PATTERNS,
-                mask=_VALUE,
-            )
-        except jsonschema_rs.ValidationError as error:
-            raise InvalidSchemaError(f"the JSON Schema is invalid: {_misfit(error)}".replace(BASE, "")) from None
-        except (ValueError, jsonschema_rs.ReferencingError) as error:
-            raise InvalidSchemaError(f"the JSON Schema is invalid: {shortened(str(error), 200)}") from None
 
     def normalized(self) -> str:
         return dump_json(self.document, sort_keys=True)

@@ -20,6 +20,8 @@ from ..errors import InvalidSchemaError, MissingExtraError, SchemaLimitError, sh
 from ..limits import COMPILER_SECONDS_MAX, SCHEMA_DEPTH_MAX, too_deep
 from .messages import FILE_NAME, all_messages
 
+NO_FILES = "No file is ever opened: register that file, and list it in the references under this name."
+
 # The alarm ends a compiler whose parent was killed.
 _PROTOC = f"""
 import signal, sys
@@ -84,12 +86,12 @@ def _check_depth(text: str) -> None:
 
 def _complaints(output: bytes, code: int) -> str:
     """protoc's first three errors, with their lines and columns."""
-    lines = output[:100_000].decode(errors="replace").splitlines()
+    lines = output[:100_000].decode(errors="replace").replace(f"source/{FILE_NAME}", FILE_NAME).splitlines()
     own = [line for line in lines if line.startswith(f"{FILE_NAME}:") and " warning: " not in line]
     found = [re.sub(rf"^{FILE_NAME}:(?:(\d+):(\d+):)? ", _position, line) for line in own or lines[-1:]]
     text = " ".join(shortened(line, 300) for line in found[:3]) or f"protoc ended with the code {code}"
     if "was not found" in text:
-        text += " No file is ever opened: register that file, and list it in the references under this name."
+        text += f" {NO_FILES}"
     return text
 
 

@@ -84,11 +84,9 @@ class Evolution:
             else:
                 what = f"{roles.reader} has {shortened(reader.type_name)}, not {shortened(writer.type_name)}"
                 yield roles.reason("FIELD_NAMED_TYPE_CHANGED", what, f"Keep the old type, {_NEW_NUMBER}")
-        elif reader.kind not in _NOT_NUMBERS and reader.label != writer.label:
-            # Repeated numbers are packed, and a reader of one number skips them.
-            if writer.label == "repeated" or (writer.label and reader.label):
-                what = f"the number is {writer.label} in {roles.writer}, and not in {roles.reader}"
-                yield roles.reason("FIELD_NUMERIC_LABEL_CHANGED", what, f"Keep the old label, {_NEW_NUMBER}")
+        elif reader.kind not in _NOT_NUMBERS and _label_changed(reader.label, writer.label):
+            what = f"the number is {writer.label} in {roles.writer}, and not in {roles.reader}"
+            yield roles.reason("FIELD_NUMERIC_LABEL_CHANGED", what, f"Keep the old label, {_NEW_NUMBER}")
 
     def _oneofs(self, reader: Message, writer: Message) -> Reasons:
         roles = self._roles
@@ -109,6 +107,11 @@ class Evolution:
                     "Keep the field in the oneof",
                     reader.fields[moved[-1]].name,
                 )
+
+
+def _label_changed(read: str, written: str) -> bool:
+    """Repeated numbers are packed, and a reader of one number skips them. Otherwise only explicit labels count."""
+    return read != written and (written == "repeated" or bool(read and written))
 
 
 def _oneofs(message: Message) -> dict[str, set[int]]:

@@ -15,12 +15,12 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, EncodeError
 
 from ..compatibility import REASONS_MAX
-from ..errors import InvalidSchemaError, PayloadError, SchemaError, shortened, shown
+from ..errors import InvalidSchemaError, MissingExtraError, PayloadError, SchemaError, shortened, shown
 from ..limits import check_size
 from ..schema import Incompatibility, Roles, Schema, with_theirs
 from .built_in import built_in
 from .checking import Checker
-from .compiler import compile_text, quoted_names
+from .compiler import NO_FILES, compile_text, quoted_names
 from .evolution import Evolution
 from .messages import FILE_NAME, Message, all_messages, messages_of
 from .printing import Printer, json_name
@@ -68,22 +68,21 @@ class ProtobufSchema(Schema):
         return files
 
     def _load(self, file: FileDescriptorProto) -> None:
-        self.file: FileDescriptorProto = _tidied(file)
-        imports = self._imports(_imported(file))
-        for name in file.dependency:
-            if name not in imports:
-                raise InvalidSchemaError(
-                    f"the import {shown(name)} was not found. No file is ever opened: "
-                    "register that file, and list it in the references under this name"
-                )
-        self._files = [*imports.values(), file]
         self._pool = DescriptorPool()
         try:
+            self.file: FileDescriptorProto = _tidied(file)
+            imports = self._imports(_imported(file))
+            for name in file.dependency:
+                if name not in imports:
+                    raise LookupError(f"the import {shown(name)} was not found. {NO_FILES}")
+            self._files = [*imports.values(), file]
             for each in self._files:
                 self._pool.AddSerializedFile(each.SerializeToString())
             # The library takes an option that it does not know yet for unknown bytes.
             message_factory.GetMessageClassesForFiles([each.name for each in self._files if each.extension], self._pool)
             self.text = Printer(file, self._pool).text()
+        except MissingExtraError:
+            raise
         except _REFUSED as error:
             raise InvalidSchemaError(f"the Protobuf schema is invalid: {shortened(str(error), 300)}") from None
 
@@ -176,6 +175,6 @@ def _tidied(file: FileDescriptorProto) -> FileDescriptorProto:
     file.ClearField("source_code_info")
     fields = [field for _, message in all_messages(file) for field in (*message.field, *message.extension)]
     for field in (*fields, *file.extension):
-        if isinstance(field.name, str) and field.json_name == json_name(field.name):
+        if field.json_name == json_name(field.name):
             field.ClearField("json_name")
     return file

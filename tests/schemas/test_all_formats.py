@@ -1,0 +1,131 @@
+"""What the formats share: levels, limits, extras and the wire format."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import pickle
+import subprocess
+import sys
+from uuid import UUID
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from logeion.schemas import (
+    LEVELS,
+    InvalidSchemaError,
+    PayloadError,
+    Schema,
+    SchemaLimitError,
+    incompatibilities,
+    parse,
+)
+from logeion.schemas.framing import prefix, unframe
+
+
+def union(*branches: str) -> Schema:
+    return parse("AVRO", json.dumps(branches))
+
+
+@pytest.mark.parametrize(
+    ("new", "passing"),
+    [
+        (("null",), "NONE FORWARD FORWARD_TRANSITIVE"),
+        (("null", "int"), "NONE BACKWARD FORWARD FULL"),
+        (("null", "int", "string"), "NONE BACKWARD BACKWARD_TRANSITIVE"),
+        (("boolean",), "NONE"),
+    ],
+)
+def test_each_level_looks_in_its_direction_and_at_its_versions(new: tuple[str, ...], passing: str) -> None:
+    versions = [(1, union("null", "string")), (2, union("null", "int"))]
+    assert [level for level in LEVELS if not incompatibilities(level, union(*new), versions)] == passing.split()
+    assert incompatibilities("FULL_TRANSITIVE", union(*new), [(1, union(*new)), (2, union(*new))]) == []
+
+
+def test_formats_do_not_mix() -> None:
+    (reason,) = incompatibilities("BACKWARD", parse("JSON", "{}"), [(1, union("null"))])
+    assert reason.rule == "SCHEMA_TYPE_CHANGED"
+    with pytest.raises(InvalidSchemaError, match="of type AVRO, not JSON"):
+        parse("JSON", "{}", {"other": union("null")})
+
+
+@pytest.mark.parametrize("format", ["AVRO", "JSON", "PROTOBUF"])
+def test_a_schema_of_more_than_a_mebibyte_is_refused(format: str) -> None:
+    with pytest.raises(SchemaLimitError, match="1,048,576 bytes"):
+        parse(format, "ä" * 600_000)
+
+
+@pytest.mark.parametrize("format", ["AVRO", "JSON"])
+def test_a_schema_may_be_a_hundred_levels_deep(format: str) -> None:
+    def deep(levels: int) -> str:
+        return '{"type":"array","items":' * (levels - 1) + '{"type":"string"}' + "}" * (levels - 1)
+
+    assert incompatibilities("FULL", parse(format, deep(100)), [(1, parse(format, deep(100)))]) == []
+    for levels in (101, 30_000):
+        with pytest.raises(SchemaLimitError, match="100 levels"):
+            parse(format, deep(levels))
+
+
+@pytest.mark.parametrize("text", ['{"a": NaN}', '{"a": 1e999}', '"\\ud800"', '"\ud800"', "{", "1" * 5000], ids=range(6))
+def test_what_json_cannot_hold_is_no_schema(text: str) -> None:
+    with pytest.raises(InvalidSchemaError):
+        parse("JSON", text)
+
+
+def test_too_many_references_and_too_long_a_chain_of_types_are_refused() -> None:
+    with pytest.raises(SchemaLimitError, match="more than 100 other schemas"):
+        parse("AVRO", '"int"', dict.fromkeys(map(str, range(101)), union("null")))
+    links = {str(at): {"items": {"$ref": f"#/definitions/{at + 1}"}} for at in range(1000)} | {"1000": {}}
+    text = json.dumps({"definitions": links, "$ref": "#/definitions/0"})
+    with pytest.raises(SchemaLimitError, match="too long a chain"):
+        incompatibilities("BACKWARD", parse("JSON", text), [(1, parse("JSON", text))])
+
+
+WITHOUT_EXTRAS = """
+import sys
+sys.modules.update(dict.fromkeys(["jsonschema_rs", "google", "grpc_tools"]))
+from logeion.schemas import MissingExtraError, parse
+assert "fastavro" not in sys.modules
+print(parse("AVRO", '"int"').decode(b"\\2"))
+for format in "JSON", "PROTOBUF":
+    try:
+        parse(format, "{}")
+    except MissingExtraError as error:
+        print(error)
+"""
+
+
+def test_avro_needs_no_extra_and_the_other_formats_name_theirs() -> None:
+    done = subprocess.run([sys.executable, "-c", WITHOUT_EXTRAS], capture_output=True, text=True, timeout=100)
+    assert done.stdout.splitlines() == [
+        "1",
+        "JSON Schema needs the extra 'json': pip install 'logeion[json]'",
+        "Protobuf needs the extra 'protobuf': pip install 'logeion[protobuf]'",
+    ], done.stderr
+
+
+def test_an_error_is_one_line_and_can_leave_its_process() -> None:
+    error = PayloadError("wrong").within(2).within("a\n\x1b[0m")
+    assert str(pickle.loads(pickle.dumps(error))) == r"field a\n\x1b[0m[2]: wrong"
+
+
+def test_the_wire_format_is_confluents() -> None:
+    assert prefix(258) == b"\0\0\0\1\2"
+    assert prefix(1, [0]) == b"\0\0\0\0\1\0"
+    assert prefix(str(UUID(int=3)), [1, 64]) == b"\1" + bytes(15) + b"\3" + b"\4\2\x80\1"
+
+
+@given(
+    st.integers(0, 2**31 - 1) | st.uuids().map(str),
+    st.none() | st.lists(st.integers(0, 10**6), min_size=1, max_size=4),
+    st.binary(max_size=20),
+)
+def test_a_framed_payload_comes_back(schema_id: int | str, indexes: list[int] | None, payload: bytes) -> None:
+    start = prefix(schema_id, indexes)
+    for framed in (unframe(start + payload), unframe(payload, start)):
+        assert framed.schema_id == schema_id
+        assert framed.payload("AVRO" if indexes is None else "PROTOBUF") == (payload, tuple(indexes or [0]))
+    with contextlib.suppress(PayloadError):
+        unframe(start[: len(payload)] + payload).payload("PROTOBUF")

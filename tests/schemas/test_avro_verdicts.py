@@ -1,0 +1,49 @@
+"""Our verdicts on pairs of Avro schemas, and our printed schemas, against those of Apache Avro's Java library."""
+
+from __future__ import annotations
+
+import subprocess
+from collections import Counter
+
+import pytest
+
+from logeion.schemas import incompatibilities, parse
+from tests.harness.peers import AVRO_LIBS, KAFKA_LIBS, QUICK_JVM, java_program
+from tests.harness.tools import require_file, require_tool
+from tests.schemas.avro_pairs import pair
+
+PAIRS = 2_000
+RULES = [
+    "NAME_MISMATCH",
+    "FIXED_SIZE_MISMATCH",
+    "MISSING_ENUM_SYMBOLS",
+    "READER_FIELD_MISSING_DEFAULT_VALUE",
+    "TYPE_MISMATCH",
+    "MISSING_UNION_BRANCH",
+    "AMBIGUOUS_ALIAS",
+]
+
+
+@pytest.mark.oracle
+def test_the_verdicts_and_the_printed_schemas_equal_those_of_java() -> None:
+    require_tool("javac", "apt-get install default-jdk-headless")
+    require_file(KAFKA_LIBS, "make tools")
+    libs = [require_file(AVRO_LIBS, "make tools")]
+    pairs = [pair(seed) for seed in range(PAIRS)]
+    lines = "".join(f"{reader}\t{writer}\n" for reader, writer in pairs)
+    command = java_program("AvroVerdicts", jvm=QUICK_JVM, libs=libs)
+    done = subprocess.run(command, input=lines, capture_output=True, text=True, timeout=200)
+    assert done.returncode == 0, (done.stderr, pairs[done.stdout.count("\n")])
+    seen: Counter[str] = Counter()
+    for texts, line in zip(pairs, done.stdout.splitlines(), strict=True):
+        javas, printed = line.split("\t")
+        reader, writer = (parse("AVRO", text) for text in texts)
+        ours = {reason.rule for reason in incompatibilities("BACKWARD", reader, [(1, writer)])}
+        assert bool(ours) == bool(javas), texts
+        # Java blames the union where we name the field within its branch, and looks into a type of the wrong name.
+        assert ours <= set(javas.split()) or "UNION" in javas or "ALIAS" in javas, texts
+        assert reader.text == printed
+        seen.update(set(javas.split()) or {"compatible"})
+    print(dict(seen))
+    assert 0.35 * PAIRS < seen["compatible"] < 0.65 * PAIRS
+    assert all(seen[rule] >= 10 for rule in RULES), seen
