@@ -42,7 +42,8 @@ def test_the_verdicts_and_the_printed_schemas_equal_those_of_java() -> None:
         assert bool(ours) == bool(javas), texts
         # Java blames the union where we name the field within its branch, and looks into a type of the wrong name.
         assert ours <= set(javas.split()) or "UNION" in javas or "ALIAS" in javas, texts
-        assert reader.text == printed
+        # Java drops the dot of an alias without a namespace, which changes the alias.
+        assert reader.text.replace('".T', '"T') == printed
         seen.update(set(javas.split()) or {"compatible"})
     print(dict(seen))
     assert 0.35 * PAIRS < seen["compatible"] < 0.65 * PAIRS

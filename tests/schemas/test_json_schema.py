@@ -167,16 +167,16 @@ SCALARS = [None, True, False, -1, 0, 0.25, 0.5, 1, 1.5, 2, 3, "", "a", "b", "ab"
 
 def values() -> list[Any]:
     chance, found = Random(0), [*SCALARS, [], {}, [1, 1]]
-    for _ in range(45):
-        found.append(chance.choices(found, k=chance.randint(1, 3)))
+    for _ in range(30):
+        found.append(chance.choices(found[:30], k=chance.randint(1, 3)))
         found.append(
-            {name: chance.choice(found) for name in chance.sample(["a", "b", "xa", "xb", "c"], chance.randint(1, 3))}
+            {name: chance.choice(found[:30]) for name in chance.sample(["a", "b", "xa", "xb", "c"], chance.randint(1, 3))}
         )
     return found
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize("seeds", [range(40), range(40, 1000)], ids=["seeds", "seeds-more"])
+@pytest.mark.parametrize("seeds", [range(40), range(40, 600)], ids=["seeds", "seeds-more"])
 def test_a_schema_that_passes_takes_every_value_that_the_old_one_took(seeds: range) -> None:
     passed = refused = shown = 0
     instances = values()

@@ -189,7 +189,7 @@ VALUE = {
 def test_a_value_comes_back_and_a_path_leads_to_its_message() -> None:
     assert order().decode(order().encode(VALUE)) == VALUE
     assert order().indexes_of("shop.Order.Line") == order().indexes_of("Order.Line") == (0, 1)
-    assert order().record_name((0, 1)) == "shop.Order.Line"
+    assert order().record_name((0, 1)) == order().record_name((0, 0)) == "shop.Order.Line"
     assert order().decode(b"\x0a\1x", (0, 1)) == {"sku_name": "x", "count": 0}
     with pytest.raises(PayloadError, match=r"no message at the path \[1\]"):
         order().check(b"", (1,))

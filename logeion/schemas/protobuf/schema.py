@@ -100,6 +100,9 @@ class ProtobufSchema(Schema):
         """Raises PayloadError if the path leads to no message."""
         names, messages = [self.file.package], self.file.message_type
         for index in indexes or (0,):
+            if 0 <= index < len(messages) and messages[index].options.map_entry:
+                # Python's clients count the entries of maps as messages, and Java's do not.
+                messages = [message for message in messages if not message.options.map_entry]
             if not 0 <= index < len(messages):
                 raise PayloadError(f"the schema has no message at the path {shown(list(indexes))}")
             names.append(messages[index].name)
