@@ -69,14 +69,14 @@ def load_named(name: str) -> Load:
 
 
 @functools.cache
-def go_program() -> Path:
-    """The program with franz-go. Each version of its source is built once."""
-    source = b"".join((GO_SOURCE / name).read_bytes() for name in ("main.go", "go.mod"))
+def go_program(folder: Path = GO_SOURCE) -> Path:
+    """A program with franz-go. Each version of its source is built once."""
+    source = b"".join((folder / name).read_bytes() for name in ("main.go", "go.mod"))
     program = TOOLS / "ordinary" / f"load-{zlib.crc32(source):08x}"
     if not program.exists():
         if shutil.which("go") is None:
-            sys.exit("the ordinary load needs Go, which is not installed; see https://go.dev/doc/install")
-        subprocess.run(["go", "build", "-buildvcs=false", "-o", str(program), "."], cwd=GO_SOURCE, check=True)
+            sys.exit("this load needs Go, which is not installed; see https://go.dev/doc/install")
+        subprocess.run(["go", "build", "-buildvcs=false", "-o", str(program), "."], cwd=folder, check=True)
     return program
 
 

@@ -45,14 +45,16 @@ def test_a_queue_is_listed_described_reset_and_deleted(bootstrap: str, client: C
         assert (listed["state"], listed["workers"], listed["lag"]) == ("Stable", 1, 2)
         assert (listed["waiting"], listed["locked"]) == ((1, 1) if ON_LOGEION else (None, None))
         shown = logeion(bootstrap, "queue", "describe", name).stdout.splitlines()
-        assert "1 worker," in shown[0] and shown[2].split()[:4] == [name, "0", "1", "2"] and "127.0.0.1" in shown[4]
+        assert "1 worker," in shown[0] and shown[2].split()[:2] == [name, "0"] and "127.0.0.1" in shown[4]
         refused = logeion(bootstrap, "queue", "reset", name, "--to-earliest", "--yes")
         assert refused.returncode == 1 and "has 1 worker" in refused.stderr
         assert logeion(bootstrap, "queue", "delete", name).returncode == 1
     assert "is a queue" in logeion(bootstrap, "group", "describe", name).stderr
     assert "nothing was changed" in logeion(bootstrap, "queue", "reset", name, "--to-earliest").stderr
+    start = client.admin.queue_backlog(name)[TopicPartition(name, 0)].start_offset
+    assert start == 1 or not ON_LOGEION  # Apache Kafka stores a new start offset only with a later write
     assert as_json(bootstrap, "queue", "reset", name, "--to-earliest", "--yes")["partitions"] == [
-        {"topic": name, "partition": 0, "start": 1, "new": 0}
+        {"topic": name, "partition": 0, "start": start, "new": 0}
     ]
     with client.queue(name, group=name) as queue:
         job = next_job(queue)

@@ -1,0 +1,181 @@
+"""Compares the queues of Logeion and Apache Kafka in one run. `python -m bench.queues` has three parts.
+
+rates: the jobs a second that 1, 16 and 100 workers accept from one partition, whose batches hold 100 jobs of 100 bytes.
+A worker takes 1 job at a time, as our client does, or 500, as Kafka's clients do. Both brokers run throughout, are
+warmed by the same load, and take turns. The workers are those of bench/loads/queue_go. With `os` neither broker syncs,
+which is Kafka's default. With `ack` both sync each acknowledgement, which is Logeion's default.
+
+kills: the time from the `kill -9` of a worker until a waiting worker has its job. Both use our client.
+
+memory: Logeion's processes together, after 16 workers have run on a backlog of one million jobs, and of ten million.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import itertools
+import subprocess
+import sys
+import tempfile
+import time
+import uuid
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import logeion
+from bench.harness import report
+from bench.harness.processes import pss_bytes
+from bench.harness.systems import SYNC_EACH, SYSTEMS
+from bench.loads.ordinary_load import go_program
+from bench.small import PAIRS
+from tests.harness import peers
+from tests.harness.peers import Peer
+from tests.harness.raw_client import RawClient, batch
+
+TOPIC, BATCH_JOBS, JOB_BYTES = "jobs", 100, 100
+WORKERS_SOURCE = Path(__file__).with_name("loads") / "queue_go"
+PARTS = ("rates", "kills", "memory")
+PATIENCE_S = 60.0
+# A worker that takes one job, and never ends it.
+HOLDER = """
+import sys, logeion
+with logeion.connect(sys.argv[1]) as client:
+    print(client.queue(sys.argv[2], group=sys.argv[2]).poll(None).offset, flush=True)
+    sys.stdin.read()
+"""
+
+
+@contextlib.contextmanager
+def started(system: str) -> Iterator[Peer]:
+    """A broker with the empty topic. Kafka writes the jobs without syncs, which only shortens the preparation."""
+    with tempfile.TemporaryDirectory(prefix="logeion-bench-") as folder:
+        kafka = system.startswith("kafka")
+        with SYSTEMS[system].start(Path(folder), **({"libs": peers.QUEUES_LIBS} if kafka else {})) as peer:
+            with logeion.connect(peer.bootstrap) as client:
+                client.admin.create_topic(TOPIC, partitions=1, configs={"flush.messages": str(2**62)} if kafka else {})
+            yield peer
+
+
+def fill(peer: Peer, jobs: int) -> None:
+    with RawClient(peer.bootstrap) as client:
+        client.produce_many(TOPIC, 1, batch(BATCH_JOBS, bytes(JOB_BYTES)), jobs // BATCH_JOBS, in_flight=50)
+
+
+def rate(peer: Peer, workers: int, take: int, backlog: int, seconds: float) -> float:
+    """The jobs a second of a new group."""
+    group = f"bench-{uuid.uuid4().hex[:8]}"
+    with logeion.connect(peer.bootstrap) as client:
+        client.admin.alter_queue(group, set_values={"share.auto.offset.reset": "earliest"})
+    flags = {"bootstrap": peer.bootstrap, "topic": TOPIC, "group": group, "workers": workers, "take": take}
+    flags |= {"backlog": backlog, "seconds": seconds}
+    command = [str(go_program(WORKERS_SOURCE)), *(f"-{name}={value}" for name, value in flags.items())]
+    return float(subprocess.run(command, check=True, stdout=subprocess.PIPE, timeout=3 * PATIENCE_S + seconds).stdout)
+
+
+def rates(brokers: dict[str, Peer], options: argparse.Namespace) -> Iterator[tuple[str, str, float]]:
+    """The case, the system and the jobs a second of each measurement."""
+    for peer in brokers.values():
+        fill(peer, options.backlog)
+        # Only a JVM gets faster with time.
+        warm_s = options.warm_seconds if peer.name == "Apache Kafka" else min(options.warm_seconds, 1.0)
+        for take in sorted(options.take, reverse=True):
+            rate(peer, 16, take, options.backlog, warm_s)
+    for _, take, workers in itertools.product(range(options.rounds), options.take, options.workers):
+        for system, peer in brokers.items():
+            found = rate(peer, workers, take, options.backlog, options.seconds)
+            print(f"{system}, {workers} workers take {take}: {found:.0f} jobs a second", file=sys.stderr, flush=True)
+            yield f"{workers} workers take {take}", system, found
+
+
+def handovers_ms(peer: Peer, kills: int) -> Iterator[float]:
+    name = "kills"
+    with logeion.connect(peer.bootstrap) as client, client.producer() as producer:
+        client.admin.create_topic(name, partitions=1)
+        queue = client.queue(name, group=name)
+        for _ in range(kills):
+            producer.send(name, b"job")
+            command = [sys.executable, "-c", HOLDER, peer.bootstrap, name]
+            with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+                assert holder.stdout is not None
+                offset = int(holder.stdout.readline())
+                if queue.poll(0.2) is not None:
+                    raise RuntimeError("two workers have the same job")
+                holder.kill()
+                killed = time.monotonic()
+                job = queue.poll(PATIENCE_S)
+                yield (time.monotonic() - killed) * 1000
+            if job is None or job.offset != offset:
+                raise RuntimeError(f"the job of the killed worker did not come: {job}")
+            job.accept().result(PATIENCE_S)
+
+
+def memory_mib(backlogs: list[int], seconds: float) -> dict[int, float]:
+    found = {}
+    with started("logeion-os") as peer, logeion.connect(peer.bootstrap) as client:
+        for before, backlog in itertools.pairwise([0, *backlogs]):
+            fill(peer, backlog - before)
+            rate(peer, 16, 1, backlog, seconds)
+            # A worker holds a job, so that the queue's actor runs.
+            with client.queue(TOPIC, group="memory") as queue:
+                if queue.poll(PATIENCE_S) is None:
+                    raise RuntimeError("no job came")
+                found[backlog] = pss_bytes(peer.process.pid) / 2**20
+    return found
+
+
+def print_rates(found: dict[str, dict[str, list[float]]], flushes: list[str]) -> None:
+    pairs = [PAIRS[flush] for flush in flushes] + [("logeion-ack", "kafka")] * (len(set(flushes)) == 2)
+    systems = [system for flush in flushes for system in PAIRS[flush]]
+    rows = []
+    for case, measured in found.items():
+        medians = {system: report.median(measured[system]) for system in systems}
+        rows.append(
+            [case, *medians.values(), *(report.ratio(medians[ours], medians[theirs]) for ours, theirs in pairs)]
+        )
+    print(report.table(["jobs a second", *systems, *map(" / ".join, pairs)], rows), end="\n\n")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
+    parser.add_argument("--flush", nargs="+", choices=PAIRS, default=list(PAIRS))
+    parser.add_argument("--no-kafka", action="store_true", help="measure only Logeion")
+    parser.add_argument("--workers", nargs="+", type=int, default=[1, 16, 100])
+    parser.add_argument("--take", nargs="+", type=int, default=[1, 500], help="the most jobs in one fetch")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=1.0, help="for each case, or until the backlog ends")
+    parser.add_argument("--warm-seconds", type=float, default=20.0, help="for Kafka, for each --take (default 20)")
+    parser.add_argument("--backlog", type=int, default=2_000_000, help="the jobs for the rates")
+    parser.add_argument("--kills", type=int, default=7)
+    parser.add_argument("--backlogs", nargs="+", type=int, default=[10**6, 10**7], help="the jobs for the memory")
+    options = parser.parse_args()
+    if not options.no_kafka:
+        peers.FRAMEWORKS["queues"]()
+    result: dict[str, Any] = {part: {} for part in PARTS}
+    for flush in options.flush if {"rates", "kills"} & {*options.parts} else ():
+        with contextlib.ExitStack() as stack:
+            systems = PAIRS[flush][:1] if options.no_kafka else PAIRS[flush]
+            brokers = {system: stack.enter_context(started(system)) for system in systems}
+            for case, system, found in rates(brokers, options) if "rates" in options.parts else ():
+                result["rates"].setdefault(case, {each: [] for pair in PAIRS.values() for each in pair})
+                result["rates"][case][system].append(found)
+            for system, peer in brokers.items():
+                if "kills" in options.parts and system in ("logeion-ack", "kafka"):
+                    result["kills"][system] = list(handovers_ms(peer, options.kills))
+    if "memory" in options.parts:
+        result["memory"] = memory_mib(options.backlogs, options.seconds)
+    about = {"kafka": peers.QUEUES_VERSION, "kafka_jvm": peers.KAFKA_JVM, "kafka_sync": SYNC_EACH}
+    report.append("queues", vars(options) | about, result)
+    print(report.heading("Queues"))
+    if result["rates"]:
+        print_rates(result["rates"], options.flush)
+    if rows := [[system, report.median(times), max(times)] for system, times in result["kills"].items()]:
+        print(report.table(["a killed worker's job", "median ms", "longest ms"], rows), end="\n\n")
+    if result["memory"]:
+        print(report.table(["backlog", "MiB"], list(result["memory"].items())))
+
+
+if __name__ == "__main__":
+    main()
