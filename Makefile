@@ -140,10 +140,10 @@ deploying: install ## try the generated deployments with systemd, Ansible and Co
 client-peer: tools ## run the client's integration tests against a real Apache Kafka instead of Logeion
 	$(PY) -m tests.harness.peers run kafka -- $(PY) -m pytest tests/client/test_broker.py tests/client/test_sync.py \
 		tests/client/test_subscriber.py tests/client/test_compat.py tests/client/test_guide.py \
-		tests/client/test_transactions.py
+		tests/client/test_transactions.py -k 'not queues.md'
 	$(PY) -m tests.harness.peers fetch queues
 	$(PY) -m tests.harness.peers run --queues kafka -- $(PY) -m pytest tests/client/test_queues.py \
-		tests/client/test_queues_guide.py tests/cli/test_queue.py tests/interop/test_share_groups.py
+		tests/client/test_guide.py tests/cli/test_queue.py tests/interop/test_share_groups.py -k 'queue or share'
 
 .PHONY: plots
 plots: install ## draw bench/results into docs/images

@@ -56,7 +56,8 @@ client/test_examples.py
 client/test_faults.py::*costs_a_pause
 client/test_forks.py
 client/test_memory.py
-client/test_queues
+client/test_queue_faults.py
+client/test_queues.py
 client/test_transaction_faults.py
 cluster/test_as_on_a_mac.py
 cluster/test_bad_input.py::test_a_connection_that_asks

@@ -27,7 +27,8 @@ NO_QUEUES = (
 class Backlog(msgspec.Struct, frozen=True):
     """A queue's state in one partition. Every record below ``start_offset`` is finished; ``lag`` counts the others.
 
-    A figure that the broker does not know is None. Only Logeion tells the four counts.
+    A figure that the broker does not know is None. Only Logeion tells the counts from ``waiting`` on. ``archiving``
+    records are dead, but their dead letters are not written yet.
     """
 
     start_offset: int | None
@@ -36,6 +37,7 @@ class Backlog(msgspec.Struct, frozen=True):
     locked: int | None = None
     delayed: int | None = None
     dead: int | None = None
+    archiving: int | None = None
 
 
 @contextlib.contextmanager
@@ -92,9 +94,8 @@ class Queues(Groups):
                 for row in topic.partitions:
                     where = TopicPartition(topic.topic_name, row.partition_index)
                     _check(row.error_code, row.error_message, f"{where.topic}[{where.partition}] of queue {group!r}")
-                    start_offset, lag = (figure if figure >= 0 else None for figure in (row.start_offset, row.lag))
                     counts = () if row.counts is None else msgspec.structs.astuple(row.counts)
-                    found[where] = Backlog(start_offset, lag, *counts)
+                    found[where] = Backlog(*(one if one >= 0 else None for one in (row.start_offset, row.lag, *counts)))
             return dict(sorted(found.items()))
 
         with needs_queues():

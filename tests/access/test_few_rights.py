@@ -1,4 +1,4 @@
-"""Transactions and the operator's commands for a user who lacks a right."""
+"""Transactions, queues and the operator's commands for a user who lacks a right."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ from logeion.wire import apis
 from logeion.wire.records import Record, build_batch
 from tests.access.table import ask
 from tests.cli.test_usage import run
+from tests.client.queues import PATIENCE_S, jobs, next_job
 from tests.client.transactions import committed
 from tests.harness.broker import Broker
+from tests.harness.polling import until
 from tests.harness.wire_client import WireClient
 
 
@@ -87,3 +89,13 @@ def test_group_lag_shows_the_groups_that_the_user_may_describe(guarded, client, 
     client.admin.create_acls([Acl("*", "describe", "group", "hidden", deny=True)])
     code, out, err = run("group", "lag", "-b", guarded.bootstrap, capsys=capsys)
     assert code == 0 and "shown" in out and "may not describe 1 group: 'hidden'" in err
+
+
+def test_a_worker_says_that_it_may_not_start_a_new_queue_at_the_oldest_job(guarded, client, capsys, caplog):
+    name = jobs(client, [b"early"])
+    client.admin.create_acls([Acl("*", "read", "group", name)])
+    with client.queue(name, group=name) as queue, client.producer() as producer:
+        assert until(lambda: producer.send(name, b"late") and queue.poll(0.2), PATIENCE_S).value == b"late"
+    assert f"`logeion queue reset {name} --to-earliest`" in caplog.text
+    assert run("queue", "reset", name, "--to-earliest", "-y", "-b", guarded.bootstrap, capsys=capsys)[0] == 0
+    assert next_job(client.queue(name, group=name)).value == b"early"

@@ -110,3 +110,12 @@ def test_too_many_failures_are_one_mail(mail_server: tuple[str, list[str]]) -> N
     assert len(received) == 1
     assert "minute 3: shop failed 4" in received[0] and "minute 7: mail failed 4" in received[0]
     assert len(re.findall(r"^minute ", received[0], re.MULTILINE)) == 2
+
+
+def test_the_mails_of_killed_workers_are_sent_by_the_others() -> None:
+    assert run("mail_workers.py", "--mails", "90").splitlines() == [
+        "2 of 4 workers were killed",
+        "90 of 90 mails were sent",
+        "a second attempt sent the mails [30, 60]",
+        "a dead letter has Mail(number=-1, address='', deadly=False)",
+    ]

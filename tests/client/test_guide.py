@@ -1,4 +1,4 @@
-"""The examples of docs/use/client.md, docs/use/migrating.md and docs/use/transactions.md, as they stand there."""
+"""The examples of the client's pages in docs/use/, as they stand there."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ DOCS = Path(__file__).parents[2] / "docs/use"
 
 
 @pytest.mark.not_on_tansu("groups wait for half of the default session, and ListOffsets by time finds another record")
-@pytest.mark.parametrize(("page", "least"), [("client.md", 6), ("migrating.md", 1), ("transactions.md", 2)])
+@pytest.mark.parametrize(
+    ("page", "least"), [("client.md", 6), ("migrating.md", 1), ("transactions.md", 2), ("queues.md", 3)]
+)
 def test_every_example_of_the_page_runs(tmp_path_factory: pytest.TempPathFactory, page: str, least: int) -> None:
     text = (DOCS / page).read_text(encoding="utf-8")
     examples = re.findall(r"^```python\n(.*?)^```", text, re.DOTALL | re.MULTILINE)

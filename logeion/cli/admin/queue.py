@@ -102,6 +102,11 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         for where, row in backlog.items()
     ]
     workers = [{"worker": one.member_id, "client": one.client_id, "host": one.host} for one in info.members]
+    if archiving := sum(row.archiving or 0 for row in backlog.values()):
+        note(
+            f"warning: {count(archiving, 'dead letter')} not written yet. If that lasts, check that their topic exists "
+            "and has errors.deadletterqueue.group.enable=true"
+        )
     if output == "json":
         about = {"queue": name, "state": info.state, "coordinator": info.coordinator}
         print_json({**about, **_totals(backlog.values()), "workers": workers, "partitions": rows})

@@ -1,0 +1,214 @@
+"""The decisions of a queue's worker, without a broker."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from logeion.client.admin.redrive import job_of, letter_of
+from logeion.client.errors import ConnectionLostError
+from logeion.client.queues.locks import Lock, LockReader, Source
+from logeion.client.queues.machine import OVERDUE_S, WorkerMachine
+from logeion.client.queues.session import Flight
+from logeion.wire import apis, errors
+from logeion.wire.apis import ACK_ACCEPT, ACK_GAP, ACK_REJECT, ACK_RELEASE, ACK_RENEW
+from logeion.wire.records import Record, build_batch
+
+A, B = Source("id", 0, "jobs"), Source("id", 1, "jobs")
+LOCK_S = 30.0
+
+
+def batch(offsets: Sequence[int]) -> bytes:
+    return bytes(build_batch([Record(offset, 0, None, b"job") for offset in offsets], base_offset=offsets[0]))
+
+
+def worker(max_jobs: int, *sources: Source) -> WorkerMachine:
+    """A worker whose program asks for a job. Node 0 leads A, and node 1 leads B."""
+    machine = WorkerMachine("group", "member", max_jobs=max_jobs, max_bytes=2**20, job_timeout_s=3600.0)
+    machine.lead({source: source.partition for source in sources})
+    machine.askers = 1
+    return machine
+
+
+def answer(machine: WorkerMachine, flight: Flight, now: float, offsets: Sequence[int] = (), refused: int = 0) -> None:
+    """Answers with these jobs, and with the code ``refused`` for the acknowledgements."""
+    if isinstance(flight.request, apis.ShareAcknowledgeRequest):
+        done = apis.ShareAcknowledgeTopicResponse("id", [apis.ShareAcknowledgePartitionData(flight.node, refused)])
+        machine.answered(flight, apis.ShareAcknowledgeResponse(responses=[done]), now)
+        return
+    data = apis.ShareFetchPartitionData(flight.node, acknowledge_error_code=refused)
+    if offsets:
+        data.records, data.acquired_records = batch(offsets), [apis.AcquiredRecords(offsets[0], offsets[-1], 1)]
+    topics = [apis.ShareFetchTopicResponse("id", [data])]
+    machine.answered(flight, apis.ShareFetchResponse(0, 0, None, int(LOCK_S * 1000), topics), now)
+
+
+def only(machine: WorkerMachine, now: float) -> Flight:
+    (flight,) = machine.requests(now)
+    return flight
+
+
+def acks(flight: Flight) -> list[tuple[int, ...]]:
+    rows = (row for topic in flight.request.topics for one in topic.partitions for row in one.acknowledgement_batches)
+    return [(row.first_offset, row.last_offset, *row.acknowledge_types) for row in rows]
+
+
+def running(count: int, fetched: int = 0) -> tuple[WorkerMachine, list[Lock]]:
+    """A worker with so many running jobs, whose program asks for no more."""
+    machine = worker(fetched or count, A)
+    answer(machine, only(machine, 0), 0, range(fetched or count))
+    machine.askers = 0
+    return machine, [lock for _ in range(count) if (lock := machine.take(0))]
+
+
+def test_a_worker_asks_one_broker_at_a_time_and_only_for_what_it_may_hold() -> None:
+    machine, asked = worker(3, A, B), []
+    for offsets in ((), (), (), (7, 8)):
+        flight = only(machine, 0)
+        assert machine.requests(0) == []
+        asked.append((flight.node, flight.request.max_wait_ms, flight.request.max_records))
+        answer(machine, flight, 0, offsets)
+    assert asked == [(0, 0, 3), (1, 0, 3), (0, 250, 3), (1, 250, 3)]
+    assert machine.take(0) and machine.requests(0) == [] and machine.take(0)
+    flight = only(machine, 0)
+    assert (flight.node, flight.request.max_records) == (0, 1)
+    answer(machine, flight, 0, [0])
+    assert machine.take(0) and machine.requests(0) == []
+
+
+def test_a_silent_broker_does_not_stop_the_others_and_its_late_job_waits() -> None:
+    machine = worker(1, A, B)
+    silent = only(machine, 0)
+    assert machine.wake_at(0) == OVERDUE_S
+    answer(machine, only(machine, OVERDUE_S), OVERDUE_S, [5])
+    first = machine.take(2)
+    answer(machine, silent, 2, [9])
+    assert first is not None and machine.take(2) is None
+    machine.end(first, ACK_ACCEPT, 2)
+    assert machine.take(2).first == 9
+
+
+def test_outcomes_travel_with_the_next_fetch_in_ascending_ranges() -> None:
+    machine, locks = running(4)
+    for index, outcome in ((3, ACK_REJECT), (1, ACK_ACCEPT), (0, ACK_ACCEPT), (2, ACK_RELEASE)):
+        machine.end(locks[index], outcome, 1)
+    machine.askers = 1
+    flight = only(machine, 1)
+    assert isinstance(flight.request, apis.ShareFetchRequest) and flight.request.share_session_epoch == 1
+    assert acks(flight) == [(0, 1, ACK_ACCEPT), (2, 2, ACK_RELEASE), (3, 3, ACK_REJECT)]
+    answer(machine, flight, 1, [2])
+    assert all(lock.settled and lock.error is None for lock in locks) and machine.take(1).first == 2
+
+
+def test_running_and_waiting_jobs_are_renewed_until_the_program_has_left() -> None:
+    machine, (lock,) = running(1, fetched=2)
+    assert machine.wake_at(0) == LOCK_S / 3
+    for now in (10, 20, 30, 40):
+        flight = only(machine, now)
+        assert flight.request.is_renew_ack and acks(flight) == [(0, 1, ACK_RENEW)]
+        answer(machine, flight, now)
+    machine.end(lock, ACK_ACCEPT, 40)
+    answer(machine, only(machine, 40), 40)
+    assert acks(only(machine, 40 + LOCK_S)) == [(1, 1, ACK_RELEASE)] and machine.take(70) is None
+
+
+def test_one_lost_lock_does_not_take_its_neighbours_along() -> None:
+    machine, locks = running(3)
+    for lock in locks:
+        machine.end(lock, ACK_ACCEPT, 1)
+    while flights := machine.requests(1):
+        wrong = any(first <= 1 <= last for first, last, _ in acks(flights[0]))
+        answer(machine, flights[0], 1, refused=errors.InvalidRecordStateError.code * wrong)
+    assert [(lock.settled, lock.error is not None) for lock in locks] == [(True, False), (True, True), (True, False)]
+    (warning,) = machine.news().warnings
+    assert "may not be accepted" in warning and "jobs[0] offset 1" in warning
+
+
+def test_an_acknowledgement_is_repeated_after_a_passing_error() -> None:
+    machine, (lock,) = running(1)
+    machine.end(lock, ACK_ACCEPT, 1)
+    answer(machine, only(machine, 1), 1, refused=errors.RequestTimedOutError.code)
+    assert machine.requests(1) == [] and not lock.settled
+    answer(machine, only(machine, machine.wake_at(1)), 2)
+    assert lock.settled and lock.error is None
+
+
+def test_a_moved_leader_loses_the_lock_and_its_partition_is_forgotten() -> None:
+    machine, (lock,) = running(1)
+    answer(machine, only(machine, 10), 10, refused=errors.NotLeaderOrFollowerError.code)
+    assert lock.error is not None and machine.news().refresh
+    machine.end(lock, ACK_ACCEPT, 11)
+    assert lock.settled and len(machine.news().warnings) == 1
+    machine.lead({B: 0})
+    machine.askers = 1
+    assert only(machine, 11).request.forgotten_topics_data == [apis.ShareForgottenTopic("id", [0])]
+
+
+@pytest.mark.parametrize("error", [ConnectionLostError("gone"), errors.ShareSessionNotFoundError()])
+def test_a_lost_session_takes_its_locks_along_and_begins_again(error: errors.LogeionError) -> None:
+    machine, (ended, runs) = running(2, fetched=3)
+    machine.end(ended, ACK_ACCEPT, 1)
+    machine.failed(only(machine, 1), error, 1)
+    news = machine.news()
+    assert ended.settled and ended.error and runs.error and machine.take(1) is None and machine.error is None
+    assert news.disconnect == [0] and len(news.warnings) == 1
+    machine.askers = 1
+    flight = only(machine, machine.wake_at(1))
+    assert (flight.request.share_session_epoch, flight.request.max_records, acks(flight)) == (0, 2, [])
+
+
+def test_an_old_delivery_cannot_end_the_new_delivery_of_its_record() -> None:
+    machine = worker(2, A)
+    answer(machine, only(machine, 0), 0, [0])
+    old = machine.take(0)
+    answer(machine, only(machine, 1), 1, [0])
+    new = machine.take(1)
+    machine.askers = 0
+    machine.end(old, ACK_REJECT, 1)
+    assert old.error is not None and new.error is None and machine.requests(1) == []
+
+
+def test_closing_waits_for_the_outcomes_and_reports_those_that_stay_unanswered() -> None:
+    machine, (first, second) = running(2)
+    machine.end(first, ACK_ACCEPT, 1)
+    machine.close()
+    answer(machine, only(machine, 1), 1)
+    assert only(machine, 1).request.share_session_epoch == apis.CLOSE_SHARE_SESSION and not machine.closed
+    machine.end(second, ACK_ACCEPT, 1)
+    machine.abandon()
+    assert machine.closed and first.error is None and second.settled and len(machine.news().warnings) == 1
+
+
+@settings(max_examples=60)
+@given(st.sets(st.integers(0, 30), min_size=1), st.sets(st.integers(0, 34), min_size=1), st.booleans())
+def test_each_acquired_offset_gets_one_lock(stored: set[int], acquired: set[int], damaged: bool) -> None:
+    parts = [part for third in range(3) if (part := [one for one in sorted(stored) if one // 11 == third])]
+    records = bytearray(b"".join(map(batch, parts)))
+    records[-1] ^= damaged
+    ranges: list[apis.AcquiredRecords] = []
+    for offset in sorted(acquired):
+        if not ranges or ranges[-1].last_offset + 1 < offset:
+            ranges.append(apis.AcquiredRecords(offset))
+        ranges[-1].last_offset = offset
+    data = apis.ShareFetchPartitionData(records=bytes(records), acquired_records=ranges)
+    locks, error = LockReader().read(0, A, data)
+    assert [offset for lock in locks for offset in range(lock.first, lock.last + 1)] == sorted(acquired)
+    unreadable = set(parts[-1]) if damaged else set()
+    assert {lock.record.offset for lock in locks if lock.record} == acquired & stored - unreadable
+    gaps = {offset for lock in locks if lock.outcome == ACK_GAP for offset in range(lock.first, lock.last + 1)}
+    assert not gaps & stored and all(offset < max(stored) for offset in gaps)
+    assert error is not None if acquired & unreadable else damaged or error is None
+
+
+def test_a_dead_letter_is_completed_only_by_its_own_original() -> None:
+    notes = {"group": b"mail", "topic": b"jobs", "partition": b"2", "offset": b"7"}
+    headers: list[tuple[str, bytes | None]] = [(f"__dlq.errors.{name}", value) for name, value in notes.items()]
+    letter = letter_of(Record(value=b"job", headers=headers), "mail")
+    assert letter is not None and (letter.place, letter.offset) == (("jobs", 2), 7)
+    original = Record(7, value=b"job", headers=[("own", b"1")])
+    assert job_of(letter, original) is original and job_of(letter, Record(7, value=b"other")) == Record(value=b"job")
+    assert letter_of(Record(headers=headers), "other") is None
+    assert letter_of(Record(headers=[*headers, ("__dlq.errors.offset", b"x")]), "mail") is None
