@@ -141,7 +141,8 @@ class FetchCall(ShareCall):
         self._grants: dict[Key, Grant] = {}
         self._slices: list[ByteRange] = []
         self._failures: dict[Key, KafkaError] = {}
-        self._acquiring = False
+        # Whether this fetch waits for a Queue's answer, or for the disk.
+        self._busy = False
         # The links at which this fetch waits, and the timer that ends the wait.
         self._beds: list[QueueLink] = []
         self._timer: asyncio.TimerHandle | None = None
@@ -150,7 +151,7 @@ class FetchCall(ShareCall):
 
     def proceed(self) -> None:
         """Ask the next Queue, or wait, or answer."""
-        if self._acquiring or self._exchange.closed:
+        if self._busy or self._exchange.closed:
             return
         if self._beds:
             self._get_up()
@@ -227,12 +228,12 @@ class FetchCall(ShareCall):
 
     def _acquire(self, link: QueueLink) -> None:
         assert link.lane is not None
-        self._acquiring = True
+        self._busy = True
         on_reply = partial(self._on_acquired, link.key, link.lane)
         link.acquire(self._worker.session.member, self._records_left, self._bytes_left, self._exact, on_reply)
 
     def _on_acquired(self, key: Key, lane: Lane, reply: m.AnyMessage | LaneError) -> None:
-        self._acquiring = False
+        self._busy = False
         if type(reply) is m.Acquired:
             if reply.ranges and not self._take(key, lane, reply):
                 self._give_back(lane, reply.ranges)
@@ -267,13 +268,13 @@ class FetchCall(ShareCall):
         return True
 
     def _records(self, view: LogView, spans: list[m.FileSpan]) -> list[Buffer] | None:
-        """The bytes of these spans, which the Queue has brought into the page cache; None if a file was replaced."""
+        """The bytes of these spans; None if a file was replaced."""
         records: list[Buffer] = []
         for span in spans:
             piece = view.span(span.segment, span.identity, span.position, span.size, span.first_offset)
             if piece is None:
                 return None
-            if piece.size > BATCH_MAX:
+            if piece.size > BATCH_MAX or not self._cluster.system.files.is_cached(piece.fd, piece.position, piece.size):
                 self._slices.append(piece)
                 records.append(FileRange(piece.fd, piece.position, piece.size))
                 continue
@@ -314,7 +315,10 @@ class FetchCall(ShareCall):
         response.responses = [apis.ShareFetchTopicResponse(*topic) for topic in topics.items()]
         self._exchange.small &= len(problems) <= SMALL
         self._finish()
-        self._exchange.answer(response, self._release if self._slices else None)
+        self._busy, self._exchange.on_closed = True, None
+        send = partial(self._exchange.answer, response, self._release if self._slices else None)
+        if not self._slices or self._partitions.cold.warm(self._slices, send):
+            send()
 
     def _abandon(self) -> None:
         self._finish()
