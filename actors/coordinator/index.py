@@ -22,7 +22,7 @@ from ..storage.tail import BATCH_BYTES_MAX
 from .kafka_schemas import usual_commit
 from .machine import GroupMachine
 from .pending import Pending
-from .records import ClassicValue, GroupKey, MemberKey, OffsetKey, OffsetValue
+from .records import ClassicValue, GroupKey, MemberKey, OffsetKey, OffsetValue, ShareValue
 from .step import Now, Settings
 from .stored import LARGE_GROUP, UNREADABLE, GroupStore, Stored, assemble, checked_key, is_msgpack, keys_of
 
@@ -163,7 +163,7 @@ class GroupIndex:
         return PositionsListed(groups=found)
 
     def _positions(self, group: str) -> GroupPositions:
-        members, topics = 0, dict[str, list[tuple[int, int]]]()
+        members, share, topics = 0, False, dict[str, list[tuple[int, int]]]()
         for record in assemble(self._settled(group)):
             match record.key, record.value:
                 case OffsetKey(partition=partition), OffsetValue() as position:
@@ -172,7 +172,9 @@ class GroupIndex:
                     members += 1
                 case _, ClassicValue() as head:
                     members += len(head.members)
-        return GroupPositions(group, members, topics)
+                case _, ShareValue():
+                    share = True
+        return GroupPositions(group, members, topics, share)
 
     def topic_ids(self, group: str) -> set[str]:
         """The topics in which the group has positions."""

@@ -48,6 +48,8 @@ class GroupPositions(msgspec.Struct, frozen=True, array_like=True, gc=False):
     group: str
     members: int
     topics: dict[str, list[tuple[int, int]]]
+    # A share group has no committed offsets.
+    share: bool = False
 
 
 class PositionsListed(Message, frozen=True, kw_only=True):

@@ -12,6 +12,7 @@ from tests.harness.raw_client import batch
 # The clients of the table have rights only on names that begin with "my-".
 MINE, OTHER, ABSENT, DOOMED = "my-topic", "other-topic", "my-absent", "my-doomed"
 GROUP, OTHER_GROUP, NO_GROUP, LIVE_GROUP = "my-group", "other-group", "my-no-group", "my-live-group"
+QUEUE, LIVE_QUEUE = "my-queue", "my-live-queue"
 TRANSACTION, OTHER_TRANSACTION = "my-transaction", "other-transaction"
 TOPICS, GROUPS = [MINE, OTHER, ABSENT], [GROUP, OTHER_GROUP]
 NO_ID, NO_PARTITION, NO_NODE = "7" * 32, 99, 99
@@ -25,6 +26,7 @@ def questions(ids: dict[str, str], fresh: str) -> Iterator[Question]:
     both = [(name, ids.get(name, NO_ID)) for name in TOPICS]
     for part in (_records(both), _topics(both, fresh), _groups(), _offsets(both), _transactions(), _cluster()):
         yield from part
+    yield from _queues(ids, fresh)
     yield (
         "",
         6,
@@ -102,6 +104,31 @@ def _offsets(both: list[tuple[str, str]]) -> Iterator[Question]:
     yield "of all topics", 7, a.OffsetFetchRequest(GROUP, None)
     gone = [a.OffsetDeleteRequestTopic(name, [a.OffsetDeleteRequestPartition(NO_PARTITION)]) for name in TOPICS]
     yield "", 0, a.OffsetDeleteRequest(GROUP, gone)
+
+
+def _queues(ids: dict[str, str], member: str) -> Iterator[Question]:
+    for names in (None, [MINE], [MINE, OTHER]):
+        yield f"for {names}", 1, a.ShareGroupHeartbeatRequest(LIVE_QUEUE, "none", 5, subscribed_topic_names=names)
+    yield "", 1, a.ShareGroupDescribeRequest([LIVE_QUEUE, OTHER_GROUP], True)
+    named = [a.ShareTopic(ids[name], [a.SharePartition(NO_PARTITION)]) for name in (MINE, OTHER)]
+    yield "", 2, a.ShareFetchRequest(LIVE_QUEUE, member, 0, max_records=1, batch_size=1, topics=named)
+    accept = [a.SharePartition(0, [a.AcknowledgementBatch(0, 0, [a.ACK_ACCEPT])])]
+    accepted = [a.ShareTopic(ids[name], accept) for name in (MINE, OTHER)]
+    yield "", 2, a.ShareAcknowledgeRequest(LIVE_QUEUE, member, -1, topics=accepted)
+    topics = [a.DescribeShareGroupOffsetsRequestTopic(name, [0]) for name in TOPICS]
+    for label, asked in (("", topics), ("of all topics", None)):
+        groups = [a.DescribeShareGroupOffsetsRequestGroup(group, asked) for group in (QUEUE, OTHER_GROUP)]
+        yield label, 1, a.DescribeShareGroupOffsetsRequest(groups)
+    nowhere = [a.AlterShareGroupOffsetsRequestPartition(NO_PARTITION)]
+    altered = [a.AlterShareGroupOffsetsRequestTopic(name, nowhere) for name in ("other-absent", ABSENT)]
+    yield "", 0, a.AlterShareGroupOffsetsRequest(QUEUE, altered)
+    yield (
+        "",
+        0,
+        a.DeleteShareGroupOffsetsRequest(
+            QUEUE, [a.DeleteShareGroupOffsetsRequestTopic(name) for name in ("other-absent", ABSENT)]
+        ),
+    )
 
 
 def _transactions() -> Iterator[Question]:

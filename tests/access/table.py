@@ -25,7 +25,7 @@ from tests.harness.wire_client import WireClient
 RECORD = Path(__file__).with_name("kafka.json")
 API_OF = {api.request: api for api in a.APIS.values()}
 DENIALS = (29, 30, 31, 53)
-NAMES = {*q.TOPICS, *q.GROUPS, q.LIVE_GROUP, q.TRANSACTION, q.OTHER_TRANSACTION}
+NAMES = {*q.TOPICS, *q.GROUPS, q.LIVE_GROUP, q.QUEUE, q.LIVE_QUEUE, q.TRANSACTION, q.OTHER_TRANSACTION}
 RIGHTS = {
     "topic": "read write create delete alter describe describe_configs alter_configs",
     "group": "read delete describe describe_configs alter_configs",
@@ -88,6 +88,9 @@ def _prepare(admin: WireClient) -> dict[str, str]:
         producer = _succeed(admin, a.InitProducerIdRequest(name, 900_000), 4)
         added = [a.AddPartitionsToTxnTopic(topic, [0]) for topic in ids]
         _succeed(admin, a.AddPartitionsToTxnRequest([], name, producer.producer_id, producer.producer_epoch, added), 3)
+    start = [a.AlterShareGroupOffsetsRequestPartition(0, 0)]
+    topics = [a.AlterShareGroupOffsetsRequestTopic(name, start) for name in ids]
+    _succeed(admin, a.AlterShareGroupOffsetsRequest(q.QUEUE, topics), 0)
     return ids
 
 
@@ -122,10 +125,12 @@ def table(bootstrap: str) -> dict[str, dict[str, str]]:
     """For each request, the clients of each outcome. The broker must allow everything while it has no ACLs."""
     found: dict[str, dict[str, list[str]]] = {}
     join = a.ConsumerGroupHeartbeatRequest(q.LIVE_GROUP, "member", 0, None, None, 60_000, [q.MINE], topic_partitions=[])
+    work = a.ShareGroupHeartbeatRequest(q.LIVE_QUEUE, "member", 0, None, [q.MINE])
     with WireClient(bootstrap) as admin:
         ids = _prepare(admin)
         for number, name in enumerate(CLIENTS):
             until(lambda: _succeed(admin, join, 1).assignment.topic_partitions, 30, "an assignment")
+            until(lambda: _succeed(admin, work, 1).assignment.topic_partitions, 30, "a share group's assignment")
             ids[q.DOOMED] = ids.get(q.DOOMED) or admin.create(q.DOOMED, 1)
             with WireClient(bootstrap, source=_host(name)) as client:
                 for label, version, request in q.questions(ids, f"my-fresh-{number}"):
@@ -167,6 +172,7 @@ def main() -> None:
         "allow.everyone.if.no.acl.found": "true",
         "offsets.topic.num.partitions": "1",
         "transaction.state.log.num.partitions": "1",
+        "share.coordinator.state.topic.num.partitions": "1",
     }
     with tempfile.TemporaryDirectory() as folder, kafka_broker(Path(folder), settings) as kafka:
         record = {"kafka": kafka_version(), "table": table(kafka.bootstrap)}

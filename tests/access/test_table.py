@@ -15,7 +15,7 @@ from tests.access.table import RECORD, administration, table
 from tests.harness.broker import Broker
 
 KAFKA = json.loads(RECORD.read_text())
-ROWS = api_rows(*[Mock()] * 5)
+ROWS = api_rows(*[Mock()] * 6)
 OPEN, GUARDED = Mock(access=None), Mock()
 
 

@@ -12,6 +12,7 @@ from logeion.console.steering_routes import steering_routes
 from ..monitor.cluster_api import ClusterApi
 from ..monitor.groups_api import GroupsApi
 from ..monitor.measured import Measured
+from ..monitor.queues_api import QueuesApi
 from ..monitor.records_api import RecordsApi
 from ..monitor.transactions_api import TransactionsApi, late_ms
 from .host_routes import host_routes
@@ -24,6 +25,7 @@ def application(node: NodeView, guard: Guard) -> Starlette:
     cluster = ClusterApi(monitor)
     routes = [*files.ROUTES, *cluster.routes, *RecordsApi(monitor).routes]
     routes += GroupsApi(monitor, cluster.logs).routes
+    routes += QueuesApi(monitor).routes
     routes += TransactionsApi(monitor, cluster.logs, late).routes
     routes += steering_routes(node.steering)
     routes += host_routes(node.config)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from logeion.console.view import ActorRow, ClusterRow, Metric
 
 from ...settings.config import Config
 from ..chaos.steering import NodeSteering
 from ..machine.figures import cluster_metrics, cluster_row, node_metrics
 from ..machine.machine import NodeMachine
-from ..monitor.offset_samples import offset_metrics
+from ..monitor.offset_samples import offset_metrics, queue_metrics
 from ..monitor.service import Monitor
 from ..repair.service import Repairs
 
@@ -40,4 +42,5 @@ class NodeView:
         return cluster_metrics(self._state.image)
 
     async def offset_metrics(self) -> list[Metric]:
-        return offset_metrics(self._state.image, await self.monitor.offsets.gather())
+        offsets, backlogs = await asyncio.gather(self.monitor.offsets.gather(), self.monitor.offsets.backlogs())
+        return offset_metrics(self._state.image, offsets) + queue_metrics(self._state.image, backlogs)

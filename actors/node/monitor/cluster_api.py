@@ -16,6 +16,7 @@ from logeion.console.view import ClusterRow, PartitionRow
 
 from ... import messages as m
 from ...metadata.image import Key, PartitionChanged, Topic
+from ...rules.queues_topic import QUEUES_TOPIC
 from ..machine.figures import cluster_row
 from .queries import Limit, Listing, Named, Number, Query, Text, topic_named
 from .service import Monitor
@@ -78,6 +79,7 @@ class ClusterApi:
         rows = [{"topic": name, "partition": number} for _, name, number in heapq.nsmallest(NAMED, stalled)]
         problems["stalled"] = {"total": len(stalled), "rows": rows}
         healthy = cluster["healthy"] and not stalled and all(node["state"] != "unreachable" for node in nodes)
+        cluster["has_queues"] = node_state.image.topic(QUEUES_TOPIC) is not None
         return {**cluster, **problems, "nodes": nodes, "healthy": healthy, "node": node_state.node, "at_ms": at_ms}
 
     async def _topics(self, call: Call) -> object:

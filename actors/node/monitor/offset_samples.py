@@ -12,7 +12,7 @@ import msgspec
 from logeion.console.metrics import of_partition, quoted
 from logeion.console.view import Metric, Sample
 
-from ...messages import GroupPositions, LogEnds
+from ...messages import GroupPositions, LogEnds, QueueEntry
 from ...metadata.image import MetadataImage
 
 
@@ -22,6 +22,14 @@ class Offsets(msgspec.Struct, kw_only=True):
     logs: dict[tuple[str, int], LogEnds] = {}
     groups: list[GroupPositions] = []
     all_groups: bool = True
+
+
+class Backlogs(msgspec.Struct, kw_only=True):
+    """The gathered figures of share groups: their partitions, and their members by group."""
+
+    entries: list[QueueEntry] = []
+    members: dict[str, int] = {}
+    complete: bool = True
 
 
 def lag(log: LogEnds, position: int) -> int:
@@ -80,4 +88,28 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
         Metric(f"{group}_lag", "gauge", "records that exist and that a group still has to read", lags()),
         Metric(f"{group}_lag_sum", "gauge", "sum of a group's lags in a topic", lag_sums()),
         Metric(f"{group}_members", "gauge", "members of a group", members()),
+    ]
+
+
+def queue_metrics(image: MetadataImage, backlogs: Backlogs) -> list[Metric]:
+    """The metrics of share groups. Waiting records are left out where the log's end is not known."""
+    names = {topic.topic_id: topic.name for topic in image.topics.values()}
+
+    def records(figure: str) -> Iterator[Sample]:
+        for entry in backlogs.entries:
+            if entry.topic_id in names and (count := getattr(entry, figure)) >= 0:
+                yield {"group": entry.group, "topic": names[entry.topic_id], "partition": str(entry.partition)}, count
+
+    members: Iterator[Sample] = (({"group": group}, count) for group, count in backlogs.members.items())
+    return [
+        Metric("logeion_queue_waiting_records", "gauge", "records that wait for a worker", records("waiting")),
+        Metric("logeion_queue_locked_records", "gauge", "records that workers hold", records("locked")),
+        Metric("logeion_queue_delayed_records", "gauge", "records that wait for a retry's time", records("delayed")),
+        Metric(
+            "logeion_queue_archiving_records", "gauge", "dead letters that are not written yet", records("archiving")
+        ),
+        Metric(
+            "logeion_queue_dead_records_total", "counter", "records that were rejected or exhausted", records("dead")
+        ),
+        Metric("logeion_queue_members", "gauge", "members of a share group", members),
     ]

@@ -19,7 +19,8 @@ from ...lanes.lane import Lane, LaneError
 from ...lanes.stream import Frame
 from ...metadata.image import Key, PartitionChanged
 from ...rules.offsets_topic import OFFSETS_TOPIC, index_socket
-from .offset_samples import Offsets
+from ...rules.queues_topic import QUEUES_TOPIC, store_socket
+from .offset_samples import Backlogs, Offsets
 from .peers import Peers
 
 # Later answers are left out: Prometheus waits 10 s for the whole page.
@@ -51,16 +52,34 @@ class OffsetsGathering:
         self._gathering = None
 
     async def _gather(self) -> Offsets:
-        offsets = Offsets()
         # Positions first: a log never ends before a position that was committed earlier.
-        topic = self._peers.image().topic(OFFSETS_TOPIC)
-        if topic is not None:
-            whole = await asyncio.gather(
-                *(self._positions(partition, offsets.groups) for partition in topic.partitions.values())
-            )
-            offsets.all_groups = all(whole)
-        offsets.logs = await self.logs()
-        return offsets
+        groups, whole = await self._groups()
+        return Offsets(groups=[group for group in groups if not group.share], all_groups=whole, logs=await self.logs())
+
+    async def _groups(self) -> tuple[list[m.GroupPositions], bool]:
+        """The groups that arrive in time, and whether these are all."""
+        topic, groups = self._peers.image().topic(OFFSETS_TOPIC), list[m.GroupPositions]()
+        partitions = topic.partitions.values() if topic else ()
+        return groups, all(await asyncio.gather(*(self._positions(partition, groups) for partition in partitions)))
+
+    async def backlogs(self) -> Backlogs:
+        """The figures of share groups that arrive in time. A cluster without share groups is asked nothing."""
+        topic = self._peers.image().topic(QUEUES_TOPIC)
+        if topic is None:
+            return Backlogs()
+
+        async def ask(state: PartitionChanged) -> m.QueuesDescribed | None:
+            store = store_socket(state.topic_id, state.partition)
+            return await self._peers.try_ask(state.leader, store, m.DescribeQueues(), m.QueuesDescribed, POSITIONS_S)
+
+        (groups, whole), stores = await asyncio.gather(
+            self._groups(), asyncio.gather(*map(ask, topic.partitions.values()))
+        )
+        return Backlogs(
+            entries=[entry for store in stores if store for entry in store.entries],
+            members={group.group: group.members for group in groups if group.share},
+            complete=whole and None not in stores,
+        )
 
     async def _positions(self, state: PartitionChanged, groups: list[m.GroupPositions]) -> bool:
         """Add what the groups of one offsets partition have committed; returns whether all of it came."""

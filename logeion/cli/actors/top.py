@@ -30,7 +30,7 @@ PAGE, MOST = 1000, 100
 @click.option("--once", is_flag=True, help="Print one picture and end.  [default without a terminal]")
 @connection_options
 def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None:
-    """Show the nodes, the topics by rate, the groups by lag, and the actors by restarts, until q or Ctrl-C."""
+    """Show the nodes, topics by rate, groups and queues by backlog, and actors by restarts, until q or Ctrl-C."""
     from logeion.cli.actors.top_lines import Top
     from logeion.cli.kit import screen
 
@@ -42,7 +42,8 @@ def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None
         for skip in range(PAGE, topics["total"], PAGE):
             topics["rows"] += cluster.get("/api/topics", dict[str, Any], limit=PAGE, skip=skip)["rows"]
         groups = cluster.get("/api/groups", dict[str, Any], limit=MOST)
-        return shown.picture(overview, topics, groups, cluster.get("/api/tree", Tree, limit=MOST))
+        queues = cluster.get("/api/queues", dict[str, Any], limit=MOST) if overview.get("has_queues") else None
+        return shown.picture(overview, topics, groups, cluster.get("/api/tree", Tree, limit=MOST), queues)
 
     if on_terminal() and not once:
         screen.watch("logeion top", fetch, interval_s)

@@ -22,6 +22,8 @@ BARS = "▁▂▃▄▅▆▇█"
 CHART, SAMPLES, ROWS_MAX = 16, 40, 100
 # Consumers commit every five seconds by default.
 STUCK_MS = 15_000
+# A dead letter is written within moments, unless its topic is missing or refuses it.
+HELD_MS = 5_000
 
 
 class Series:
@@ -62,7 +64,9 @@ class Top:
         self._series: dict[tuple[str, object], Series] = {}
         self._before = self._series
 
-    def picture(self, overview: Answer, topics: Answer, groups: Answer, tree: Tree) -> Picture:
+    def picture(
+        self, overview: Answer, topics: Answer, groups: Answer, tree: Tree, queues: Answer | None = None
+    ) -> Picture:
         """The next picture."""
         self._before, self._series = self._series, {}
         trees = {node.node: node for node in tree.nodes}
@@ -75,6 +79,7 @@ class Top:
         sections = [
             self._topics(topics),
             Section(("GROUP", ">MEMBERS", ">LAG", "", ""), lagging, groups["total"]),
+            *([self._queues(queues)] if queues else []),
             _actors(tree),
         ]
         return partial(_fitted, lines, [section for section in sections if section.rows])
@@ -129,6 +134,17 @@ class Top:
             _chart([sample for _, sample in lag.samples]),
             remark,
         ]
+
+    def _queues(self, queues: Answer) -> Section:
+        rows = []
+        for row in queues["rows"]:
+            waiting, held = (self._noted(row["name"], row, key, queues["at_ms"]) for key in ("waiting", "archiving"))
+            remark = cell("no workers" if (row["waiting"] or row["delayed"]) and not row["members"] else "", "yellow")
+            if (letters := held.within(HELD_MS)) and all(letters):
+                remark = cell("dead letters held", "bold red")
+            numbers = (_number(row[key]) for key in ("members", "waiting", "locked", "delayed", "dead"))
+            rows.append([cell(row["name"]), *numbers, _chart([sample for _, sample in waiting.samples]), remark])
+        return Section(("QUEUE", ">WORKERS", ">WAITING", ">LOCKED", ">DELAYED", ">DEAD", "", ""), rows, queues["total"])
 
 
 def _headline(overview: Answer, groups: int) -> Text:

@@ -46,6 +46,27 @@ class SavedOffset(msgspec.Struct, frozen=True):
     metadata: str
 
 
+class SavedRange(msgspec.Struct, frozen=True, array_like=True):
+    """Unfinished records of a queue, with the fields of ``ShareStoredRange``."""
+
+    first: int
+    last: int
+    state: int
+    deliveries: int
+    due_ms: int
+    rejected: bool
+
+
+class SavedProgress(msgspec.Struct, frozen=True):
+    """A queue in one saved partition: each record below ``end`` is finished, unless ``ranges`` has it."""
+
+    group: str
+    partition: int
+    end: int
+    dead: int
+    ranges: list[SavedRange]
+
+
 class SavedTopic(msgspec.Struct, frozen=True):
     """``settings`` are the topic's own. ``inherited`` are its cluster's defaults that decide which records stay."""
 
@@ -56,6 +77,7 @@ class SavedTopic(msgspec.Struct, frozen=True):
     inherited: dict[str, str]
     partitions: Annotated[list[SavedPartition], msgspec.Meta(min_length=1)]
     offsets: list[SavedOffset]
+    queues: list[SavedProgress] = []
 
     @property
     def size(self) -> int:

@@ -42,7 +42,7 @@ def backup() -> None:
 @click.argument("topics", nargs=-1)
 @connection_options
 def create(folder: Path, topics: tuple[str, ...], bootstrap: str, timeout_s: float) -> None:
-    """Save records, settings and group offsets into a new folder.
+    """Save records, settings, group offsets and queues into a new folder.
 
     TOPICS are names or patterns. Without TOPICS, all topics are saved, and also the cluster's settings, ACLs, quotas
     and user names. Clients may keep running. --timeout counts for each request.
@@ -91,7 +91,7 @@ def verify(folder: Path) -> None:
 )
 @click.option(
     "--skip", multiple=True, type=click.Choice(("existing", "groups", "unreadable", *SHARED)),
-    help="Leave out existing topics, group offsets, unreadable batches, or a part of the cluster. Can be repeated.",
+    help="Leave out existing topics, groups and queues, unreadable batches, or a part of the cluster. Can be repeated.",
 )  # fmt: skip
 @click.option(
     "--passwords",
@@ -133,6 +133,7 @@ def restore(
                 replicas=replicas or topic.replicas,
                 settings=topic.settings | settings,
                 offsets=[] if "groups" in skip else topic.offsets,
+                queues=[] if "groups" in skip else topic.queues,
             )
             for topic in chosen
             if topic.name not in there
@@ -186,6 +187,7 @@ def _passwords(file: Path) -> dict[str, str]:
 def _summary(topics: list[SavedTopic], shared: Shared, user: str = "user name") -> str:
     numbers = {
         "group": len({offset.group for topic in topics for offset in topic.offsets}),
+        "queue": len({saved.group for topic in topics for saved in topic.queues}),
         "cluster setting": sum(len(setting.values) for setting in shared.settings),
         "ACL": len(shared.acls),
         "quota": len(shared.quotas),

@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 from logeion.cli.kit.progress import Progress
 from logeion.client.admin.admin import Admin
@@ -25,8 +25,8 @@ from logeion.client.net.metadata import TopicInfo
 from logeion.client.positions import Aborted, TopicPartition
 from logeion.wire.errors import LogeionError, OffsetOutOfRangeError
 
-from . import archive, cut, shared
-from .archive import Manifest, SavedOffset, SavedPartition, SavedTopic, Shared
+from . import archive, cut, queues, shared
+from .archive import Manifest, SavedOffset, SavedPartition, SavedProgress, SavedTopic, Shared
 from .source import END, START, SourceCluster
 
 ROUNDS = 8
@@ -45,7 +45,12 @@ INHERITED = (
     "segment.ms",
 )
 
-Offsets = dict[str, list[SavedOffset]]
+
+class Positions(NamedTuple):
+    """Where the consumer groups and the queues stand, by topic."""
+
+    offsets: dict[str, list[SavedOffset]]
+    queues: dict[str, list[SavedProgress]]
 
 
 class Copy:
@@ -107,13 +112,12 @@ async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, who
         tp: Copy(source, tp, archive.records_file(folder, numbers[tp.topic], tp.partition), starts[tp])
         for tp in source.partitions
     }
-    offsets, warnings = await _rounds(source, copies)
+    positions, warnings = await _rounds(source, copies)
     for tp, copy in copies.items():
         saved[numbers[tp.topic]].partitions.append(await asyncio.to_thread(copy.finish))
     for topic in saved:
-        topic.offsets.extend(
-            partition for partition in offsets[topic.name] if partition.partition < len(topic.partitions)
-        )
+        topic.offsets.extend(one for one in positions.offsets[topic.name] if one.partition < len(topic.partitions))
+        topic.queues.extend(one for one in positions.queues[topic.name] if one.partition < len(topic.partitions))
     created = datetime.now(UTC).isoformat(timespec="seconds")
     manifest = Manifest(archive.FORMAT, created, cluster.metadata.cluster_id, saved, of_cluster, warnings)
     archive.finish(folder, manifest)
@@ -154,11 +158,11 @@ async def _described(cluster: Cluster, number: int, topic: TopicInfo, replicas: 
     return SavedTopic(number, topic.name, replicas, own, inherited, [], [])
 
 
-async def _rounds(source: SourceCluster, copies: dict[TopicPartition, Copy]) -> tuple[Offsets, list[str]]:
-    """Copies all records. Returns the groups' offsets and the warnings."""
+async def _rounds(source: SourceCluster, copies: dict[TopicPartition, Copy]) -> tuple[Positions, list[str]]:
+    """Copies all records. Returns the groups' positions and the warnings."""
     for _ in range(ROUNDS):
-        # The offsets are older than the ends, so a restored group may repeat work but skips none.
-        offsets = await _group_offsets(source.cluster)
+        # The positions are older than the ends, so a restored group may repeat work but skips none.
+        positions = await _positions(source.cluster)
         tails, safe = await cut.find(source)
         await _extend(copies, tails)
         ends = await source.offsets([tp for tp, copy in copies.items() if copy.met_gap], END)
@@ -168,7 +172,7 @@ async def _rounds(source: SourceCluster, copies: dict[TopicPartition, Copy]) -> 
     warnings = [f"compaction of {name} was faster than the back-up: keys may be missing" for name in sorted(overtaken)]
     if not safe:
         warnings.append("commits never paused: the last transactions may be saved in only some of their partitions")
-    return offsets, warnings
+    return positions, warnings
 
 
 async def _extend(copies: dict[TopicPartition, Copy], tails: dict[TopicPartition, cut.Tail]) -> None:
@@ -176,13 +180,14 @@ async def _extend(copies: dict[TopicPartition, Copy], tails: dict[TopicPartition
         await for_each(copies, lambda tp: copies[tp].extend(tails[tp], lambda step: progress.advance(step, tp.topic)))
 
 
-async def _group_offsets(cluster: Cluster) -> Offsets:
+async def _positions(cluster: Cluster) -> Positions:
     groups = Groups(cluster)
-    found: Offsets = defaultdict(list)
+    found: dict[str, list[SavedOffset]] = defaultdict(list)
 
     async def read(group: str) -> None:
         for tp, offset in (await groups.committed(group)).items():
             found[tp.topic].append(SavedOffset(group, tp.partition, offset.offset, offset.metadata))
 
-    await for_each([group.group for group in await groups.ls() if group.kind.lower() != "share"], read)
-    return found
+    shares = {group.group: group.kind.lower() == queues.SHARE for group in await groups.ls()}
+    await for_each([group for group, share in shares.items() if not share], read)
+    return Positions(found, await queues.read(cluster, [group for group, share in shares.items() if share]))

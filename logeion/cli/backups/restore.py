@@ -22,7 +22,7 @@ from logeion.client.positions import TopicPartition
 from logeion.wire import apis
 from logeion.wire.errors import GroupIdNotFoundError, InvalidReplicationFactorError, TopicAlreadyExistsError
 
-from . import archive, shared
+from . import archive, queues, shared
 from .archive import SavedOffset, SavedTopic, Shared
 from .refill import Refill, new_producer
 
@@ -71,7 +71,9 @@ class Restore:
                 raise CliError(
                     f"{topic.name} needs {topic.replicas} nodes", "start more nodes, or add --replicas N"
                 ) from error
-        await for_each({offset.group for topic in self._topics for offset in topic.offsets}, self._check_group)
+        groups = {offset.group for topic in self._topics for offset in topic.offsets}
+        await for_each(groups, self._check_group)
+        await queues.check(self._cluster, {saved.group for topic in self._topics for saved in topic.queues}, groups)
         await shared.check(self._admin, self._shared)
 
     async def _check_group(self, group: str) -> None:
@@ -128,6 +130,7 @@ class Restore:
         try:
             refills = await self._fill(topic, limit)
             await self._commit(topic, refills)
+            await queues.write(self._cluster, name, topic.queues, [refill.moved for refill in refills])
             await self._admin.alter_topic(name, set_values=final, unset=filling.keys() - final.keys())
         except BaseException:
             note(f"{name} is unfinished: run `{again(f'topic delete {name}')}`, and restore again with --skip existing")
@@ -138,6 +141,8 @@ class Restore:
         marks: dict[int, set[int]] = defaultdict(set)
         for offset in topic.offsets:
             marks[offset.partition].add(offset.offset)
+        for queue in topic.queues:
+            marks[queue.partition].update(queues.marks(queue))
         refills = [
             Refill(archive.records_file(self._folder, topic.number, index), saved, marks[index])
             for index, saved in enumerate(topic.partitions)
@@ -168,6 +173,8 @@ def _report(topic: SavedTopic, refills: list[Refill], settings: dict[str, str]) 
     records = count(sum(refill.count for refill in refills), "record")
     offsets = "new offsets" if any(refill.renumbered for refill in refills) else "the same offsets"
     groups = count(len({offset.group for offset in topic.offsets}), "group")
+    if topic.queues:
+        groups += f", {count(len({saved.group for saved in topic.queues}), 'queue')}"
     say(f"restored {topic.name}: {records} at {offsets}, {groups}")
     retention = int(settings["retention.ms"]) if "delete" in settings["cleanup.policy"] else -1
     if retention >= 0 and any(0 <= refill.first_timestamp < time.time() * 1000 - retention for refill in refills):

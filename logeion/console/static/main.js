@@ -14,6 +14,7 @@ import { groupPage, groupsPage } from "./groups.js";
 import { onKey } from "./keys.js";
 import { healthBadge, loadOverview, overviewPage } from "./overview.js";
 import { address, badge, button, link, notice } from "./parts.js";
+import { queuePage, queuesPage } from "./queues.js";
 import { recordsPage } from "./records.js";
 import { topicPage, topicsPage } from "./topics.js";
 import { transactionsPage } from "./transactions.js";
@@ -26,6 +27,8 @@ const PAGES = new Map(Object.entries({
   records: recordsPage,
   groups: groupsPage,
   group: groupPage,
+  queues: queuesPage,
+  queue: queuePage,
   transactions: transactionsPage,
   actors: actorsPage,
   events: eventsPage,

@@ -26,7 +26,7 @@ from tests.actors.gateway.gateway_world import RECORDS, Client, World
 from tests.harness.large_messages import arrays, filled, version_of
 
 ELEMENTS, STEP_LINES = 800, 200
-DIRECT = ("Produce", "Fetch")
+DIRECT = ("Produce", "Fetch", "ShareFetch", "ShareAcknowledge")
 
 
 async def longest_turn(work: Awaitable[Any]) -> int:

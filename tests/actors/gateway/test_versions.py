@@ -52,7 +52,7 @@ def test_our_own_client_is_told_the_levels_that_are_stored() -> None:
 
 
 def test_what_is_advertised_is_dispatched() -> None:
-    names = api_rows(*[Mock()] * 5).keys()
+    names = api_rows(*[Mock()] * 6).keys()
     assert names >= {api.name for api in APIS.values() if api.advertised}
     # Clients' metrics: Kafka without a telemetry reporter answers who asks, and lists neither.
     assert names - {api.name for api in APIS.values() if api.advertised} == {
