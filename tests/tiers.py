@@ -74,6 +74,7 @@ cluster/test_lifecycle.py
 cluster/test_many_partitions.py
 cluster/test_moves.py::test_a_leader_stays
 cluster/test_operations.py
+cluster/test_queue_actors.py
 cluster/test_serve.py
 cluster/test_spares.py
 cluster/test_strays.py
