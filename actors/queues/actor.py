@@ -95,6 +95,7 @@ class QueueShell(CompanionShell):
         """Stop listening. The locks are forgotten, and their attempts do not count."""
         self._ending = True
         await super().stop()
+        self._batches.close()
 
     def _now_ms(self) -> int:
         return self._clock_ms + int(self.loop.time() * 1000)

@@ -79,6 +79,12 @@ class Batches:
         """Drop the headers: compaction may have moved their batches."""
         self._pages.clear()
 
+    def close(self) -> None:
+        """Close the log's files."""
+        self._cold.close()
+        self._state_file.close()
+        self._view.close()
+
     def begin(self, delivered_end: int) -> None:
         """An acquisition begins. The records below this offset were delivered before."""
         self._reads, self._delivered_end, self.damage = READS_MAX, delivered_end, None

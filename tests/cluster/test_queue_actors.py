@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -205,6 +206,41 @@ def test_deleted_records_are_skipped_and_their_dead_letters_say_so(cluster: Clus
         assert member.take() == [(4, 4, 1)]
         until_counted(topic, start=4, lag=1, dead=1)
     assert [letter.headers[-1] for letter in target.records()] == [("__dlq.errors.omitted", letters.GONE.encode())]
+
+
+@pytest.mark.parametrize(("reset", "first"), [("latest", 2), ("by_duration:PT1H", 1), ("by_duration:PT0S", 2)])
+def test_a_new_group_begins_where_its_setting_says(cluster: Cluster, reset: str, first: int) -> None:
+    topic = Topic(cluster, f"begins-{reset[-4:]}", [1])
+    topic.set_group({"share.auto.offset.reset": reset})
+    for age_s in (7_200, 60):
+        topic.send(Record(timestamp=int((time.time() - age_s) * 1000)))
+    with topic.member("a") as member:
+        member.begin_fetch(wait_ms=3_600_000)
+        until_counted(topic, start=first)
+
+
+def test_offsets_that_an_unclean_election_uses_again_are_delivered(cluster: Cluster) -> None:
+    old, new, _ = away_from_store(cluster)
+    topic = Topic(
+        cluster, "unclean", [old, new], {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"}
+    )
+    topic.set_group(HOUR)
+    topic.fill(1)
+    until(lambda: len(cluster.isr(topic.key)) == 2, READY_S, "both replicas are in sync")
+    try:
+        cluster.pause(cluster.actor("replica", node=new, name=topic.key))
+        topic.fill(3)
+        with topic.member("a") as member:
+            assert member.take() == [(0, 3, 1)]
+            assert member.ack((0, 3, ACCEPT)) == 0
+        cluster.pause_node(old)
+        until(lambda: (seen := cluster.partition(topic.key, new)) and seen.leader == new, READY_S, "a new leader")
+    finally:
+        cluster.resume_all()
+    cluster.wait_healthy()
+    topic.fill(4)
+    with topic.member("b") as member:
+        assert member.take() == [(1, 4, 1)]
 
 
 def test_a_reset_replaces_a_running_queue_and_an_idle_queue_ends(cluster: Cluster) -> None:
