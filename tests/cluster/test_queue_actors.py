@@ -32,7 +32,7 @@ HOUR = {"share.record.lock.duration.ms": "3600000"}
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    environment = LONG_SESSION | {"LOGEION_GROUPS__IDLE_EXIT_MS": "1000"}
+    environment = LONG_SESSION | {"LOGEION_GROUPS__IDLE_EXIT_MS": "1000", "LOGEION_CONTROLLER__REBALANCE_MS": "3600000"}
     with running_cluster(tmp_path_factory.mktemp("queues"), environment=environment) as cluster:
         first = Topic(cluster, "first", [1])
         first.set_group()

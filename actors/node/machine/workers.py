@@ -344,6 +344,10 @@ class Workers:
         others = [other.actor for other in self.all.values() if other is not worker and not self._is_ending(other)]
         if len(others) + 1 < self.most:
             others.append("a new worker")
+        # A move would end the Queues beside the leader, and so the locks of running jobs.
+        shared = {f"{LEADER}/{actor.split('/')[1]}" for actor in self._places if actor.startswith("queue/")}
+        movable = {actor: load for actor, load in report.leaders.items() if actor not in shared}
+        report = msgspec.structs.replace(report, leaders=movable)
         # A leader that has moved needs a new epoch from the Controller.
         leader = self._balance.reported(worker.actor, report, others if self._may_move(now) else (), now)
         if leader is not None:

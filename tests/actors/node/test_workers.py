@@ -272,6 +272,14 @@ def moved_after(bench, worker, load, leaders):
     return [order.what.actor for order in bench.told]
 
 
+def test_a_leader_with_a_queue_stays_in_its_busy_worker():
+    bench = two_workers()
+    queue = msgspec.structs.replace(start(0), actor=f"queue/{start(0).actor.partition('/')[2]}/mail", kind="queue")
+    bench.workers.start(queue, bench.now)
+    bench.take()
+    assert moved_after(bench, 0, 0.9, {0: 0.45, 2: 0.2}) == [start(2).actor]
+
+
 def test_a_new_actor_avoids_a_worker_as_long_as_that_worker_is_busy():
     bench = two_workers()
     moved_after(bench, 0, 0.3, {})
