@@ -4,7 +4,7 @@ ARG BASE=python:3.13-slim
 
 FROM ${BASE} AS build
 COPY . /src
-RUN python3 -m venv /opt/logeion && /opt/logeion/bin/pip install --no-cache-dir /src
+RUN python3 -m venv /opt/logeion && /opt/logeion/bin/pip install --no-cache-dir '/src[schemas]'
 
 FROM ${BASE}
 COPY --from=build /opt/logeion /opt/logeion

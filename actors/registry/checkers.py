@@ -45,10 +45,10 @@ class _Checker:
         self.idle: asyncio.TimerHandle | None = None
         # The child finds the modules where this process has found them, and not in the working directory.
         environment = os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
-        command = [sys.executable, "-P", "-m", checker.__name__, title]
+        command, pipe = [sys.executable, "-P", "-m", checker.__name__, title], theirs.fileno()
         try:
             # A group of its own, so that a kill reaches the compiler that it may have started.
-            self.process = subprocess.Popen(command, stdin=theirs, stdout=theirs, env=environment, process_group=0)
+            self.process = subprocess.Popen(command, stdin=pipe, stdout=pipe, env=environment, process_group=0)
         except OSError:
             self._socket.close()
             raise

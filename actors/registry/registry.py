@@ -136,8 +136,8 @@ class Registry:
                 _check_time(deadline)
                 try:
                     return await self._add(subject, content, number, deadline)
-                except RegistryError as error:
-                    if error.code != Code.OUTDATED:
+                except RegistryError as refusal:
+                    if refusal.code != Code.OUTDATED:
                         raise
                 await self.replica.refresh()
 

@@ -91,7 +91,8 @@ class Store:
         if key.keytype == SCHEMA:
             self._apply_schema(key, value)
         elif value is None:
-            {CONFIG: self.configs, MODE: self.modes}.get(key.keytype, {}).pop(subject, None)
+            if key.keytype in (CONFIG, MODE):
+                (self.configs if key.keytype == CONFIG else self.modes).pop(subject, None)
         elif key.keytype == CONFIG:
             fields = _table.decode(value)
             if fields.get(LEVEL) not in (None, *LEVELS):

@@ -18,9 +18,26 @@ def test_each_host_gets_valid_settings_and_the_secret_is_never_replaced(kind: st
     for node, host in enumerate(hosts, 1):
         config = load(tmp_path / f"node-{node}.toml").config
         assert (config.node.id, config.cluster_address(), list(config.voters())) == (node, (host, 9645), [1, 2, 3])
-        assert host in advertised(config.listeners)
+        assert host in advertised(config.listeners) and not config.registry.on
     assert (tmp_path / (".env" if kind == "compose" else "cluster.secret")).stat().st_mode & 0o077 == 0
     assert "exists" in run("generate", kind, *hosts, "--out", tmp_path, code=1)
+
+
+@pytest.mark.parametrize(
+    ("words", "url"),
+    [
+        ("systemd a b c", "http://b:8081"),
+        ("ansible a b 127.0.0.3", "http://b:8081"),
+        ("compose a b c", "http://b:8081"),
+        ("compose", "http://127.0.0.1:8082"),
+    ],
+)
+def test_every_node_gets_the_registry_on_request(words: str, url: str, tmp_path: Path) -> None:
+    run("generate", *words.split(), "--registry-port", "8081", "--out", tmp_path)
+    configs = [load(tmp_path / f"node-{node}.toml").config for node in (1, 2, 3)]
+    assert [config.registry.port for config in configs] == [8081] * 3
+    assert configs[1].registry_url(configs[1].listeners.advertise) == url
+    assert words != "compose" or '"127.0.0.1:8082:8081"' in (tmp_path / "compose.yaml").read_text()
 
 
 @pytest.mark.parametrize("hosts", ["a b", "a b a", "a b c:9092", "a b 0.0.0.0", 'a b c"'])

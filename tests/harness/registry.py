@@ -5,10 +5,12 @@ from __future__ import annotations
 import http.client
 import json
 import ssl
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
+
+from tests.harness.polling import until
 
 ANSWER_S = 60.0
 
@@ -68,3 +70,18 @@ class Rest:
 
     def register(self, subject: str, schema: str, **fields: object) -> Any:
         return self.ok("POST", f"/subjects/{subject}/versions", {"schema": schema, **fields})
+
+
+def attempt(ask: Callable[[], Answer]) -> Answer | None:
+    """The answer; None if the registry is down, has no writer, or does not know the outcome."""
+    try:
+        answer = ask()
+    except (OSError, http.client.HTTPException):
+        return None
+    return None if answer.code in (50002, 50004) else answer
+
+
+def settled(ask: Callable[[], Answer]) -> Answer:
+    """The first answer of a registry that serves."""
+    answer: Answer = until(lambda: attempt(ask), ANSWER_S, pause_s=0.02)
+    return answer

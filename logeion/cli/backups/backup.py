@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from logeion.actors.rules.schemas_topic import SCHEMAS_TOPIC
 from logeion.cli.kit.common import (
     NOT_FOUND,
     CliError,
@@ -50,6 +51,7 @@ def create(folder: Path, topics: tuple[str, ...], bootstrap: str, timeout_s: flo
 
     from logeion.cli.backups.create import create as save
     from logeion.cli.backups.shared import all_topics
+    from logeion.client.admin.admin import Admin
 
     async def work(cluster: Cluster) -> Manifest:
         if not topics:
@@ -58,6 +60,8 @@ def create(folder: Path, topics: tuple[str, ...], bootstrap: str, timeout_s: flo
         for topic in found:
             if topic.internal:
                 raise CliError(f"{topic.name} is internal", "leave it out: group offsets are saved with their topics")
+        if SCHEMAS_TOPIC in {topic.name for topic in await Admin(cluster).topics()} - {topic.name for topic in found}:
+            note(f"warning: the registry's schemas are not saved; records that have a schema need {SCHEMAS_TOPIC} too")
         return await save(cluster, folder, found, whole=False)
 
     with file_errors(folder):
@@ -127,6 +131,8 @@ def restore(
         there = await existing(cluster, chosen) if "existing" in skip else set()
         for name in sorted(there):
             say(f"skipped {name}: it exists")
+        if SCHEMAS_TOPIC in there:
+            note("warning: unless the back-up is of this registry, the ids in restored records mean other schemas here")
         wanted = [
             replace(
                 topic,

@@ -13,6 +13,7 @@ import time
 from dataclasses import dataclass, field
 from typing import cast
 
+from logeion.actors.rules.schemas_topic import SCHEMAS_TOPIC
 from logeion.client.consumer.scan import for_each
 from logeion.client.errors import refusal
 from logeion.client.net.cluster import Cluster
@@ -72,6 +73,8 @@ async def _attempt(source: SourceCluster) -> tuple[dict[TopicPartition, Tail], b
     before = await source.offsets(partitions, END)
     committing = await source.cluster.retrying(lambda: _committing(source.cluster), what="the list of transactions")
     ends = await source.offsets(partitions, END)
+    # The registry's log ends last, so it has the schema of every saved record.
+    ends |= await source.offsets([tp for tp in partitions if tp.topic == SCHEMAS_TOPIC], END)
     tails = {tp: Tail(max(starts[tp], stable[tp]), ends[tp]) for tp in partitions}
 
     async def read(tp: TopicPartition) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import cast
 
+from logeion.actors.rules.schemas_topic import SCHEMAS_TOPIC
 from logeion.cli.kit.common import NOT_AUTHORISED, CliError, count
 from logeion.cli.kit.hints import again
 from logeion.cli.kit.progress import Progress
@@ -87,7 +88,8 @@ class Restore:
         ``largest`` has the size of each topic's largest record.
         """
         await shared.write_settings(self._admin, self._shared)
-        for topic in self._topics:
+        # The schemas come first, so that each restored record can be read at once.
+        for topic in sorted(self._topics, key=lambda topic: topic.name != SCHEMAS_TOPIC):
             await self._restore(topic, largest[topic.name])
         # Quotas come last, because they could slow the restore down.
         for user in await shared.write_access(self._admin, self._shared, passwords):

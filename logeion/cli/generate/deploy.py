@@ -18,7 +18,7 @@ from logeion.cli.kit.common import CliError, file_errors
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import say
 
-KAFKA_PORT, CLUSTER_PORT = 9092, 9645
+KAFKA_PORT, ADMIN_PORT, CLUSTER_PORT = 9092, 9644, 9645
 SECRET, CONTAINER_SECRET = "/etc/logeion/cluster.secret", "/run/logeion/cluster.secret"
 MODES = {"cluster.secret": 0o600, ".env": 0o600, "install.sh": 0o755}
 
@@ -38,17 +38,21 @@ _hosts = click.argument("hosts", nargs=-1, required=True, callback=_checked)
 _out = click.option(
     "--out", default="deploy", show_default=True, type=UserPath(file_okay=False, path_type=Path), help="A new folder."
 )
+_registry_port = click.option(
+    "--registry-port", type=click.IntRange(1024, 65_000), help="Run the schema registry at this port, such as 8081."
+)
 
 
 @click.command()
 @_hosts
 @_out
-def systemd(hosts: tuple[str, ...], out: Path) -> None:
+@_registry_port
+def systemd(hosts: tuple[str, ...], out: Path, registry_port: int | None) -> None:
     """Write each host's settings, a secret, a unit and an installer.
 
     HOSTS are the addresses or names by which clients and the other hosts reach them.
     """
-    _write(out, _for_systemd(hosts))
+    _write(out, _for_systemd(hosts, registry_port))
     say("Copy the folder and a wheel or clone of Logeion to each host. Then, in that folder:")
     for node, host in enumerate(hosts, 1):
         say(f"  on {host}: sudo ./install.sh {node} WHEEL_OR_CLONE")
@@ -58,14 +62,15 @@ def systemd(hosts: tuple[str, ...], out: Path) -> None:
 @click.command()
 @_hosts
 @_out
-def ansible(hosts: tuple[str, ...], out: Path) -> None:
+@_registry_port
+def ansible(hosts: tuple[str, ...], out: Path, registry_port: int | None) -> None:
     """Write an inventory and a playbook, beside the files for systemd.
 
     HOSTS are the addresses or names by which clients and the other hosts reach them.
     """
     rows = [f"node-{node} ansible_host={host} logeion_node={node}\n" for node, host in enumerate(hosts, 1)]
     more = {"inventory.ini": "".join(["[logeion]\n", *rows]), "playbook.yml": _template("playbook.yml")}
-    _write(out, _for_systemd(hosts) | more)
+    _write(out, _for_systemd(hosts, registry_port) | more)
     say("In that folder:\n  pip wheel --no-deps CLONE_OF_LOGEION\n  ansible-playbook -i inventory.ini playbook.yml")
     _say_check(hosts[0])
 
@@ -73,18 +78,24 @@ def ansible(hosts: tuple[str, ...], out: Path) -> None:
 @click.command()
 @click.argument("hosts", nargs=-1, callback=_checked)
 @_out
-def compose(hosts: tuple[str, ...], out: Path) -> None:
+@_registry_port
+def compose(hosts: tuple[str, ...], out: Path, registry_port: int | None) -> None:
     """Write a Compose file, each node's settings and a secret.
 
     With HOSTS, each host runs one container in the host's network. Without HOSTS, three containers run on this machine.
     """
-    found = _settings(hosts or ("node-1", "node-2", "node-3"), CONTAINER_SECRET)
+    found = _settings(hosts or ("node-1", "node-2", "node-3"), CONTAINER_SECRET, registry_port)
     services = volumes = ""
     for node, name in enumerate(found, 1):
         if hosts:
             network = f"network_mode: host\n    profiles: [node-{node}]"
         else:
-            network = f'ports: ["127.0.0.1:{KAFKA_PORT + node - 1}:19092"]'
+            ports = [f"127.0.0.1:{KAFKA_PORT + node - 1}:19092"]
+            if registry_port:
+                ports.append(f"127.0.0.1:{registry_port + node - 1}:{registry_port}")
+                # The section of the registry is the last one so far.
+                found[name] += f'advertise = "127.0.0.1:{registry_port + node - 1}"\n'
+            network = f"ports: {json.dumps(ports)}"
             found[name] += _template("outside.toml", port=KAFKA_PORT + node - 1)
         services += _template("service.yaml", node=node, network=network)
         volumes += f"  data-{node}:\n"
@@ -101,7 +112,10 @@ def _template(name: str, **values: object) -> str:
     return Template(text).substitute(values) if values else text
 
 
-def _settings(hosts: Sequence[str], secret: str) -> dict[str, str]:
+def _settings(hosts: Sequence[str], secret: str, registry_port: int | None) -> dict[str, str]:
+    if registry_port in (KAFKA_PORT, ADMIN_PORT, CLUSTER_PORT):
+        raise click.UsageError(f"--registry-port: the nodes need {registry_port} for another port")
+    registry = f"\n[registry]\nport = {registry_port}\n" if registry_port else ""
     voting = hosts[: 3 if len(hosts) < 5 else 5]
     voters = json.dumps([f"{node}@{show_address(host, CLUSTER_PORT)}" for node, host in enumerate(voting, 1)])
     # On many hosts, their own name stands for a loopback address. So a name is never bound.
@@ -114,13 +128,14 @@ def _settings(hosts: Sequence[str], secret: str) -> dict[str, str]:
             voters=voters,
             secret=secret,
         )
+        + registry
         for node, host in enumerate(hosts, 1)
     }
 
 
-def _for_systemd(hosts: Sequence[str]) -> dict[str, str]:
+def _for_systemd(hosts: Sequence[str], registry_port: int | None) -> dict[str, str]:
     fixed = {name: _template(name) for name in ("logeion.service", "install.sh")}
-    return {**_settings(hosts, SECRET), **fixed, "cluster.secret": secrets.token_hex(32) + "\n"}
+    return {**_settings(hosts, SECRET, registry_port), **fixed, "cluster.secret": secrets.token_hex(32) + "\n"}
 
 
 def _write(out: Path, texts: dict[str, str]) -> None:

@@ -36,6 +36,11 @@ fi
 
 # Each wheel has an environment of its own, so the files of a running node never change.
 release=/opt/logeion/$(sha256sum < "$source" | cut -c 1-12)
+# A schema registry needs the libraries of JSON Schema and Protobuf.
+if grep -Eq '^[[:space:]]*(\[registry\]|registry[[:space:]]*[.=])' "$settings"; then
+    release=$release-schemas
+    source="${source}[schemas]"
+fi
 if [ ! -e "$release/complete" ]; then
     "$python" -m venv --clear "$release"
     "$release/bin/pip" install --quiet "$source"
