@@ -104,7 +104,7 @@ def test_a_back_up_has_the_schemas_and_the_highest_id(tmp_path: Path) -> None:
             before.ok("DELETE", f"/subjects/gone{query}")
         topic = old.topic(name="A")
         assert "need _schemas" in run("backup", "create", tmp_path / "part", topic, "-b", old.bootstrap)
-        assert "_schemas" not in run("backup", "create", tmp_path / "all", "-b", old.bootstrap)
+        assert "warning" not in run("backup", "create", tmp_path / "all", "-b", old.bootstrap)
         assert run("backup", "restore", tmp_path / "all", "-b", new.bootstrap).startswith("restored _schemas")
         until(lambda: after.get("/schemas") == [kept], ANSWER_S)
         assert after.register("new", '"float"')["id"] == gone["id"] + 1

@@ -106,7 +106,15 @@ def test_the_records_are_confluents() -> None:
     schema, *others = (json.loads(value or b"") for _, value in log.records[1:])
     assert schema.pop("guid").replace("-", "") == hashlib.md5("yéé\0\0\0\1".encode()).hexdigest()
     references = [{"name": "é", "subject": "é", "version": 1}]
-    assert schema == dict(subject="b", version=1, id=2, schemaType="AVRO", references=references, schema="y", deleted=0)
+    assert schema == {
+        "subject": "b",
+        "version": 1,
+        "id": 2,
+        "schemaType": "AVRO",
+        "references": references,
+        "schema": "y",
+        "deleted": 0,
+    }
     assert others == [
         {"subject": None, "compatibilityLevel": "FULL"},
         {"subject": "é", "mode": "READONLY"},
