@@ -109,6 +109,10 @@ rolling: install ## one rolling upgrade and ten rolling restarts under load
 transaction-kills: install ## KILLS=500 of partitions, coordinators and nodes under transactions, judged: SEED=0
 	$(PY) -m tests.soak.transaction_kills --kills $(KILLS) --seed $(SEED)
 
+.PHONY: registry-kills
+registry-kills: install ## 100 kills of registries, leaders and nodes under registrations at three nodes, judged: SEED=0
+	$(PY) -m tests.soak.registry_kills --seed $(SEED)
+
 .PHONY: tools
 tools: install ## fetch the foreign clients and brokers that the interop tests and benchmarks use into .tools/
 	$(PY) -m tests.harness.peers fetch
@@ -158,6 +162,7 @@ bench: tools ## every figure of docs/internals/performance.md (two hours, needs 
 	$(PY) -m bench.compare
 	$(PY) -m bench.tls
 	$(PY) -m bench.handshakes
+	$(PY) -m bench.registry
 	$(PY) -m bench.replicated
 	$(PY) -m bench.partitions
 	$(PY) -m bench.many_replicas

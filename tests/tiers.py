@@ -44,6 +44,12 @@ access/test_random.py
 access/test_table.py::test_each_client_is_denied
 actors/controller/test_probe.py::test_a_leader_whose_host_says
 actors/controller/test_storage.py::test_every_crash
+actors/registry/test_actor.py::test_a_
+actors/registry/test_actor.py::test_the_topic
+actors/registry/test_checkers.py
+actors/registry/test_cluster.py
+actors/registry/test_rest.py
+actors/registry/test_secured.py
 authentication/test_hosts.py::test_a_running_cluster_changes
 cli/test_cluster.py
 cli/test_commands.py

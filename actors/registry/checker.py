@@ -49,6 +49,7 @@ def serve(title: str) -> None:
 
 
 if __name__ == "__main__":
-    # Without a registry to read the result, this process has nothing to report.
+    # The registry may end in the middle of a frame. Then this process has nothing to report.
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
-    serve(sys.argv[1])
+    with contextlib.suppress(ConnectionError, EOFError, pickle.UnpicklingError):
+        serve(sys.argv[1])

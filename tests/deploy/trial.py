@@ -81,7 +81,9 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (folder / "clone").mkdir()
     call("cp", "-a", *re.findall(r"^!(.*)", (ROOT / ".dockerignore").read_text(), re.M), folder / "clone", cwd=ROOT)
     built = shutil.copytree(folder / "clone", folder / "built", symlinks=True)
-    call(sys.executable, "-m", "pip", "wheel", "-q", "-w", folder / "wheels", built, "setuptools", "wheel")
+    call(
+        sys.executable, "-m", "pip", "wheel", "-q", "-w", folder / "wheels", f"{built}[schemas]", "setuptools", "wheel"
+    )
     return folder
 
 

@@ -156,7 +156,12 @@ def changed(document: dict[str, Any], chance: Random) -> dict[str, Any]:
     value, how = document[keyword], chance.random()
     if keyword in ("anyOf", "allOf"):
         return document | {keyword: [changed(value[0], chance), value[1]]}
-    if keyword in ("items", "additionalProperties", "not") and isinstance(value, dict) and value and "$ref" not in value:
+    if (
+        keyword in ("items", "additionalProperties", "not")
+        and isinstance(value, dict)
+        and value
+        and "$ref" not in value
+    ):
         return document | {keyword: changed(value, chance)}
     rest = {key: document[key] for key in document if key != keyword or how < 0.3}
     return rest | (random_schema(chance, 1) if how < 0.6 else {})
@@ -170,7 +175,10 @@ def values() -> list[Any]:
     for _ in range(30):
         found.append(chance.choices(found[:30], k=chance.randint(1, 3)))
         found.append(
-            {name: chance.choice(found[:30]) for name in chance.sample(["a", "b", "xa", "xb", "c"], chance.randint(1, 3))}
+            {
+                name: chance.choice(found[:30])
+                for name in chance.sample(["a", "b", "xa", "xb", "c"], chance.randint(1, 3))
+            }
         )
     return found
 
