@@ -14,8 +14,9 @@ from logeion.wire import apis
 from logeion.wire.errors import ConfigError, LogeionError
 
 from .. import clock
-from ..errors import RegistryUnavailableError, said
+from ..errors import ClosedError, RegistryUnavailableError, said
 from ..net.cluster import Cluster
+from ..net.retries import advise
 from ..security import TokenProvider, tls_context
 
 # The broker's setting that names the broker's own registry, and how many brokers are asked for it.
@@ -68,7 +69,7 @@ class Access:
         answers = await asyncio.gather(*map(self._url_of, brokers))
         if urls := [_checked_url(answer) for answer in answers if answer and isinstance(answer, str)]:
             return urls
-        if answers and all(answer == "" for answer in answers):
+        if "" in answers:
             raise NoRegistryError(
                 "no schema registry is known: set schema_registry_url, or start the brokers with --registry-port"
             )
@@ -84,8 +85,10 @@ class Access:
                 answer = await self._cluster.call(
                     _DESCRIBE_CONFIGS, apis.DescribeConfigsRequest(resources=[resource]), node=broker
                 )
+        except ClosedError:
+            raise
         except LogeionError as error:
-            return error
+            return error if advise(error).retry else ""
         except TimeoutError:
             return TimeoutError(f"broker {broker} does not answer")
         # Other brokers do not have this setting, or do not show their settings to this user.

@@ -103,9 +103,9 @@ class Registry:
                     if rounds == 1 and self._patient:
                         log.warning("%s; trying again for %g s", last.message, self._deadline_s)
                     await clock.sleep(backoff_s(rounds))
-        except TimeoutError:
+        except TimeoutError as cause:
             del self._urls[:1]  # the next call begins with another URL
-            raise last from None
+            raise last from last.__cause__ or cause
 
     async def _attempt(self, method: str, path: str, shape: type[T], data: bytes) -> T:
         self._urls = self._urls or await self._access.urls()

@@ -23,6 +23,7 @@ COMMANDS = {
     "group": ("logeion.cli.admin.group", "List, describe, watch, reset and delete consumer groups."),
     "queue": ("logeion.cli.admin.queue", "Show and steer queues (share groups), and send dead letters back."),
     "transaction": ("logeion.cli.admin.transaction", "List, describe and abort transactions."),
+    "schema": ("logeion.cli.schemas.schema", "List, show, register, check, compare and delete schemas."),
     "backup": ("logeion.cli.backups.backup", "Save topics or a whole cluster into a folder, and restore them."),
     "recover": ("logeion.cli.node.recover", "Bring a cluster back after most voters are lost."),
     "shell": ("logeion.cli.shells.shell", "Run commands at a prompt, with completion from the live cluster."),

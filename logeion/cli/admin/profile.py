@@ -91,7 +91,10 @@ def ls(output: str) -> None:
 @output_option
 def show(name: str, output: str) -> None:
     """Show profile NAME, without its secrets."""
-    shown = {key: "(hidden)" if SECRET.search(key) else value for key, value in profiles.load(name).properties.items()}
+    shown = {
+        key: "(hidden)" if SECRET.search(key) else re.sub(r"(?<=://)[^/,]*@", "(hidden)@", value)
+        for key, value in profiles.load(name).properties.items()
+    }
     if output == "json":
         print_json(shown)
     else:

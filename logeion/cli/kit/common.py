@@ -156,8 +156,10 @@ def new_cluster(bootstrap: str, timeout_s: float) -> Cluster:
     )
 
 
-def run_client(bootstrap: str, timeout_s: float, work: Callable[[Cluster], Coroutine[Any, Any, T]]) -> T:
-    """Runs ``work`` with a connected Cluster and closes it. Turns the client's errors into CliErrors."""
+def run_client(
+    bootstrap: str, timeout_s: float, work: Callable[[Cluster], Coroutine[Any, Any, T]], *, connect: bool = True
+) -> T:
+    """Runs ``work`` with a Cluster, connected unless told otherwise. Turns the client's errors into CliErrors."""
     _check_text()
     import asyncio
 
@@ -166,7 +168,8 @@ def run_client(bootstrap: str, timeout_s: float, work: Callable[[Cluster], Corou
     async def main() -> T:
         cluster = new_cluster(bootstrap, timeout_s)
         try:
-            await cluster.start()
+            if connect:
+                await cluster.start()
             return await work(cluster)
         finally:
             await cluster.close()
@@ -233,7 +236,7 @@ def delete_each(
 
 def as_cli_error(error: Exception) -> CliError:
     """The CliError, with message, hint and exit code, for an error of the client."""
-    from logeion.client.errors import ClientError, ConnectError, ConnectionLostError, DeadlineError, said
+    from logeion.client.errors import ClientError, ConnectError, ConnectionLostError, DeadlineError, RegistryError, said
     from logeion.errors import KafkaError
 
     code = FAILED
@@ -246,6 +249,10 @@ def as_cli_error(error: Exception) -> CliError:
         elif isinstance(error, DeadlineError):
             code = TIMEOUT
             hint = f"`{again('cluster health')}` says whether all is well; --timeout SECONDS waits longer"
+        elif isinstance(error, RegistryError):
+            code, hint = _OF_REGISTRY.get(error.status if error.code or error.status != 404 else -1, (code, hint))
+            if isinstance(error.__cause__, OSError):
+                code = TIMEOUT if isinstance(error.__cause__, TimeoutError) else NO_CONNECTION
     elif isinstance(error, KafkaError):
         hint = hint_for(error.name, error.hint)
         if error.name in _NOT_FOUND:
@@ -257,6 +264,13 @@ def as_cli_error(error: Exception) -> CliError:
     return CliError(said(error), hint, code)
 
 
+# The status of a schema registry's answer -> exit code and hint.
+_OF_REGISTRY = {
+    401: (NOT_AUTHORISED, "give the profile basic.auth.user.info=USER:PASSWORD, or bearer.auth.token"),
+    403: (NOT_AUTHORISED, "ask an administrator for the rights on the subject"),
+    404: (NOT_FOUND, ""),
+    409: (UNHEALTHY, ""),
+}
 _NOT_FOUND = {
     "UNKNOWN_TOPIC_OR_PARTITION",
     "UNKNOWN_TOPIC_ID",

@@ -26,6 +26,7 @@ topic delete 'test-*'  # all topics of this pattern
 produce logs app.log  # a record for each line
 produce orders orders.tsv -K '\t'  # the key ends at the first tab
 produce copy --input json orders.json
+produce orders orders.jsonl --subject orders-value  # encode by a schema
 consume orders --from -10  # the last ten of each partition
 consume orders refunds --follow  # new records of two topics
 consume orders -f '%k %v %o\n'  # key, value and offset
@@ -53,6 +54,13 @@ queue redrive mail  # send the dead letters back
 transaction ls --open
 transaction describe billing-1
 transaction abort --hanging  # let blocked readers go on
+schema ls
+schema show orders-value --version 1
+schema register orders-value order.avsc
+schema check orders-value shop.events:Order  # exits with 10 if not compatible
+schema diff orders-value  # the last two versions
+schema diff orders-value shop.events:Order  # what the class would change
+schema delete orders-value --version 1
 backup create monday  # the whole cluster
 backup create monday orders 'shop-*'  # some topics
 backup verify monday

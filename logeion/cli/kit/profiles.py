@@ -63,7 +63,7 @@ class Profile:
         """
         from logeion.cli.kit.profile_keys import check_spellings, check_unread
         from logeion.client.kafka_names import translated
-        from logeion.client.settings import ClientSettings, checked
+        from logeion.client.settings import ClientSettings, RegistrySettings, checked
         from logeion.errors import ConfigError
 
         try:
@@ -77,7 +77,10 @@ class Profile:
             known = ClientSettings.__annotations__
             unread = {key: config.pop(key) for key in list(config) if not strict and key.replace(".", "_") not in known}
             settings = checked(ClientSettings, {}, config)
-            check_unread(unread, self.values, settings)
+            of_brokers = {
+                name: value for name, value in settings.items() if name not in RegistrySettings.__annotations__
+            }
+            check_unread(unread, self.values, of_brokers)
             return settings
         except ConfigError as error:
             raise click.UsageError(f"profile {self.source}: {error}") from None

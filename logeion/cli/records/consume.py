@@ -5,19 +5,24 @@ from __future__ import annotations
 import select
 import sys
 from collections.abc import Sequence
+from itertools import groupby
 from typing import TYPE_CHECKING, Literal
 
 import click
 
 from logeion.cli.kit.common import CliError, connection_options, milliseconds, output_option, run_client
 from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.registry import registry_option
 from logeion.cli.kit.terminal import note, on_terminal, writing
 
 if TYPE_CHECKING:
+    from logeion.cli.records.decoding import Decoding
     from logeion.cli.records.record_format import Printer
+    from logeion.cli.records.record_json import Decoded
     from logeion.client.consumer.consumer import Consumer
     from logeion.client.net.cluster import Cluster
-    from logeion.client.positions import Start
+    from logeion.client.positions import Start, TopicPartition
+    from logeion.wire.records import Record
 
 LOOK_AGAIN_S = 0.5
 
@@ -64,7 +69,9 @@ def _is_format(word: str) -> bool:
     help="Print each record by TEXT, also as -f TEXT: %v value, %k key, %h headers, %t topic, %p partition, %o offset, "
     "%d time, %T time in ms, %V and %K lengths, \\n a new line.",
 )  # fmt: skip
+@click.option("--raw", is_flag=True, help="Print the bytes of records that name a schema, and ask no registry.")
 @output_option
+@registry_option
 @connection_options
 def consume(
     topics: tuple[str, ...],
@@ -75,11 +82,15 @@ def consume(
     group: str | None,
     committed: bool,
     form: str | None,
+    raw: bool,
     output: str,
     bootstrap: str,
     timeout_s: float,
 ) -> None:
-    """Print the records of topics: each value on a line; with -o json an object for each record."""
+    """Print the records of topics: each value on a line; with -o json an object for each record.
+
+    Keys and values that name a schema of the registry are printed as JSON.
+    """
     start = parse_start(begin if begin is not None else "end" if follow and group is None else "start")
     if group is not None and (partitions or start.kind not in ("start", "end")):
         raise click.UsageError("with --group the group chooses partitions and offsets; `logeion group reset` moves it")
@@ -90,21 +101,46 @@ def consume(
         from logeion.cli.kit.names import existing_topic
         from logeion.client.consumer.consumer import Consumer
 
+        lines = _Lines(line, None if raw else cluster)
         for topic in topics:
             await existing_topic(cluster, topic)
         if group is not None:
-            await _print_as_member(cluster, topics, group, start, isolation, line, count or sys.maxsize)
+            await _print_as_member(cluster, topics, group, start, isolation, lines, count or sys.maxsize)
             return
         async with Consumer(cluster, auto_offset_reset="earliest", isolation_level=isolation) as consumer:
             for topic in dict.fromkeys(topics):
                 await consumer.assign(topic, start, partitions=partitions or None, to_end=not follow)
             _check_offset(consumer, ", ".join(topics), start)
-            if not await _print(consumer, follow, line, count or sys.maxsize) and begin and start.kind == "time":
+            if not await _print(consumer, follow, lines, count or sys.maxsize) and begin and start.kind == "time":
                 note(f"note: {', '.join(topics)!r} has no record from {begin.removeprefix('@')} or later")
 
     with writing():
         pass  # reports a closed stdout before anything is read
     run_client(bootstrap, timeout_s, work)
+
+
+class _Lines:
+    """The printed form of records. With a ``cluster``, records that name a schema are decoded."""
+
+    def __init__(self, line: Printer, cluster: Cluster | None) -> None:
+        self._line = line
+        self._cluster = cluster
+        self._decoding: Decoding | None = None
+
+    async def of(self, tp: TopicPartition, records: Sequence[Record]) -> bytes:
+        shown: Sequence[Record | Decoded] = records
+        if self._cluster is not None and any(map(_may_name_schema, records)):
+            from logeion.cli.records.decoding import Decoding
+
+            self._decoding = self._decoding or Decoding(self._cluster)
+            shown = await self._decoding.decoded(tp, records)
+        return b"".join([self._line(tp, record) for record in shown])
+
+
+def _may_name_schema(record: Record) -> bool:
+    if record.headers and any(name.endswith("_schema_id") for name, _ in record.headers):
+        return True
+    return (record.value or b"")[:1] == b"\0" or (record.key or b"")[:1] == b"\0"
 
 
 def _printer(form: str | None, output: str) -> Printer:
@@ -120,7 +156,7 @@ def _printer(form: str | None, output: str) -> Printer:
         raise click.UsageError(f"--format: {cause}") from None
 
 
-async def _print(consumer: Consumer, follow: bool, line: Printer, most: int) -> int:
+async def _print(consumer: Consumer, follow: bool, lines: _Lines, most: int) -> int:
     """Returns the number of printed records."""
     total = _to_read(consumer) if not follow and not on_terminal() else 0
     done = 0
@@ -130,7 +166,7 @@ async def _print(consumer: Consumer, follow: bool, line: Printer, most: int) -> 
                 raise BrokenPipeError
             for tp, records in some.items():
                 shown = records[: most - done]
-                _write(b"".join([line(tp, record) for record in shown]))
+                _write(await lines.of(tp, shown))
                 done += len(shown)
                 if done == most:
                     return done
@@ -139,7 +175,7 @@ async def _print(consumer: Consumer, follow: bool, line: Printer, most: int) -> 
 
 
 async def _print_as_member(
-    cluster: Cluster, topics: Sequence[str], group: str, start: Start, isolation: Isolation, line: Printer, left: int
+    cluster: Cluster, topics: Sequence[str], group: str, start: Start, isolation: Isolation, lines: _Lines, left: int
 ) -> None:
     """Only records that were printed are committed. ``start`` applies where the group has no offset."""
     from logeion.client.aio.subscriber import Subscriber, typed
@@ -156,17 +192,13 @@ async def _print_as_member(
         while left:
             if reader_gone():
                 raise BrokenPipeError
-            lines = [
-                line(
-                    TopicPartition(record.topic, record.partition),
-                    Record(record.offset, record.timestamp_ms, record.key, record.value, record.headers),
-                )
-                for record in member.ready_batch(min(left, member.max_records))
-            ]
-            _write(b"".join(lines))
+            batch = member.ready_batch(min(left, member.max_records))
+            for tp, some in groupby(batch, lambda record: TopicPartition(record.topic, record.partition)):
+                records = [Record(each.offset, each.timestamp_ms, each.key, each.value, each.headers) for each in some]
+                _write(await lines.of(tp, records))
             member.finish()
-            left -= len(lines)
-            if not lines:
+            left -= len(batch)
+            if not batch:
                 await member.fill(LOOK_AGAIN_S)
 
 

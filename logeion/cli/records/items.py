@@ -8,10 +8,12 @@ from typing import NamedTuple
 
 from logeion.cli.kit.common import count
 from logeion.cli.records.lines import Lines, UnreadableError
-from logeion.cli.records.record_json import Item, read_line
+from logeion.cli.records.record_json import Encode, Item, read_line
+from logeion.schemas.errors import PayloadError
 from logeion.wire.error_base import Portable
 
 JSON_FORM = 'write {"value": "…", "key": "…", "headers": [["name", "value"]], "partition": 0, "timestamp": ms}'
+BY_SCHEMA = "write one JSON value a line that fits the schema, which `logeion schema show SUBJECT` prints"
 
 
 class BadLineError(Portable, ValueError):
@@ -23,12 +25,22 @@ class BadLineError(Portable, ValueError):
 
 
 class Form(NamedTuple):
-    """The format of the lines. ``separator`` divides key and value; ``key`` and ``partition`` apply to every line."""
+    """The format of the lines. ``separator`` divides key and value; ``key`` and ``partition`` apply to every line.
+
+    ``encode_key`` and ``encode_value`` are for parts that are written as JSON and sent by a schema.
+    """
 
     json: bool = False
     separator: bytes | None = None
     key: bytes | None = None
     partition: int | None = None
+    encode_key: Encode | None = None
+    encode_value: Encode | None = None
+
+    @property
+    def plain(self) -> bool:
+        """Whether each line is a value as it stands, even an empty line."""
+        return not self.json and self.separator is None and self.encode_value is None
 
 
 class Items:
@@ -61,7 +73,7 @@ class Items:
         """
         self._read(data)
         left, form = self._left, self._form
-        read = self._json if form.json else self._keyed if form.separator is not None else None
+        read = None if form.plain else self._json if form.json else self._text
         while left:
             self._number += 1
             line = left.pop()
@@ -79,7 +91,7 @@ class Items:
                 self._read(data)
             if not data:
                 self._end()
-        plain = not self._form.json and self._form.separator is None
+        plain = self._form.plain
         some = sum(plain or bool(line.strip()) for line in self._left)
         self._left.clear()
         return some
@@ -97,12 +109,29 @@ class Items:
         lines, name = self._lines, self._names[self._file] or "the text"
         if lines.encoding is not None:
             self.notes.append(f"{name} is {lines.encoding}; published as UTF-8: {count(self._number, 'line')}")
-        if lines.blank_end and self._number > 1 and not self._form.json and self._form.separator is None:
+        if lines.blank_end and self._number > 1 and self._form.plain:
             self.notes.append(f"the last line of {name} is empty: it was published as an empty record")
         if lines.carriage_returns:
             self.notes.append(f"{name} was published as one record: a carriage return alone does not end a line")
         self._lines, self._number = Lines(), 0
         self._file += 1
+
+    def _text(self, line: bytes) -> Item | None:
+        form = self._form
+        if form.separator is None:
+            item = Item(line, form.key, (), form.partition) if line.strip() else None
+        elif (item := self._keyed(line)) is not None and form.encode_key is not None:
+            item = item._replace(key=self._encoded(form.encode_key, item.key or b"", "the key of "))
+        if item is not None and form.encode_value is not None:
+            item = item._replace(value=self._encoded(form.encode_value, item.value or b"", ""))
+        return item
+
+    def _encoded(self, encode: Encode, text: bytes, part: str) -> bytes | None:
+        try:
+            return encode(text)
+        except ValueError as cause:
+            hint = _layout_hint(text.strip(), str(cause)) or BY_SCHEMA
+            raise BadLineError(f"{part}{self.where}: {cause}", hint) from None
 
     def _keyed(self, line: bytes) -> Item | None:
         assert self._form.separator is not None
@@ -118,9 +147,10 @@ class Items:
         if not line.strip():
             return None
         try:
-            item = read_line(line)
+            item = read_line(line, self._form.encode_key, self._form.encode_value)
         except ValueError as cause:
-            raise BadLineError(f"{self.where}: {cause}", _json_hint(line.strip(), str(cause))) from None
+            hint = BY_SCHEMA if isinstance(cause, PayloadError) else _json_hint(line.strip(), str(cause))
+            raise BadLineError(f"{self.where}: {cause}", hint) from None
         if self._form.partition is not None:
             item = item._replace(partition=self._form.partition)
         if item.key is None and self._form.key is not None:
@@ -128,14 +158,23 @@ class Items:
         return item
 
 
-def _json_hint(line: bytes, cause: str) -> str:
-    """The hint for the most likely reason why a line is not a record."""
+def _layout_hint(line: bytes, cause: str) -> str:
+    """The hint for a text that is not one JSON value a line in UTF-8; empty if that does not seem to be the cause."""
     if "UTF-8" in cause:
         return "convert the text to UTF-8 first; from Windows' usual encoding: iconv -f CP1252 -t UTF-8"
     if line in (b"{", b"[") or line.startswith(b"[{"):
         return "write each object on one line: `jq -c .` does so for objects, `jq -c '.[]'` for a list of objects"
     if b"\r" in line:
         return "end the lines with a line feed: tr '\\r' '\\n'"
+    return ""
+
+
+def _json_hint(line: bytes, cause: str) -> str:
+    """The hint for the most likely reason why a line is not a record."""
+    if hint := _layout_hint(line, cause):
+        return hint
+    if "got `object`" in cause and ("$.value" in cause or "$.key" in cause):
+        return "write the text in quotes; or encode the object by a schema, with --subject or --key-subject"
     if "unknown field" in cause or "Expected `object`" in cause:
         return f"{JSON_FORM}; without --input json, each line is published as a value"
     return JSON_FORM

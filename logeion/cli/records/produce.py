@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from functools import partial
 from typing import IO, TYPE_CHECKING
 
 import click
@@ -19,11 +20,14 @@ from logeion.cli.kit.common import (
     run_client,
 )
 from logeion.cli.kit.paths import UserFile
+from logeion.cli.kit.registry import registry_option, run_registry
 from logeion.cli.kit.terminal import note, on_terminal, person_at_stdin
 
 if TYPE_CHECKING:
+    from logeion.cli.records.items import Form
     from logeion.cli.records.outcome import Outcome
     from logeion.client.net.cluster import Cluster
+    from logeion.client.registry.api import Registry
 
 # The exit code that shells use for a command ended by SIGTERM.
 TERMINATED = 143
@@ -62,7 +66,12 @@ def _bytes(context: click.Context, option: click.Parameter, text: str | None) ->
 @click.option("-p", "--partition", type=click.IntRange(min=0), help="Publish to this partition.  [default: by key]")
 @click.option("-z", "--compression", type=click.Choice(["none", "gzip", "snappy", "lz4", "zstd"]), default="none")
 @click.option("--acks", type=click.Choice(["all", "1", "0"]), default="all", show_default=True)
+@click.option("--subject", help="Each value is JSON: encode it by the latest schema of this subject.")
+@click.option("--schema-version", type=click.IntRange(min=1), metavar="N", help="Take this version of --subject.")
+@click.option("--message", metavar="NAME", help="Take this Protobuf message of --subject.  [default: the first]")
+@click.option("--key-subject", metavar="SUBJECT", help="Each key is JSON: encode it by this subject.")
 @output_option
+@registry_option
 @connection_options
 def produce(
     topic: str,
@@ -73,6 +82,10 @@ def produce(
     partition: int | None,
     compression: str,
     acks: str,
+    subject: str | None,
+    schema_version: int | None,
+    message: str | None,
+    key_subject: str | None,
     output: str,
     bootstrap: str,
     timeout_s: float,
@@ -89,11 +102,16 @@ def produce(
 
     if form == "json" and key_separator is not None:
         raise click.UsageError("-K is for lines of text; with --input json, each object has its own key")
+    if subject is None and (schema_version or message):
+        raise click.UsageError("--schema-version and --message need --subject")
+    shape = Form(form == "json", key_separator, key, partition)
+    if subject is not None or key_subject is not None:
+        encoding = partial(_with_schemas, shape, subject, schema_version, message, key_subject)
+        shape = run_registry(bootstrap, timeout_s, encoding)
     if not files and person_at_stdin():
         note("type a record on each line; end with Ctrl-D")
     # A service may run with stdin closed. That counts as empty input.
     sources = files or ((sys.stdin.buffer,) if sys.stdin is not None else ())
-    shape = Form(form == "json", key_separator, key, partition)
     total = total_bytes(sources)
     # The place of each record is only printed for input that is typed or piped, not for files.
     each = on_terminal() and total is None and output != "json"
@@ -130,6 +148,29 @@ def produce(
     if output != "json" and not each:
         note(f"{count(outcome.published, 'record')} -> {topic}")
     _raise_refused(outcome)
+
+
+async def _with_schemas(
+    form: Form,
+    subject: str | None,
+    version: int | None,
+    message: str | None,
+    key_subject: str | None,
+    registry: Registry,
+) -> Form:
+    from logeion.cli.records.encoding import encoder
+
+    if subject is not None:
+        form = form._replace(encode_value=await encoder(registry, subject, version, message))
+    if key_subject is None:
+        return form
+    if form.key is None and form.separator is None and not form.json:
+        raise click.UsageError("--key-subject needs keys: add -k, -K or --input json")
+    encode = await encoder(registry, key_subject)
+    try:
+        return form._replace(encode_key=encode, key=None if form.key is None else encode(form.key))
+    except ValueError as cause:
+        raise click.UsageError(f"--key: {cause}") from None
 
 
 def _raise_refused(outcome: Outcome) -> None:

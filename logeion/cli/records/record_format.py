@@ -7,11 +7,12 @@ from collections.abc import Callable
 
 from logeion.cli.kit.terminal import harmless, harmless_json
 from logeion.cli.records.lines import separator
-from logeion.cli.records.record_json import iso, write_line
+from logeion.cli.records.record_json import Decoded, iso, write_line
 from logeion.client.positions import TopicPartition
 from logeion.wire.records import Record
 
-Printer = Callable[[TopicPartition, Record], bytes]
+Printer = Callable[[TopicPartition, Record | Decoded], bytes]
+Field = Callable[[TopicPartition, Record], bytes]
 
 
 def _length(content: bytes | None) -> bytes:
@@ -22,7 +23,7 @@ def _headers(record: Record) -> bytes:
     return b",".join(name.encode("utf-8", "surrogateescape") + b"=" + (value or b"") for name, value in record.headers)
 
 
-FIELDS: dict[str, Printer] = {
+FIELDS: dict[str, Field] = {
     "%v": lambda tp, record: record.value or b"",
     "%s": lambda tp, record: record.value or b"",
     "%k": lambda tp, record: record.key or b"",
@@ -50,16 +51,27 @@ def by_format(text: str, terminal: bool) -> Printer:
             raise ValueError(f"{name!r} is not a field; the fields are {' '.join(FIELDS)}")
     template = b"%b".join(separator(piece).replace(b"%", b"%%") for piece in pieces[::2])
     fields = [_escaped(FIELDS[name]) if terminal else FIELDS[name] for name in pieces[1::2]]
-    return lambda tp, record: template % tuple(field(tp, record) for field in fields)
+
+    def line(tp: TopicPartition, record: Record | Decoded) -> bytes:
+        shown = record.as_text() if isinstance(record, Decoded) else record
+        return template % tuple(field(tp, shown) for field in fields)
+
+    return line
+
+
+def _value(tp: TopicPartition, record: Record | Decoded) -> bytes:
+    return ((record.as_text() if isinstance(record, Decoded) else record).value or b"") + b"\n"
 
 
 def by_output(output: str, terminal: bool) -> Printer:
     """Prints a line for each record: JSON for the output "json", else the value."""
     if output != "json":
-        return by_format("%v\n", terminal) if terminal else lambda tp, record: (record.value or b"") + b"\n"
+        return by_format("%v\n", terminal) if terminal else _value
     shown = harmless_json if terminal else str
-    return lambda tp, record: shown(write_line(tp.topic, tp.partition, record)).encode() + b"\n"
+    return lambda tp, record: (
+        shown(write_line(tp.topic, tp.partition, record)).encode(errors="backslashreplace") + b"\n"
+    )
 
 
-def _escaped(field: Printer) -> Printer:
+def _escaped(field: Field) -> Field:
     return lambda tp, record: harmless(field(tp, record).decode(errors="backslashreplace")).encode()

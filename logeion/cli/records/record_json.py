@@ -4,13 +4,15 @@
      "key": "k", "value": "text", "headers": [["name", "value"], ["name", null]]}
 
 Bytes that are not valid UTF-8 are shown as ``\\xNN``. The line then also has ``key_base64``, ``value_base64`` or
-``headers_base64`` with the exact bytes, which ``read_line`` prefers.
+``headers_base64`` with the exact bytes, which ``read_line`` prefers. A key or value that was decoded by its schema is
+shown as JSON, with ``key_schema_id`` or ``value_schema_id`` and the exact bytes.
 """
 
 from __future__ import annotations
 
 import json
 from base64 import b64encode
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
@@ -35,50 +37,89 @@ class Item(NamedTuple):
     timestamp_ms: int | None = None
 
 
+class Decoded(NamedTuple):
+    """A record with its decoded parts: by "key" and "value", the id or GUID of the schema and a JSON text."""
+
+    record: Record
+    parts: dict[str, tuple[int | str, str]]
+
+    def as_text(self) -> Record:
+        """The record with the JSON texts in place of the bytes."""
+        raw, texts = (
+            self.record,
+            {part: text.encode(errors="backslashreplace") for part, (_, text) in self.parts.items()},
+        )
+        return Record(raw.offset, raw.timestamp, texts.get("key", raw.key), texts.get("value", raw.value), raw.headers)
+
+
+_NULL = msgspec.Raw(b"null")
+
+
 class Line(msgspec.Struct, forbid_unknown_fields=True):
     """The fields that a line may have. The record's old place (topic, offset) and ``time`` are ignored."""
 
-    value: str | None = None
-    key: str | None = None
+    value: msgspec.Raw = _NULL
+    key: msgspec.Raw = _NULL
     headers: list[tuple[str, str | None]] = []
     partition: int | None = None
     timestamp: int | None = None
     value_base64: bytes | None = None
     key_base64: bytes | None = None
     headers_base64: list[tuple[bytes, bytes | None]] | None = None
+    value_schema_id: int | str | None = None
+    key_schema_id: int | str | None = None
     topic: msgspec.Raw = msgspec.Raw()
     offset: msgspec.Raw = msgspec.Raw()
     time: msgspec.Raw = msgspec.Raw()
 
 
 _decode = msgspec.json.Decoder(Line).decode
+_decode_text = msgspec.json.Decoder(str | None).decode
+# Turns JSON into a key or value. Raises ValueError.
+Encode = Callable[[bytes], bytes | None]
 
 
-def read_line(text: bytes) -> Item:
+def read_line(text: bytes, encode_key: Encode | None = None, encode_value: Encode | None = None) -> Item:
     """The record of this line. Raises ValueError with the reason if there is none."""
     line = _decode(text)
-    value, key = line.value, line.key
     headers: Headers | tuple[()] = ()
     if line.headers_base64 is not None:
         headers = [(name.decode("utf-8", "surrogateescape"), content) for name, content in line.headers_base64]
     elif line.headers:
         headers = [(name, None if content is None else content.encode()) for name, content in line.headers]
+    # A header that names the old schema would count before the id of the new one.
+    stale = {name for name, encode in (("__key_schema_id", encode_key), ("__value_schema_id", encode_value)) if encode}
+    if stale and headers:
+        headers = [header for header in headers if header[0] not in stale]
     if line.timestamp is not None and abs(line.timestamp) > TIMESTAMP_MAX:
         raise ValueError(f"the timestamp {line.timestamp} is out of range: write milliseconds since 1970")
     return Item(
-        line.value_base64 if line.value_base64 is not None else None if value is None else value.encode(),
-        line.key_base64 if line.key_base64 is not None else None if key is None else key.encode(),
+        _part("value", line.value, line.value_base64, line.value_schema_id, encode_value),
+        _part("key", line.key, line.key_base64, line.key_schema_id, encode_key),
         headers,
         line.partition,
         line.timestamp,
     )
 
 
+def _part(name: str, given: msgspec.Raw, exact: bytes | None, schema_id: object, encode: Encode | None) -> bytes | None:
+    if encode is not None and (exact is None or schema_id is not None):
+        return encode(bytes(given))
+    if exact is not None:
+        return exact
+    try:
+        text: str | None = _decode_text(given)
+    except msgspec.ValidationError as cause:
+        raise ValueError(f"{cause} - at `$.{name}`") from None
+    return None if text is None else text.encode()
+
+
 _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 
-def write_line(topic: str, partition: int, record: Record) -> str:
+def write_line(topic: str, partition: int, record: Record | Decoded) -> str:
     """The record as JSON, without a line end."""
+    record, decoded = record if isinstance(record, Decoded) else (record, {})
     shown: dict[str, Any] = {
         "topic": topic,
         "partition": partition,
@@ -91,7 +132,10 @@ def write_line(topic: str, partition: int, record: Record) -> str:
     }
     exact: dict[str, Any] = {}
     for name, content in (("key", record.key), ("value", record.value)):
-        if content is not None:
+        if content is not None and name in decoded:
+            exact[name + "_schema_id"], text = decoded[name]
+            shown[name], exact[name + "_base64"] = json.loads(text), _base64(content)
+        elif content is not None:
             try:
                 shown[name] = content.decode()
             except UnicodeDecodeError:

@@ -14,9 +14,9 @@ from .session import OFFERED, resolve
 
 # A word, which may end within its quotes.
 _WORD = re.compile(r"""(?:[^\s'"]|'[^']*'?|"[^"]*"?)+""")
-_KINDS = ("topic", "group", "queue", "node", "actor", "target")
+_KINDS = ("topic", "group", "queue", "subject", "node", "actor", "target")
 # Other names of parameters, without a last "s".
-_MEANS = {"match": "topic", "added": "node", "removed": "node", "partition": "topic"}
+_MEANS = {"match": "topic", "added": "node", "removed": "node", "partition": "topic", "key_subject": "subject"}
 
 
 class ShellCompleter(Completer):
@@ -38,7 +38,7 @@ class ShellCompleter(Completer):
         elif typed.startswith("-"):
             options = (param for param in command.params if isinstance(param, click.Option) and not param.hidden)
             offers = {name: option.help or "" for option in options for name in option.opts if name.startswith("--")}
-        elif parameter is not None and isinstance(parameter.type, click.Path | click.File):
+        elif parameter is not None and (isinstance(parameter.type, click.Path | click.File) or _takes_file(parameter)):
             yield from PathCompleter().get_completions(Document(typed), complete_event)
             return
         else:
@@ -62,6 +62,10 @@ class ShellCompleter(Completer):
         if kind in ("actor", "target") and typed.startswith(("node-of:", "worker-of:")):
             return (f"{typed.partition(':')[0]}:{name}" for name in self._names("actor"))
         return self._names(kind) if kind in _KINDS else ()
+
+
+def _takes_file(parameter: click.Parameter) -> bool:
+    return (parameter.metavar or "").startswith("FILE|")
 
 
 def _command_in(words: list[str]) -> list[str]:

@@ -5,7 +5,10 @@ from __future__ import annotations
 import contextlib
 import time
 
+import click
+
 from logeion.cli.kit.common import CliError, count, run_client
+from logeion.cli.kit.registry import run_registry
 from logeion.cli.kit.steering import AnyNode
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
@@ -44,14 +47,14 @@ class LiveNames:
         self.status, self.well = ", ".join([count(len(there), "node"), *away]), not away
 
     def of(self, kind: str) -> list[str]:
-        """The names of each topic, group, queue, node, actor or target. A silent cluster leaves the last names."""
+        """The names of one kind, such as topic, subject or target. A silent cluster leaves the last names in use."""
         if kind == "node":
             return [str(node) for node in sorted(self._brokers)]
         if kind == "target":
             return [*self.of("node"), *self.of("actor")]
         at, names = self._names.get(kind, (-FRESH_S, []))
         if time.monotonic() >= at + FRESH_S:
-            with contextlib.suppress(CliError):
+            with contextlib.suppress(click.ClickException):
                 names = sorted(self._fetch(kind))
             self._names[kind] = time.monotonic(), names
         return names
@@ -61,6 +64,10 @@ class LiveNames:
         self._names = {kind: (-FRESH_S, names) for kind, (_, names) in list(self._names.items())}
 
     def _fetch(self, kind: str) -> set[str]:
+        if kind == "subject":
+            return run_registry(
+                self._session.bootstrap, ASK_S, lambda registry: registry.call("GET", "/subjects", set[str])
+            )
         if kind != "actor":
             return run_client(
                 self._session.bootstrap, ASK_S, {"topic": _topics, "group": _groups, "queue": _queues}[kind]

@@ -1,0 +1,117 @@
+"""What the commands that ask a schema registry share: its option, the connection, and errors."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+from click.core import ParameterSource
+
+from logeion.cli.kit import profiles
+from logeion.cli.kit.common import NOT_FOUND, USAGE, CliError, F, run_client
+from logeion.cli.kit.hints import again
+
+if TYPE_CHECKING:
+    from logeion.client.net.cluster import Cluster
+    from logeion.client.registry.api import Registry, Stored
+
+T = TypeVar("T")
+_URL = "logeion.registry"
+
+
+def _choose(context: click.Context, option: click.Parameter, url: str | None) -> None:
+    typed = context.get_parameter_source("registry") is ParameterSource.COMMANDLINE
+    if typed and not url and not context.resilient_parsing:
+        raise click.BadParameter("it is empty; write a URL, or leave the option out for the brokers' own registry")
+    context.meta[_URL] = url, typed
+
+
+def registry_option(command: F) -> F:
+    """--registry. As with -b, the option beats the profile, and the profile beats the environment."""
+    return click.option(
+        "--registry", metavar="URL", envvar="LOGEION_REGISTRY", show_envvar=True, expose_value=False, callback=_choose,
+        help="The schema registry.  [default: the profile's, else the brokers' own]",
+    )(command)  # fmt: skip
+
+
+def given_url() -> str:
+    """The URL that the user has given in any way; empty if the brokers are to be asked."""
+    import os
+
+    context = click.get_current_context(silent=True)
+    meta = context.meta if context is not None else {}
+    url, typed = meta.get(_URL, (os.environ.get("LOGEION_REGISTRY"), False))
+    return str((url if typed else profiles.current().values.get("schema.registry.url") or url) or "")
+
+
+def registry_of(cluster: Cluster) -> Registry:
+    """The registry of the running command. Raises a usage error for a URL that is none."""
+    from logeion.client.registry.api import Registry
+    from logeion.errors import ConfigError
+
+    cluster.settings = profiles.current().settings() | {"schema_registry_url": given_url()}
+    try:
+        return Registry(cluster, cluster.deadline_s, patient=False)
+    except ConfigError as error:
+        raise click.UsageError(str(error)) from None
+
+
+def run_registry(bootstrap: str, timeout_s: float, work: Callable[[Registry], Coroutine[Any, Any, T]]) -> T:
+    """``run_client`` with a registry. If its URL is given, no broker is needed."""
+    from logeion.client.registry.access import NoRegistryError
+    from logeion.schemas.errors import SchemaError
+
+    async def with_registry(cluster: Cluster) -> T:
+        try:
+            return await work(registry_of(cluster))
+        except NoRegistryError:
+            hint = "name a registry by --registry URL, or start the brokers with --registry-port 8081"
+            raise CliError("the brokers run no schema registry", hint, USAGE) from None
+        except SchemaError as error:
+            raise CliError(str(error)) from error
+
+    return run_client(bootstrap, timeout_s, with_registry, connect=not given_url())
+
+
+def again_there(command: str) -> str:
+    """``again``, for the same registry. A URL with a password is not repeated."""
+    url, typed = click.get_current_context().meta.get(_URL, ("", False))
+    return again(f"{command} --registry {'URL' if '@' in url else url}" if typed else command)
+
+
+async def near_subject(registry: Registry, subject: str) -> str:
+    """The end of a message about a missing subject: the nearest name, if there is one."""
+    from logeion.cli.kit.names import nearest
+    from logeion.client.errors import RegistryError
+
+    try:
+        subjects = await registry.call("GET", "/subjects", list[str])
+    except RegistryError:
+        return ""  # the missing subject is the more useful error
+    near = f"{subject}-value" if f"{subject}-value" in subjects else nearest(subject, subjects, 0.8)
+    return f"; did you mean {near!r}?" if near else ""
+
+
+async def no_subject(registry: Registry, subject: str) -> CliError:
+    """The error for a subject that does not exist."""
+    message = f"there is no subject {subject!r}{await near_subject(registry, subject)}"
+    return CliError(message, f"`{again_there('schema ls')}` lists the subjects", NOT_FOUND)
+
+
+async def existing_version(
+    registry: Registry, subject: str, version: int | None, *, serialized: bool = False
+) -> Stored:
+    """This version of the subject, or its latest one. Raises CliError if there is none."""
+    from logeion.client.errors import RegistryError
+    from logeion.client.registry.api import NO_SUBJECT, NO_VERSION
+
+    try:
+        return await registry.version(subject, version or "latest", serialized=serialized)
+    except RegistryError as error:
+        if error.code == NO_SUBJECT:
+            raise await no_subject(registry, subject) from None
+        if error.code == NO_VERSION:
+            hint = f"`{again_there(f'schema show {subject}')}` names the versions"
+            raise CliError(f"subject {subject!r} has no version {version}", hint, NOT_FOUND) from None
+        raise

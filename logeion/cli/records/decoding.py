@@ -1,0 +1,83 @@
+"""Decodes the records that name a schema, for ``consume``."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+
+from logeion.cli.kit.common import CliError, as_cli_error
+from logeion.cli.kit.registry import registry_of
+from logeion.cli.kit.terminal import note, on_terminal
+from logeion.cli.records.record_json import Decoded
+from logeion.client.codecs import parsed
+from logeion.client.errors import RegistryError, RegistryUnavailableError
+from logeion.client.net.cluster import Cluster
+from logeion.client.positions import TopicPartition
+from logeion.client.registry.access import NoRegistryError
+from logeion.client.registry.api import Registry
+from logeion.client.registry.errands import keep
+from logeion.schemas import PayloadError, Schema, SchemaError
+from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, unframe
+from logeion.wire.records import Record
+
+_as_json = json.JSONEncoder(ensure_ascii=False).encode
+
+
+class Decoding:
+    """Other bytes may look as if they named a schema. So what cannot be decoded stays as it is, with one note."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._registry: Registry | None = registry_of(cluster)
+        self._schemas: dict[int | str, Schema] = {}
+        self._noted = False
+
+    async def decoded(self, tp: TopicPartition, records: Sequence[Record]) -> Sequence[Record | Decoded]:
+        """The same records, of which some are decoded. Raises CliError while the registry is away."""
+        if self._registry is None:
+            return records
+        unknown: set[int | str] = set()
+        shown: list[Record | Decoded] = []
+        for record in records:
+            parts = {}
+            named = dict(record.headers)
+            for part, data, header in (("key", record.key, KEY_HEADER), ("value", record.value, VALUE_HEADER)):
+                if data is not None and (data[:1] == b"\0" or header in named):
+                    try:
+                        if found := await self._part(data, named.get(header), unknown):
+                            parts[part] = found
+                    except (SchemaError, RegistryError) as error:
+                        self._note(f"the {part} of {tp.topic}[{tp.partition}] at offset {record.offset}", error)
+            shown.append(Decoded(record, parts) if parts else record)
+        return shown
+
+    async def _part(self, data: bytes, header: bytes | None, unknown: set[int | str]) -> tuple[int | str, str] | None:
+        """The schema's id and the JSON text; None for bytes that name no known schema."""
+        try:
+            framed = unframe(data, header)
+        except PayloadError:
+            return None
+        schema_id = framed.schema_id
+        if schema_id not in self._schemas:
+            if self._registry is None or schema_id in unknown or (isinstance(schema_id, int) and schema_id <= 0):
+                return None
+            unknown.add(schema_id)
+            try:
+                source = await self._registry.source(await self._registry.schema(schema_id))
+            except NoRegistryError:
+                self._registry = None
+                if on_terminal():
+                    note("note: a record seems to name a schema; with --registry URL it is decoded")
+                return None
+            except RegistryUnavailableError as error:
+                failed = as_cli_error(error)
+                raise CliError(failed.message, "--raw prints records without the registry", failed.exit_code) from error
+            keep(self._schemas, schema_id, parsed(source))
+            unknown.discard(schema_id)
+        schema = self._schemas[schema_id]
+        return schema_id, _as_json(schema.decode(*framed.payload(schema.format)))
+
+    def _note(self, what: str, error: Exception) -> None:
+        if not self._noted:
+            self._noted = True
+            reason = error.message if isinstance(error, RegistryError) else error
+            note(f"note: {what} is printed as it is, as is all that cannot be decoded: {reason}")

@@ -1,0 +1,1 @@
+"""``logeion schema``: the subjects of a schema registry."""

@@ -1,0 +1,416 @@
+"""``logeion schema``: list, show, register, check, compare and delete the schemas of a registry."""
+
+from __future__ import annotations
+
+import re
+import sys
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from logeion.cli.kit.common import (
+    NOT_FOUND,
+    UNHEALTHY,
+    CliError,
+    F,
+    confirm,
+    connection_options,
+    count,
+    output_option,
+    print_json,
+    print_table,
+    yes_option,
+)
+from logeion.cli.kit.registry import (
+    again_there,
+    existing_version,
+    near_subject,
+    no_subject,
+    registry_option,
+    run_registry,
+)
+from logeion.cli.kit.terminal import in_line, note, on_terminal, say, writing
+from logeion.schemas.compatibility import LEVELS
+
+if TYPE_CHECKING:
+    from logeion.client.codecs import Source
+    from logeion.client.registry.api import Reference, Registry, Stored
+
+ASKED_AT_ONCE = 8
+# The registry's codes for a subject or a version that is deleted already, but not for good.
+_DELETED_SOFTLY = (40404, 40406)
+
+
+def _shared_options(command: F) -> F:
+    return output_option(registry_option(connection_options(command)))
+
+
+def _type_option(command: F) -> F:
+    return click.option(
+        "--type", "codec", type=click.Choice(["avro", "json-schema", "protobuf"]),
+        help="The schema's format.  [default: by the file; avro for a class]",
+    )(command)  # fmt: skip
+
+
+def _source_options(command: F) -> F:
+    command = click.option(
+        "--reference", "references", multiple=True, metavar="NAME=SUBJECT[:VERSION]",
+        help="A registered schema that the file knows by NAME; may be repeated.",
+    )(_type_option(command))  # fmt: skip
+    return click.argument("subject")(click.argument("source", metavar="FILE|MODULE:CLASS")(command))
+
+
+def _version_option(text: str) -> Any:
+    return click.option("-v", "--version", type=click.IntRange(min=1), help=text)
+
+
+@click.group()
+def schema() -> None:
+    """List, show, register, check, compare and delete the schemas of a registry."""
+
+
+@schema.command()
+@click.argument("pattern", default="*", metavar="[PATTERN]")
+@_shared_options
+def ls(pattern: str, output: str, bootstrap: str, timeout_s: float) -> None:
+    """List the subjects with their latest versions; with a PATTERN such as 'orders*', only some."""
+    found = run_registry(bootstrap, timeout_s, lambda registry: _latest(registry, pattern))
+    columns = ["subject", "type", "version", "id"]
+    rows = [(stored.subject, stored.format, stored.version, stored.id) for stored in found]
+    if output == "json":
+        print_json([dict(zip(columns, row, strict=True)) for row in rows])
+    else:
+        print_table(columns, rows)
+
+
+async def _latest(registry: Registry, pattern: str) -> list[Stored]:
+    import asyncio
+    import contextlib
+    from fnmatch import fnmatchcase
+
+    from logeion.client.errors import RegistryError
+    from logeion.client.registry.api import NO_SUBJECT, Stored
+
+    subjects = sorted(name for name in await registry.call("GET", "/subjects", list[str]) if fnmatchcase(name, pattern))
+    latest: dict[str, Stored] = {}
+    if len(subjects) > ASKED_AT_ONCE:
+        # Some registries lack this route, and others cut its answer short.
+        with contextlib.suppress(RegistryError):
+            listed = await registry.call("GET", "/schemas?latestOnly=true", list[Stored])
+            latest = {stored.subject: stored for stored in sorted(listed, key=lambda stored: stored.version)}
+    missing = [subject for subject in subjects if subject not in latest]
+
+    async def ask() -> None:
+        while missing:
+            subject = missing.pop()
+            try:
+                latest[subject] = await registry.version(subject)
+            except RegistryError as error:
+                if error.code != NO_SUBJECT:  # it may have been deleted meanwhile
+                    raise
+
+    await asyncio.gather(*(ask() for _ in range(ASKED_AT_ONCE)))
+    return [latest[subject] for subject in subjects if subject in latest]
+
+
+@schema.command()
+@click.argument("subject", required=False)
+@_version_option("This version.  [default: the latest]")
+@click.option(
+    "--id", "schema_id", type=click.IntRange(1, 2**31 - 1), help="The schema of this id, as a record names it."
+)
+@_shared_options
+def show(
+    subject: str | None, version: int | None, schema_id: int | None, output: str, bootstrap: str, timeout_s: float
+) -> None:
+    """Print a schema of SUBJECT. The facts about it go to stderr, so the output can be saved as a schema's file."""
+    from msgspec import to_builtins
+
+    from logeion.client.registry.api import Stored, subject_path
+    from logeion.schemas.showing import lines_of
+
+    if (subject is None) == (schema_id is None) or (version and subject is None):
+        raise click.UsageError("give either a subject, with or without --version, or --id")
+
+    async def work(registry: Registry) -> tuple[Stored, dict[str, Any]]:
+        if subject is None:
+            return await registry.call("GET", f"/schemas/ids/{schema_id}", Stored), {"id": schema_id}
+        stored = await existing_version(registry, subject, version)
+        versions = await registry.call("GET", f"{subject_path(subject)}/versions", list[int])
+        facts = {"subject": subject, "version": stored.version, "versions": versions, "id": stored.id}
+        return stored, facts | {"compatibility": await _level(registry, subject)}
+
+    stored, facts = run_registry(bootstrap, timeout_s, work)
+    if output == "json":
+        references = to_builtins(stored.references or [])
+        print_json(facts | {"type": stored.format, "references": references, "schema": stored.text})
+        return
+    if subject is not None:
+        versions = ", ".join(map(str, facts["versions"]))
+        level = facts["compatibility"]
+        note(f"{subject}: version {stored.version} of {versions}; id {stored.id}; {stored.format}; {level}")
+    for reference in stored.references or ():
+        note(f"refers to {reference.name}={reference.subject}:{reference.version}")
+    for line in lines_of(stored.format, stored.text):
+        say(line)
+
+
+def _config_path(subject: str) -> str:
+    from urllib.parse import quote
+
+    return f"/config/{quote(subject, safe='')}"
+
+
+async def _level(registry: Registry, subject: str) -> str:
+    config = await registry.call("GET", f"{_config_path(subject)}?defaultToGlobal=true", dict[str, Any])
+    return str(config.get("compatibilityLevel"))
+
+
+async def _body(registry: Registry, source: Source, references: tuple[str, ...], register: bool) -> dict[str, Any]:
+    from logeion.client.errors import RegistryError
+    from logeion.client.registry.api import NO_SCHEMA, NO_SUBJECT
+
+    given = [await _reference(registry, text) for text in references]
+    try:
+        body = await registry.body_of(source, register=register)
+    except RegistryError as error:
+        if error.code not in (NO_SUBJECT, NO_SCHEMA):
+            raise
+        names = ", ".join(name for name, _ in source.imports)
+        hint = "check and register each imported file first, with its own name as the subject"
+        raise CliError(f"the class imports {names}, and not all of that is registered", hint, NOT_FOUND) from None
+    return body | {"references": [*body["references"], *given]}
+
+
+async def _reference(registry: Registry, text: str) -> Reference:
+    from logeion.client.registry.api import Reference
+
+    if (parts := re.fullmatch(r"([^=]+)=(.+?)(?::([1-9][0-9]{0,8}))?", text)) is None:
+        raise click.UsageError(f"--reference {text!r}: write NAME=SUBJECT or NAME=SUBJECT:VERSION")
+    name, subject, version = parts.groups()
+    return Reference(name, subject, (await existing_version(registry, subject, int(version or 0))).version)
+
+
+@schema.command()
+@_source_options
+@click.option(
+    "--compatibility", "level", type=click.Choice(list(LEVELS)), metavar="LEVEL",
+    help=f"First set the subject's level, for this and all later versions: {', '.join(LEVELS)}.",
+)  # fmt: skip
+@_shared_options
+def register(
+    subject: str,
+    source: str,
+    codec: str | None,
+    references: tuple[str, ...],
+    level: str | None,
+    output: str,
+    bootstrap: str,
+    timeout_s: float,
+) -> None:
+    """Register a file, or the schema of a Python class or Topic, as the next version of SUBJECT.
+
+    A schema that the subject has already keeps its version.
+    """
+    from logeion.cli.schemas.sources import source_of
+
+    found = source_of(source, codec, subject)
+
+    async def work(registry: Registry) -> Stored:
+        body = await _body(registry, found, references, register=True)
+        if level is not None:
+            await registry.call("PUT", _config_path(subject), object, {"compatibility": level})
+            note(f"the compatibility of {subject} is now {level}")
+        await registry.register(subject, body)
+        return await registry.find(subject, body)
+
+    stored = run_registry(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json({"subject": subject, "version": stored.version, "id": stored.id})
+    else:
+        say(f"registered as version {stored.version} of {subject}, with id {stored.id}")
+
+
+@schema.command()
+@_source_options
+@_shared_options
+def check(
+    subject: str,
+    source: str,
+    codec: str | None,
+    references: tuple[str, ...],
+    output: str,
+    bootstrap: str,
+    timeout_s: float,
+) -> None:
+    """Say whether a file, or the schema of a Python class or Topic, can be registered under SUBJECT.
+
+    Nothing is changed. The exit code is 10 if the schema is not compatible.
+    """
+    from logeion.cli.schemas.sources import source_of
+
+    found = source_of(source, codec, subject)
+
+    async def work(registry: Registry) -> tuple[list[str], str]:
+        return await _verdict(registry, subject, await _body(registry, found, references, register=False))
+
+    reasons, verdict = run_registry(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json({"subject": subject, "compatible": not reasons, "reasons": reasons})
+    else:
+        for line in (verdict, *(f"- {reason}" for reason in reasons)):
+            say(line)
+    if reasons:
+        sys.exit(UNHEALTHY)
+
+
+async def _verdict(registry: Registry, subject: str, body: dict[str, Any]) -> tuple[list[str], str]:
+    """The reasons against a schema, and one line for people."""
+    from logeion.client.errors import RegistryError
+    from logeion.client.registry.api import NO_SCHEMA, NO_SUBJECT, subject_path
+
+    try:
+        # A registry takes a version that it has without a check.
+        return [], f"compatible: this is version {(await registry.find(subject, body)).version} of {subject}"
+    except RegistryError as error:
+        if error.code not in (NO_SUBJECT, NO_SCHEMA):
+            raise
+        is_new = error.code == NO_SUBJECT
+    path = f"/compatibility{subject_path(subject)}/versions?verbose=true"
+    try:
+        answer = await registry.call("POST", path, dict[str, Any], body)
+    except RegistryError as error:
+        if error.code != NO_SUBJECT:
+            raise
+        answer = {"is_compatible": True}
+    if answer.get("is_compatible") is not True:
+        reasons = [str(message) for message in answer.get("messages") or ["the registry gives no reason"]]
+        return reasons, f"not compatible with {subject} ({await _level(registry, subject)}):"
+    if is_new:
+        note(f"note: there is no subject {subject!r} yet{await near_subject(registry, subject)}")
+    return [], f"compatible: this would be {'the first' if is_new else 'a new'} version of {subject}"
+
+
+@schema.command()
+@click.argument("subject")
+@click.argument("sides", nargs=-1, metavar="[[OLD] NEW]")
+@_type_option
+@click.option("--exit-code", is_flag=True, help="Exit with 10 if the schemas differ.")
+@_shared_options
+def diff(
+    subject: str,
+    sides: tuple[str, ...],
+    codec: str | None,
+    exit_code: bool,
+    output: str,
+    bootstrap: str,
+    timeout_s: float,
+) -> None:
+    """Show what has changed between two schemas. OLD and NEW are versions of SUBJECT, files or MODULE:CLASS.
+
+    NEW is the latest version by default. OLD is the version before NEW, and for a file or class the latest version.
+    """
+    from logeion.cli.schemas.sources import source_of
+    from logeion.schemas.showing import difference
+
+    if len(sides) > 2:
+        raise click.UsageError("give at most two schemas: OLD NEW")
+    if "0" in sides:
+        raise click.UsageError("versions count from 1")
+    given = [int(side) if side.isdecimal() else (side, source_of(side, codec, subject)) for side in sides]
+    (old_name, old), (new_name, new) = run_registry(
+        bootstrap, timeout_s, lambda registry: _sides(registry, subject, given)
+    )
+    lines = difference(old, new)
+    if output == "json":
+        print_json({"subject": subject, "old": old_name, "new": new_name, "difference": lines})
+    elif not lines:
+        note(f"{old_name} and {new_name} are the same")
+    else:
+        colours = {"-": "red", "+": "green", "@": "cyan"}
+        for line in (f"--- {old_name}", f"+++ {new_name}", *lines):
+            _say_in(line, colours.get(line[0]))
+    if lines and exit_code:
+        sys.exit(UNHEALTHY)
+
+
+def _say_in(line: str, colour: str | None) -> None:
+    import os
+
+    if colour is None or not on_terminal() or "NO_COLOR" in os.environ:
+        say(line)
+        return
+    with writing():
+        click.secho(in_line(line), fg=colour)
+
+
+async def _sides(
+    registry: Registry, subject: str, given: list[int | tuple[str, Source]]
+) -> list[tuple[str, list[str]]]:
+    """The name and the lines of the old and of the new schema."""
+    from logeion.client.codecs import parsed
+    from logeion.client.registry.api import subject_path
+    from logeion.schemas.showing import lines_of
+
+    latest = await existing_version(registry, subject, None, serialized=True)
+    sides = given or [latest.version]
+    if len(sides) == 1:
+        versions = await registry.call("GET", f"{subject_path(subject)}/versions", list[int])
+        new = sides[0]
+        before = [version for version in versions if not isinstance(new, int) or version < new]
+        if not before:
+            raise CliError(
+                f"{subject} has no version before {new}", "name a file or a class to compare with", NOT_FOUND
+            )
+        sides = [max(before), new]
+    shown = []
+    for side in sides:
+        if isinstance(side, int):
+            stored = await existing_version(registry, subject, side, serialized=True)
+            name, source = f"{subject} version {side}", await registry.source(stored)
+        else:
+            name, source = side
+            if not source.imports and source.format == latest.format:
+                source = source._replace(imports=(await registry.source(latest)).imports)
+        # Both sides are printed in one way, so that no difference of spelling shows.
+        shown.append((name, lines_of(source.format, parsed(source).text)))
+    return shown
+
+
+@schema.command()
+@click.argument("subject")
+@_version_option("Only this version.")
+@click.option("--permanent", is_flag=True, help="Also drop the schemas: records that name them become unreadable.")
+@yes_option
+@_shared_options
+def delete(
+    subject: str, version: int | None, permanent: bool, yes: bool, output: str, bootstrap: str, timeout_s: float
+) -> None:
+    """Delete SUBJECT, or one version of it. Without --permanent, the records of its schemas stay readable."""
+    from logeion.client.errors import RegistryError
+    from logeion.client.registry.api import NO_SUBJECT, subject_path
+
+    what = subject if version is None else f"version {version} of {subject}"
+    question = f"Delete {what} for good, so that its records cannot be read?" if permanent else f"Delete {what}?"
+    confirm(question, yes, unattended=not permanent)
+    path = subject_path(subject) + ("" if version is None else f"/versions/{version}")
+
+    async def work(registry: Registry) -> Any:
+        try:
+            deleted = await registry.call("DELETE", path, object)
+        except RegistryError as error:
+            if error.code == NO_SUBJECT:
+                raise await no_subject(registry, subject) from None
+            if error.code not in _DELETED_SOFTLY:
+                raise
+            if not permanent:
+                hint = f"`{again_there(f'schema delete {subject} --permanent')}` also drops the schemas"
+                raise CliError(f"{what} is deleted already", "" if version else hint, NOT_FOUND) from None
+        return await registry.call("DELETE", f"{path}?permanent=true", object) if permanent else deleted
+
+    answer = run_registry(bootstrap, timeout_s, work)
+    versions = answer if isinstance(answer, list) else [answer]
+    if output == "json":
+        print_json({"subject": subject, "versions": versions, "permanent": permanent})
+    else:
+        say(f"deleted {what}" + ("" if version else f" with {count(len(versions), 'version')}"))

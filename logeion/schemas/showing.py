@@ -1,0 +1,50 @@
+"""Schemas for people: laid out in lines, and the difference between two of them. Pure."""
+
+from __future__ import annotations
+
+import json
+from difflib import SequenceMatcher
+from typing import Any
+
+WIDTH = 100
+# The unchanged lines that are shown around a change.
+CONTEXT = 3
+
+
+def lines_of(format: str, text: str) -> list[str]:
+    """The lines of a schema. In JSON, a part that fits into one line has one, so an Avro field is mostly a line."""
+    try:
+        return (text if format == "PROTOBUF" else _laid_out(json.loads(text), "")).rstrip().split("\n")
+    except (ValueError, RecursionError):
+        return text.rstrip().split("\n")
+
+
+def _laid_out(value: Any, indent: str, spread: bool = True) -> str:
+    flat = json.dumps(value, ensure_ascii=False)
+    if not value or not isinstance(value, dict | list) or (not spread and len(indent + flat) <= WIDTH - 20):
+        return flat
+    inner = indent + "  "
+    if isinstance(value, list):
+        parts = [_laid_out(item, inner, False) for item in value]
+    else:
+        parts = [
+            f"{json.dumps(key, ensure_ascii=False)}: {_laid_out(item, inner, key in ('fields', 'properties'))}"
+            for key, item in value.items()
+        ]
+    return f"{flat[0]}\n{inner}" + f",\n{inner}".join(parts) + f"\n{indent}{flat[-1]}"
+
+
+def difference(old: list[str], new: list[str]) -> list[str]:
+    """The changes with some lines around them, as in a unified diff; empty if there are none.
+
+    Each line begins with "-", "+" or a space. "@@" begins a place. A comma at the end of a line is no change.
+    """
+    matcher = SequenceMatcher(None, *([line.removesuffix(",") for line in lines] for lines in (old, new)))
+    shown = []
+    for place in matcher.get_grouped_opcodes(CONTEXT):
+        shown.append(f"@@ line {place[0][3] + 1} @@")
+        for change, old_from, old_to, new_from, new_to in place:
+            if change != "equal":
+                shown += ["-" + line for line in old[old_from:old_to]]
+            shown += [(" " if change == "equal" else "+") + line for line in new[new_from:new_to]]
+    return shown
