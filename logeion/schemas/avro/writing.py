@@ -16,6 +16,7 @@ from .reading import FLOATS, is_ambiguous
 from .types import Type
 
 _BITS = {"int": 32, "long": 64}
+_NOT_FINITE = ("NaN", "Infinity", "-Infinity")
 
 
 class Writer:
@@ -106,7 +107,7 @@ def _scalar(node: Type, value: Any) -> bytes:
             return bytes([value])
         if kind in _BITS and type(value) is int and max(value, ~value).bit_length() < _BITS[kind]:
             return _long(value)
-        if kind in FLOATS and (type(value) in (int, float) or value in ("NaN", "Infinity", "-Infinity")):
+        if kind in FLOATS and (type(value) is int or isinstance(value, float) or value in _NOT_FINITE):
             return FLOATS[kind].pack(float(value))
         if kind == "enum" and isinstance(value, str) and value in node.symbols:
             return _long(node.symbols[value])
