@@ -51,6 +51,48 @@ class AskRegistry(Message, frozen=True, kw_only=True):
     path: str
 
 
+class ListSubjects(Message, frozen=True, kw_only=True):
+    """Node to its registry: a page of the subjects whose names contain ``match``, for the console."""
+
+    match: str
+    skip: int
+    limit: int
+
+
+class ShowSubject(Message, frozen=True, kw_only=True):
+    """Node to its registry: a version (0: the latest), compared with the version ``against`` (0: the one before)."""
+
+    subject: str
+    version: int
+    against: int
+
+
+class DecodeParts(Message, frozen=True, kw_only=True):
+    """Node to its registry: decode these keys and values, each with the header that may name its schema.
+
+    ``cut`` limits the characters of each. A schema of several subjects is named by one of ``subjects``, if possible.
+    """
+
+    parts: list[tuple[bytes, bytes | None]]
+    subjects: list[str]
+    cut: int
+
+
+class DecodedPart(msgspec.Struct, frozen=True, kw_only=True):
+    """A key or value as JSON, which is longer than ``cut`` only if it is not whole; or else the ``problem``."""
+
+    subject: str
+    version: int
+    text: str
+    problem: str
+
+
+class PartsDecoded(Message, frozen=True, kw_only=True):
+    """The registry to Node: the parts that name a known schema, by their places in the question."""
+
+    parts: dict[int, DecodedPart]
+
+
 class RegistryAnswered(Message, frozen=True, kw_only=True):
     """The registry to Node: the status and the body of the REST API's answer."""
 
@@ -97,6 +139,10 @@ AnyRegistryMessage = (
     FindSchema
     | SchemaFound
     | AskRegistry
+    | ListSubjects
+    | ShowSubject
+    | DecodeParts
+    | PartsDecoded
     | RegistryAnswered
     | ReadSchemas
     | SchemasRead

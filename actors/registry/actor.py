@@ -18,7 +18,7 @@ from ..lanes.stream import Frame
 from ..lanes.tls import registry_context
 from ..node.http.server import HttpPort
 from ..runtime.shell import Shell
-from . import rest
+from . import console, rest
 from .checkers import Checkers
 from .logins import Logins
 from .registry import Registry
@@ -105,6 +105,10 @@ class RegistryShell(Shell):
                 if message.fresh or not replica.store.having(identity):
                     await replica.refresh()
                 return _found(replica.store, identity)
+            case m.ListSubjects() | m.ShowSubject():
+                return await console.answer(replica.store, self.checkers, message)
+            case m.DecodeParts():
+                return await console.decoded(replica.store, self.checkers, message)
             case m.AskRegistry():
                 status, body = await rest.get(self.registry, message.path)
                 return m.RegistryAnswered(status=status, body=body)

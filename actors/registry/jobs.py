@@ -5,11 +5,14 @@ Each ``run`` raises ``SchemaError``. A list of sources has the schema last, behi
 
 from __future__ import annotations
 
+import json
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from logeion.schemas import InvalidSchemaError, Schema, incompatibilities, parse
+from logeion.schemas import InvalidSchemaError, PayloadError, Schema, incompatibilities, parse
+from logeion.schemas.framing import Framed
 from logeion.schemas.limits import check_size
+from logeion.schemas.showing import difference, lines_of
 
 from ..messages import SchemaSource
 
@@ -97,3 +100,34 @@ class Compare:
         except InvalidSchemaError as error:
             return [f"Version {self.number} cannot be parsed: {error}. Delete that version, or set the level NONE."]
         return list(map(str, incompatibilities(self.level, new, [(self.number, old)], lenient=self.lenient)))
+
+
+@dataclass
+class Lay:
+    """The lines of the ``new`` schema for people, and its difference from the ``old`` one. Each is (type, text)."""
+
+    new: tuple[str, str]
+    old: tuple[str, str] | None
+
+    def run(self) -> tuple[list[str], list[str]]:
+        lines = lines_of(*self.new)
+        return lines, [] if self.old is None else difference(lines_of(*self.old), lines)
+
+
+@dataclass
+class Decode:
+    """For each key or value: the first ``cut`` + 1 characters of its JSON, or else why it does not fit the schema."""
+
+    sources: list[SchemaSource]
+    frames: list[Framed]
+    cut: int
+
+    def run(self) -> list[tuple[str, str]]:
+        schema, results = parsed.of(self.sources), []
+        for framed in self.frames:
+            try:
+                text = json.dumps(schema.decode(*framed.payload(schema.format)), ensure_ascii=False)
+                results.append((text[: self.cut + 1].encode(errors="backslashreplace").decode(), ""))
+            except PayloadError as error:
+                results.append(("", str(error)))
+        return results

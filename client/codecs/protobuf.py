@@ -50,13 +50,15 @@ class ProtobufCodec(SchemaCodec):
 
     def decoder(self, writer: Source) -> Callable[[bytes], Any]:
         try:
-            paths = _paths(descriptor_pb2.FileDescriptorProto.FromString(b64decode(writer.text, validate=True)))
+            file = descriptor_pb2.FileDescriptorProto.FromString(b64decode(writer.text, validate=True))
         except (ValueError, message.DecodeError):
-            paths = None  # this registry gives only the text of a file, which would need a compiler
+            file = None  # this registry gives only the text of a file, which would need a compiler
+        # A writer that counts the messages in a file's text does not see the entries of maps.
+        paths, of_text = ({}, {}) if file is None else (_paths(file), _paths(file, with_entries=False))
 
         def decode(rest: bytes) -> Any:
             payload, indexes = Framed(0, rest).payload("PROTOBUF")
-            if paths is not None and paths.get(indexes) != self._name:
+            if paths and self._name not in (paths.get(indexes), of_text.get(indexes)):
                 raise ValueError(f"the record holds {paths.get(indexes, 'an unknown message')}, not {self._name}")
             return self.decode(payload)
 
@@ -72,12 +74,12 @@ def _source(file: Any, known: dict[str, Source]) -> Source:
     return known[file.name]
 
 
-def _paths(file: Any) -> dict[tuple[int, ...], str]:
-    """The full names of a file's messages, by their paths. The entries of maps are messages that no path counts."""
+def _paths(file: Any, *, with_entries: bool = True) -> dict[tuple[int, ...], str]:
+    """The full names of a file's messages, by their paths. A descriptor also has a message for each map's entries."""
     found = {}
     levels: list[tuple[tuple[int, ...], str, Any]] = [((), file.package, file.message_type)]
     for path, outer, messages in levels:
-        for index, described in enumerate(each for each in messages if not each.options.map_entry):
+        for index, described in enumerate(each for each in messages if with_entries or not each.options.map_entry):
             found[*path, index] = name = f"{outer}.{described.name}".lstrip(".")
             levels.append(((*path, index), name, described.nested_type))
     return found

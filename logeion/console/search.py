@@ -6,6 +6,8 @@ import bisect
 import codecs
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from logeion.log.view import ByteRange
 from logeion.wire.batch import BatchHeader, read_header, verify_crc
 from logeion.wire.errors import LogeionError, OversizedError
@@ -84,7 +86,8 @@ def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) ->
             continue
         found.searched += 1
         if not needle or (not header.is_control and any(needle in part for part in parts)):
-            found.records.append(_shown_record(record, header, transaction, wanted))
+            visible = _shown_record(record, header, transaction, wanted)
+            found.records.append(_with_whole(visible, record, wanted, found) if wanted.whole_bytes else visible)
             if len(found.records) == wanted.limit:
                 _passed(found, wanted, record.offset, record.offset + 1)
                 return cost
@@ -126,6 +129,25 @@ def _shown_record(record: Record, header: BatchHeader, transaction: str, wanted:
         more_headers=len(record.headers) - len(headers),
         transaction=transaction,
     )
+
+
+def _with_whole(visible: ShownRecord, record: Record, wanted: Search, found: Found) -> ShownRecord:
+    """The record with the bytes that a schema registry may be able to decode."""
+    from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER
+
+    headers = dict(record.headers)
+
+    def with_whole(part: Shown | None, data: bytes | None, header: bytes | None) -> Shown | None:
+        if part is None or data is None or (header is None and (data[:1] != b"\0" or len(data) < 5)):
+            return part
+        size = len(data) + len(header or b"")
+        if found.whole_bytes + size > wanted.whole_bytes:
+            return replace(part, problem="it is too large to be decoded here")
+        found.whole_bytes += size
+        return replace(part, whole=(data, header))
+
+    key = with_whole(visible.key, record.key, headers.get(KEY_HEADER))
+    return replace(visible, key=key, value=with_whole(visible.value, record.value, headers.get(VALUE_HEADER)))
 
 
 def shown(data: bytes | None, cut: int) -> Shown | None:

@@ -20,13 +20,21 @@ class Event(msgspec.Struct, frozen=True, gc=False):
     fields: dict[str, int | str | list[int]]
 
 
-class Shown(msgspec.Struct, frozen=True, gc=False):
-    """Bytes as text, or as ``hex`` digits if they are not UTF-8. ``cut``: this is only the start of ``size`` bytes."""
+class Shown(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
+    """Bytes as text, or as ``hex`` digits if they are not UTF-8. ``cut``: this is only the start of ``size`` bytes.
+
+    ``whole`` has all bytes that may name a schema, and the header for that; it goes only from node to node. The text
+    of bytes that name a ``subject``'s ``version`` is JSON, unless there is a ``problem``.
+    """
 
     text: str
     size: int
     hex: bool
     cut: bool
+    whole: tuple[bytes, bytes | None] | None = None
+    subject: str = ""
+    version: int = 0
+    problem: str = ""
 
 
 class ShownRecord(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -50,6 +58,7 @@ class Search(msgspec.Struct, frozen=True, kw_only=True):
     """A search for up to ``limit`` records of one partition, at the offsets from ``low`` to below ``high``.
 
     ``cut`` limits the bytes that are shown of a key or value. ``share`` is this search's part of a request's budget.
+    Keys and values that may name a schema are sent whole, up to ``whole_bytes`` in all.
     """
 
     partition: int
@@ -60,6 +69,7 @@ class Search(msgspec.Struct, frozen=True, kw_only=True):
     limit: int = 50
     cut: int = 256
     share: float = 1.0
+    whole_bytes: int = 0
 
 
 class Found(msgspec.Struct, kw_only=True):
@@ -69,3 +79,4 @@ class Found(msgspec.Struct, kw_only=True):
     high: int
     records: list[ShownRecord] = []
     searched: int = 0
+    whole_bytes: int = 0

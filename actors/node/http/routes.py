@@ -14,6 +14,7 @@ from ..monitor.groups_api import GroupsApi
 from ..monitor.measured import Measured
 from ..monitor.queues_api import QueuesApi
 from ..monitor.records_api import RecordsApi
+from ..monitor.schemas_api import SchemasApi
 from ..monitor.transactions_api import TransactionsApi, late_ms
 from .host_routes import host_routes
 from .view import NodeView
@@ -23,7 +24,8 @@ def application(node: NodeView, guard: Guard) -> Starlette:
     """All routes of this node, behind the guard."""
     monitor, late = node.monitor, late_ms(node.config)
     cluster = ClusterApi(monitor)
-    routes = [*files.ROUTES, *cluster.routes, *RecordsApi(monitor).routes]
+    schemas = SchemasApi(monitor.peers, node.config)
+    routes = [*files.ROUTES, *cluster.routes, *RecordsApi(monitor, schemas).routes, *schemas.routes]
     routes += GroupsApi(monitor, cluster.logs).routes
     routes += QueuesApi(monitor).routes
     routes += TransactionsApi(monitor, cluster.logs, late).routes

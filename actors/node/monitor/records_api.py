@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 from itertools import islice
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
@@ -17,10 +17,13 @@ from ... import messages as m
 from ...lanes.lane import LaneError
 from ...metadata.image import Topic
 from .queries import LAST, Number, Query, Text, topic_named
+from .schemas_api import SchemasApi
 from .service import Monitor
 
 # One request searches so many partitions, and shows so many bytes of one key or value.
 PARTITIONS_MAX, WHOLE_BYTES = 64, 2 * 2**20
+# A list of records shows so many.
+LISTED_BYTES = 256
 # The records that all partitions together send for one request.
 GATHERED_MAX = 4_000
 SEARCH_S = 5.0
@@ -53,7 +56,9 @@ class RecordQuery(Query, frozen=True):
 class RecordsApi:
     """The two routes."""
 
-    def __init__(self, monitor: Monitor) -> None:
+    def __init__(self, monitor: Monitor, schemas: SchemasApi) -> None:
+        self._schemas = schemas
+        self._whole_bytes = WHOLE_BYTES if schemas.on else 0
         self._monitor = monitor
         # Bounds the memory of the results.
         self._requests = asyncio.Semaphore(3)
@@ -66,24 +71,26 @@ class RecordsApi:
         query = call.query(RecordsQuery)
         topic = topic_named(self._monitor.node_state.image, query.topic, query.partition)
         numbers = sorted(topic.partitions) if query.partition is None else [query.partition]
-        searches = _searches(query, numbers[:PARTITIONS_MAX])
+        searches = _searches(query, numbers[:PARTITIONS_MAX], self._whole_bytes)
         results = await self._search_all(topic, searches, query.time_ms)
         problems = [f"partition {number}: {result}" for number, result in results.items() if isinstance(result, str)]
         if len(numbers) > PARTITIONS_MAX:
             problems.append(f"only the first {PARTITIONS_MAX} partitions are searched; choose a partition")
         answers = {number: result for number, result in results.items() if not isinstance(result, str)}
-        return {**merged(query, answers), "partitions": len(topic.partitions), "problems": problems}
+        page = merged(query, answers)
+        page["records"] = await self._schemas.decoded(topic.name, page["records"], LISTED_BYTES)
+        return {**page, "partitions": len(topic.partitions), "problems": problems}
 
     async def _record(self, call: Call) -> object:
         query = call.query(RecordQuery)
         topic = topic_named(self._monitor.node_state.image, query.topic, query.partition)
-        wanted = Search(partition=query.partition, low=query.offset, high=query.offset + 1, limit=1, cut=WHOLE_BYTES)
+        wanted = Search(partition=query.partition, low=query.offset, high=query.offset + 1, limit=1, cut=WHOLE_BYTES, whole_bytes=self._whole_bytes)
         (result,) = (await self._search_all(topic, [wanted], None)).values()
         if isinstance(result, str):
             raise HttpError(503, result, "try again")
         if not result.found.records:
             raise HttpError(404, f"{topic.name}-{query.partition} has no record at offset {query.offset}")
-        return result.found.records[0]
+        return (await self._schemas.decoded(topic.name, result.found.records, WHOLE_BYTES))[0]
 
     async def _search_all(
         self, topic: Topic, searches: list[Search], time_ms: int | None
@@ -108,7 +115,7 @@ class RecordsApi:
             raise HttpError(503, "the node is busy with other searches", "try again") from error
 
 
-def _searches(query: RecordsQuery, numbers: list[int]) -> list[Search]:
+def _searches(query: RecordsQuery, numbers: list[int], whole_bytes: int) -> list[Search]:
     since, cursor, backward = _read(query.since), _read(query.cursor), query.order == "newest"
     return [
         Search(
@@ -118,13 +125,15 @@ def _searches(query: RecordsQuery, numbers: list[int]) -> list[Search]:
             backward=backward,
             contains=query.contains,
             limit=min(query.limit, GATHERED_MAX // len(numbers)),
+            cut=LISTED_BYTES,
             share=1 / len(numbers),
+            whole_bytes=whole_bytes // len(numbers),
         )
         for number in numbers
     ]
 
 
-def merged(query: RecordsQuery, answers: dict[int, m.LogSearched]) -> dict[str, object]:
+def merged(query: RecordsQuery, answers: dict[int, m.LogSearched]) -> dict[str, Any]:
     """The first records of all partitions by their time, and the cursor from which the next page loses no record."""
     backward = query.order == "newest"
     lists = [answer.found.records for answer in answers.values()]

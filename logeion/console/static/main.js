@@ -16,6 +16,7 @@ import { healthBadge, loadOverview, overviewPage } from "./overview.js";
 import { address, badge, button, link, notice } from "./parts.js";
 import { queuePage, queuesPage } from "./queues.js";
 import { recordsPage } from "./records.js";
+import { schemasPage, subjectPage } from "./schemas.js";
 import { topicPage, topicsPage } from "./topics.js";
 import { transactionsPage } from "./transactions.js";
 
@@ -25,6 +26,8 @@ const PAGES = new Map(Object.entries({
   topics: topicsPage,
   topic: topicPage,
   records: recordsPage,
+  schemas: schemasPage,
+  subject: subjectPage,
   groups: groupsPage,
   group: groupPage,
   queues: queuesPage,
@@ -78,7 +81,9 @@ const refreshHealth = repeated(
 );
 
 async function showAccess() {
-  const [access, chaos] = await Promise.allSettled([get("access"), get("chaos")]);
+  const asked = [get("access"), get("chaos"), get("subjects", { limit: 1 })];
+  const [access, chaos, subjects] = await Promise.allSettled(asked);
+  document.querySelector("nav a[href='#/schemas']").hidden = subjects.value?.off ?? subjects.reason?.status === 401;
   part("token").hidden = Boolean(access.value?.write);
   document.querySelector("nav a[href='#/chaos']").hidden = !chaos.value?.enabled;
 }

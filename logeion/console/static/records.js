@@ -4,7 +4,7 @@ import { get } from "./api.js";
 import { attempt, openDialog } from "./dialogs.js";
 import { h } from "./dom.js";
 import { bytes, count, moment, plural, sentence } from "./format.js";
-import { badge, button, card, choice, empty, notice, table } from "./parts.js";
+import { badge, button, card, choice, empty, link, notice, table } from "./parts.js";
 
 const STARTS = { newest: "Newest", live: "Newest, live", oldest: "Oldest", offset: "Offset", time: "Time" };
 // A browser needs long to lay out more text than this.
@@ -101,7 +101,9 @@ function valueCell({ note, transaction, value }) {
 }
 
 function preview(part) {
-  return part ? [part.hex && badge("hex"), h("code", part.text, part.cut && "…")] : h("span.muted", "null");
+  if (!part) return h("span.muted", "null");
+  const kind = part.problem ? badge("not decoded", "warn") : part.subject && badge(`v${part.version}`);
+  return [kind || (part.hex && badge("hex")), h("code", part.text, part.cut && "…")];
 }
 
 function openRecord(topic, record) {
@@ -124,7 +126,10 @@ function whole(title, part) {
   }
   const rest = text.length > TEXT_AT_ONCE && button("Show the rest", showAll);
   const about = ` ${bytes(part.size)}${part.hex ? ", as hex" : ""}${part.cut ? ", only its start" : ""}`;
-  return [h("h3", title, h("span.muted", about)), block, rest];
+  const place = { name: part.subject, version: part.version };
+  const schema = part.subject && [", by ", link(`${part.subject} version ${part.version}`, "subject", place)];
+  const problem = part.problem && notice("warn", `Not decoded: ${part.problem}.`);
+  return [h("h3", title, h("span.muted", about, schema)), problem, block, rest];
 }
 
 /** JSON with indentation, unless parsing changes it, as it does with a 64-bit number. */

@@ -1,0 +1,96 @@
+"""``/api/subjects`` and ``/api/subject``, and the decoding of records. The node's registry does all the work."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from logeion.console.access import Need
+from logeion.console.routes import Call, HttpError, Reply, Route
+from logeion.console.shapes import Shown, ShownRecord
+
+from ... import messages as m
+from ...lanes.lane import LaneError
+from ...settings.config import Config
+from .peers import Peers
+from .queries import Listing, Number, Query, Text
+
+ASK_S = 8.0
+DECODE_S = 5.0
+
+
+class SubjectQuery(Query, frozen=True):
+    """One version, compared with the version ``against``. 0 stands for the latest one, and for the one before."""
+
+    name: Text
+    version: Number = 0
+    against: Number = 0
+
+
+class SchemasApi:
+    """The two routes. ``on`` says whether this node runs a registry."""
+
+    def __init__(self, peers: Peers, config: Config) -> None:
+        self._peers = peers
+        self.on: bool = config.registry.on
+        # Bounds the work that the console gives to the registry's checkers.
+        self._turn = asyncio.Lock()
+        # With ACLs, a schema is not for everybody who may see the names of topics.
+        need = Need.RECORDS if config.acls.enabled else Need.READ
+        self.routes: list[Route] = [
+            Route("/api/subjects", Need.READ, self._subjects),
+            Route("/api/subject", need, self._subject),
+        ]
+
+    async def _subjects(self, call: Call) -> object:
+        query = call.query(Listing)
+        return await self._page(m.ListSubjects(match=query.match, skip=query.skip, limit=query.limit))
+
+    async def _subject(self, call: Call) -> object:
+        query = call.query(SubjectQuery)
+        try:
+            async with asyncio.timeout(ASK_S), self._turn:
+                return await self._page(m.ShowSubject(subject=query.name, version=query.version, against=query.against))
+        except TimeoutError as error:
+            raise HttpError(503, "the schema registry is busy", "try again") from error
+
+    async def _page(self, question: m.Message) -> object:
+        if not self.on:
+            return {"off": True}
+        try:
+            answer = await self._peers.ask(self._peers.node, m.REGISTRY, question, m.RegistryAnswered, ASK_S)
+        except LaneError as error:
+            raise HttpError(503, "this node's schema registry does not answer", "try again") from error
+        if answer.status != 200:
+            raise HttpError(answer.status, answer.body.decode())
+        return Reply(answer.body)
+
+    async def decoded(self, topic: str, records: Sequence[ShownRecord], cut: int) -> list[ShownRecord]:
+        """The records with JSON in place of the keys and values that name a schema, and without their whole bytes."""
+        parts = [part for record in records for part in (record.key, record.value) if part and part.whole is not None]
+        if not parts:
+            return list(records)
+        question = m.DecodeParts(
+            parts=[part.whole for part in parts if part.whole], subjects=[f"{topic}-key", f"{topic}-value"], cut=cut
+        )
+        problem, found = "", {}
+        try:
+            async with asyncio.timeout(DECODE_S), self._turn:
+                found = (await self._peers.ask(self._peers.node, m.REGISTRY, question, m.PartsDecoded, DECODE_S)).parts
+        except (LaneError, TimeoutError):
+            problem = "this node's schema registry does not answer"
+        shown = iter([_shown(part, found.get(place), cut, problem) for place, part in enumerate(parts)])
+
+        def new(part: Shown | None) -> Shown | None:
+            return next(shown) if part and part.whole is not None else part
+
+        return [replace(record, key=new(record.key), value=new(record.value)) for record in records]
+
+
+def _shown(part: Shown, decoded: m.DecodedPart | None, cut: int, problem: str) -> Shown:
+    if decoded is None:
+        return replace(part, whole=None, problem=problem)
+    part = replace(part, whole=None, subject=decoded.subject, version=decoded.version, problem=decoded.problem)
+    return part if decoded.problem else replace(part, text=decoded.text[:cut], hex=False, cut=len(decoded.text) > cut)
