@@ -45,12 +45,6 @@ class SchemaFound(Message, frozen=True, kw_only=True):
     sources: list[SchemaSource] = []
 
 
-class AskRegistry(Message, frozen=True, kw_only=True):
-    """Node to its registry: answer a GET of this path and query, as for a client with all rights."""
-
-    path: str
-
-
 class ListSubjects(Message, frozen=True, kw_only=True):
     """Node to its registry: a page of the subjects whose names contain ``match``, for the console."""
 
@@ -94,7 +88,7 @@ class PartsDecoded(Message, frozen=True, kw_only=True):
 
 
 class RegistryAnswered(Message, frozen=True, kw_only=True):
-    """The registry to Node: the status and the body of the REST API's answer."""
+    """The registry to Node: an HTTP status, with JSON for the console or else the reason."""
 
     status: int
     body: bytes
@@ -138,7 +132,6 @@ class SchemasChanged(Message, frozen=True, kw_only=True):
 AnyRegistryMessage = (
     FindSchema
     | SchemaFound
-    | AskRegistry
     | ListSubjects
     | ShowSubject
     | DecodeParts

@@ -109,9 +109,6 @@ class RegistryShell(Shell):
                 return await console.answer(replica.store, self.checkers, message)
             case m.DecodeParts():
                 return await console.decoded(replica.store, self.checkers, message)
-            case m.AskRegistry():
-                status, body = await rest.get(self.registry, message.path)
-                return m.RegistryAnswered(status=status, body=body)
         return m.Refused(code=InvalidRequestError.code, reason=f"a registry does not answer {type(message).__name__}")
 
 

@@ -83,18 +83,6 @@ class Rest:
         return await route.handler(self._registry, call)
 
 
-async def get(registry: Registry, target: str) -> tuple[int, bytes]:
-    """The status and the body for a GET of this path and query, by a client with all rights."""
-
-    async def answer() -> object:
-        path, _, query = target.partition("?")
-        call = Call(dict(parse_qsl(query)))
-        return await find_route("GET", path, call).handler(registry, call)
-
-    status, found = await _outcome(answer())
-    return status, b"".join(_parts(found))
-
-
 async def _outcome(answer: Awaitable[object]) -> tuple[int, object]:
     try:
         return 200, await answer
