@@ -58,7 +58,11 @@ async def subject(store: Store, checkers: Checkers, question: m.ShowSubject) -> 
 async def answer(store: Store, checkers: Checkers, question: m.ListSubjects | m.ShowSubject) -> m.RegistryAnswered:
     """The JSON for a page of the console, or the reason why there is none."""
     try:
-        page = subjects(store, question) if isinstance(question, m.ListSubjects) else await subject(store, checkers, question)
+        page = (
+            subjects(store, question)
+            if isinstance(question, m.ListSubjects)
+            else await subject(store, checkers, question)
+        )
     except RegistryError as error:
         return m.RegistryAnswered(status=error.status, body=str(error).encode())
     return m.RegistryAnswered(status=200, body=msgspec.json.encode(page))
@@ -78,7 +82,9 @@ async def decoded(store: Store, checkers: Checkers, question: m.DecodeParts) -> 
     for schema_id, frames in list(by_schema.items())[:SCHEMAS_MAX]:
         if not (versions := store.having(schema_id)):  # it was deleted during an earlier job
             continue
-        version = next((each for each in versions if not each.deleted and each.subject in question.subjects), versions[0])
+        version = next(
+            (each for each in versions if not each.deleted and each.subject in question.subjects), versions[0]
+        )
         try:
             results = await checkers.run(Decode(store.sources(version.content), list(frames.values()), question.cut))
         except RegistryError as error:

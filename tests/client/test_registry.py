@@ -194,7 +194,7 @@ def test_a_registry_that_fails_makes_no_consumer_skip_a_record(
             registry = consumer.subscriber._readers._errands._registry
             registry._deadline_s = 0.2 if error is logeion.RegistryUnavailableError else WAIT_S
             with pytest.raises(error):
-                until(lambda: consumer.poll(0), "the error")
+                until(lambda: consumer.poll(0), WAIT_S, "the error")
             consumer.commit()
             assert list(consumer.committed().values()) == [1]
             front.answer, registry._deadline_s = None, WAIT_S
@@ -202,7 +202,9 @@ def test_a_registry_that_fails_makes_no_consumer_skip_a_record(
 
 
 @pytest.mark.asyncio
-async def test_asyncio_goes_on_while_the_registry_is_silent(logeion_registry: Registry, front: Front, name: str) -> None:
+async def test_asyncio_goes_on_while_the_registry_is_silent(
+    logeion_registry: Registry, front: Front, name: str
+) -> None:
     topic = Topic(name, value=Order, codec="avro")
     async with logeion.aio.connect(logeion_registry.bootstrap, schema_registry_url=front.url) as client:
         producer, consumer = client.producer(), client.consume(topic, auto_offset_reset="earliest")
@@ -210,7 +212,7 @@ async def test_asyncio_goes_on_while_the_registry_is_silent(logeion_registry: Re
             producer.send_nowait(topic, Order(0))
         front.answer = SILENT
         sends = asyncio.gather(*(producer.send(topic, Order(number)) for number in range(20)))
-        await asyncio.to_thread(until, lambda: front.asked, "the registration")
+        await asyncio.to_thread(until, lambda: front.asked, WAIT_S, "the registration")
         await producer.send(f"{name}-plain", b"is not held up")
         assert not sends.done()
         front.speaks.set()
@@ -219,7 +221,7 @@ async def test_asyncio_goes_on_while_the_registry_is_silent(logeion_registry: Re
 
         front.speaks.clear()
         waiting = asyncio.ensure_future(consumer.batch())
-        await asyncio.to_thread(until, lambda: len(front.asked) == 2, "the consumer's request")
+        await asyncio.to_thread(until, lambda: len(front.asked) == 2, WAIT_S, "the consumer's request")
         waiting.cancel()
         front.speaks.set()
         assert [record.value.id for record in await consumer.batch(21, WAIT_S)] == list(range(21))
@@ -235,7 +237,7 @@ def test_a_consumer_waits_for_a_registry_and_takes_the_next_url(
         front.answer = second.answer = HANG_UP
         with logeion.connect(logeion_registry.bootstrap, schema_registry_url=f"{front.url}, {second.url}") as behind:
             consumer, closed = (behind.consume(topic, auto_offset_reset="earliest") for _ in range(2))
-            until(lambda: closed.poll(0.01) is None and len(second.asked) > 1, "a second round")
+            until(lambda: closed.poll(0.01) is None and len(second.asked) > 1, WAIT_S, "a second round")
             closed.close()
             second.answer = None
             assert consumer.poll(WAIT_S).value == Order(1)

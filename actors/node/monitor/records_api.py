@@ -84,7 +84,14 @@ class RecordsApi:
     async def _record(self, call: Call) -> object:
         query = call.query(RecordQuery)
         topic = topic_named(self._monitor.node_state.image, query.topic, query.partition)
-        wanted = Search(partition=query.partition, low=query.offset, high=query.offset + 1, limit=1, cut=WHOLE_BYTES, whole_bytes=self._whole_bytes)
+        wanted = Search(
+            partition=query.partition,
+            low=query.offset,
+            high=query.offset + 1,
+            limit=1,
+            cut=WHOLE_BYTES,
+            whole_bytes=self._whole_bytes,
+        )
         (result,) = (await self._search_all(topic, [wanted], None)).values()
         if isinstance(result, str):
             raise HttpError(503, result, "try again")
