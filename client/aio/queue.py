@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, Generic, TypeVar
 
@@ -11,6 +12,7 @@ from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
 
 from .. import clock
 from ..consumer.closing import Closing
+from ..errors import ClosedError
 from ..forks import closed_here
 from ..net.cluster import Cluster
 from ..producer.producer import Producer
@@ -18,6 +20,7 @@ from ..queues.jobs import Home, Job, Run
 from ..queues.locks import Lock
 from ..queues.member import log
 from ..queues.worker import Worker
+from ..registry.readers import Readers, SchemaNeededError
 from ..topics import DecodeError, Topic, dead_letter_headers
 from .clients import OpenClients
 from .subscriber import typed
@@ -51,6 +54,10 @@ class Queue(Generic[K, V]):
         self._topics: dict[str, Topic[K, V]] = {topic.name: topic for topic in typed(topics)}
         self._worker = Worker(cluster, group, list(self._topics), settings)
         self._home = Home(cluster, self._worker, asyncio.get_running_loop(), run)
+        self._readers = Readers(cluster)
+        self._reads = {name: self._readers.of(topic) for name, topic in self._topics.items()}
+        # The jobs whose schemas are being fetched keep their locks: each release would count as a failed delivery.
+        self._waiting: deque[Lock] = deque()
         self._dead_letters: Producer | None = None
         self._closing = Closing("queue")
         self._warned = False
@@ -78,13 +85,18 @@ class Queue(Generic[K, V]):
     async def poll(self, timeout: float | None = 0.0) -> Job[K, V] | None:
         """The next job; None after ``timeout`` seconds (None: no limit), or once the queue is stopped.
 
-        Raises KafkaError, DecodeError (the job is released), and ClosedError after ``close``.
+        Raises KafkaError, DecodeError (the job is released), RegistryError (the job is kept), and ClosedError after ``close``.
         """
         self._start()
         until = None if timeout is None else clock.now() + timeout
         while (lock := await self._take(until)) is not None:
             try:
                 job = await self._job(lock)
+            except SchemaNeededError as needed:
+                self._waiting.appendleft(lock)
+                if await self._fetch(needed, until):
+                    continue
+                return None
             except BaseException:
                 self._worker.end(lock, ACK_RELEASE)
                 raise
@@ -92,7 +104,25 @@ class Queue(Generic[K, V]):
                 return job
         return None
 
+    async def _fetch(self, needed: SchemaNeededError, until: float | None) -> bool:
+        """Whether the schema has come before ``until``, and before ``stop``."""
+        try:
+            return await self._readers.fetch(needed, None if until is None else until - clock.now())
+        except ClosedError:
+            if not self.stopped:
+                raise
+            return False
+
     async def _take(self, until: float | None) -> Lock | None:
+        while self._waiting and not self.stopped:
+            if (held := self._waiting.popleft()).error is None:
+                return held
+            self._worker.end(held, ACK_RELEASE)  # the lock is lost, so another worker may have the job
+        lock = await self._take_new(until)
+        self._readers.forget_unknown()
+        return lock
+
+    async def _take_new(self, until: float | None) -> Lock | None:
         machine, timer = self._worker.machine, None
         if not self._warned and machine.running >= machine.max_jobs:
             timer = clock.call_later(FULL_S, self._warn_if_full)
@@ -120,7 +150,7 @@ class Queue(Generic[K, V]):
         topic, raw = self._topics[lock.source.topic], lock.record
         assert raw is not None
         try:
-            return Job(self._home, lock, topic.read(lock.source.tp, raw))
+            return Job(self._home, lock, self._reads[topic.name](lock.source.tp, raw))
         except DecodeError as error:
             if topic.policy == "raise":
                 raise
@@ -142,6 +172,7 @@ class Queue(Generic[K, V]):
     def stop(self) -> None:
         """Ends the loops over this queue. Running jobs keep their locks, and can still be ended."""
         self._worker.stop()
+        self._readers.close()
 
     async def close(self) -> None:
         """Sends the outcomes of ended jobs, releases all other jobs, and leaves the group. Takes seconds at most."""

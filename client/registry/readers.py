@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -70,12 +69,15 @@ class Readers:
 
         return read
 
-    async def fetch(self, needed: SchemaNeededError, timeout_s: float | None = None) -> None:
-        """Gets the schema, or waits for it for ``timeout_s``. Raises RegistryError, ConfigError."""
+    async def fetch(self, needed: SchemaNeededError, timeout_s: float | None = None) -> bool:
+        """Gets the schema. Returns False if that takes longer than ``timeout_s``. Raises RegistryError, ConfigError."""
         if needed.wanted not in self._decoders and needed.wanted not in self._unknown:
-            with contextlib.suppress(TimeoutError):
+            try:
                 async with clock.timeout(timeout_s):
                     await self._errands.run(needed.wanted, partial(self._fetch, needed.wanted))
+            except TimeoutError:
+                return False
+        return True
 
     async def _fetch(self, wanted: Wanted, registry: Registry) -> None:
         from .api import NO_SCHEMA

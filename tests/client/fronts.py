@@ -1,9 +1,8 @@
-"""An HTTP server in front of a real schema registry, which fails or asks for a login when a test tells it to."""
+"""An HTTP server in front of a real schema registry, which fails when a test tells it to."""
 
 from __future__ import annotations
 
 import json
-import ssl
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -18,11 +17,9 @@ SILENT, HANG_UP = (0, b"silent"), (0, b"hang up")
 class Front(ThreadingHTTPServer):
     """``answer`` replaces the registry's answers. ``asked`` has the method, the path and the login of each request."""
 
-    def __init__(self, behind: str, tls: ssl.SSLContext | None) -> None:
+    def __init__(self, behind: str) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
-        if tls is not None:
-            self.socket = tls.wrap_socket(self.socket, server_side=True)
-        self.url = f"http{'s' * bool(tls)}://127.0.0.1:{self.server_port}"
+        self.url = f"http://127.0.0.1:{self.server_port}"
         self.behind = Rest(behind)
         self.answer: tuple[int, bytes] | None = None
         self.asked: list[tuple[str, str, str | None]] = []
@@ -56,8 +53,8 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def front_of(behind: str, tls: ssl.SSLContext | None = None) -> Iterator[Front]:
-    with Front(behind, tls) as front:
+def front_of(behind: str) -> Iterator[Front]:
+    with Front(behind) as front:
         serving = threading.Thread(target=front.serve_forever, args=(0.01,))
         serving.start()
         try:

@@ -10,6 +10,8 @@ import sys
 import uuid
 from base64 import b64encode
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -18,9 +20,11 @@ import pytest
 
 import logeion
 from logeion import Topic
+from logeion.certificates import Authority
 from logeion.client.registry import errands
 from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, prefix
-from logeion.testing.running import Registry
+from logeion.testing.running import Registry, Running
+from logeion.testing.secured import secured_broker
 from tests.client.fronts import HANG_UP, SILENT, Front, front_of
 from tests.harness.polling import until
 from tests.harness.protos import message_class
@@ -123,15 +127,12 @@ def test_protobuf_registers_its_imports_and_tells_messages_apart(client: logeion
         publish(client, Topic(name, value=type(value), codec="protobuf"), value)
     assert [raw[5:8] for raw in values(client, name, 3)] == [b"\4\2\2", b"\4\2\2", b"\0"]
     with client.consume(Topic(name, value=new, codec="protobuf"), auto_offset_reset="earliest") as consumer:
-        assert [consumer.poll(WAIT_S).value for _ in range(2)] == [new(price={"cents": 1}), value_of(new, 2, "a")]
+        assert consumer.poll(WAIT_S).value == new(price={"cents": 1})
+        assert consumer.poll(WAIT_S).value == new(price={"cents": 2}, note="a")
         with pytest.raises(logeion.DecodeError, match=r"holds shop\.Refund, not shop\.Order\.Line"):
             consumer.poll(WAIT_S)
     with pytest.raises(logeion.ConfigError, match="protoc"):
         Topic(name, value=Order, codec="protobuf")
-
-
-def value_of(kind: Any, cents: int, note: str) -> Any:
-    return kind(price={"cents": cents}, note=note)
 
 
 def test_a_writers_schema_may_refer_to_others(client: logeion.Client, logeion_registry: Registry, name: str) -> None:
@@ -243,6 +244,31 @@ def test_a_consumer_waits_for_a_registry_and_takes_the_next_url(
             assert consumer.poll(WAIT_S).value == Order(1)
 
 
+def test_a_queue_keeps_its_job_while_the_registry_fails(logeion_registry: Registry, front: Front, name: str) -> None:
+    topic = Topic(name, value=Later, codec="avro", on_decode_error="skip")
+    with logeion.connect(logeion_registry.bootstrap, schema_registry_url=front.url) as client:
+        publish(client, Topic(name, value=Order, codec="avro"), Order(1))
+        publish(client, name, prefix(2**31 - 1))
+        publish(client, topic, Later(2, "gift"), Later(3))
+        front.answer = (401, b"no")
+        with client.queue(topic, group=name) as queue:
+            for _ in range(7):  # more often than a job is delivered
+                with pytest.raises(logeion.RegistryError):
+                    queue.poll(WAIT_S)
+            front.answer = HANG_UP
+            assert queue.poll(0.05) is None
+            front.answer = None
+            for expected in (Later(1), Later(2, "gift")):
+                with queue.poll(WAIT_S) as job:
+                    assert (job.value, job.delivery_count) == (expected, 1)
+        front.answer, asked = SILENT, len(front.asked)
+        with client.queue(topic, group=name) as queue, ThreadPoolExecutor(1) as threads:
+            waiting = threads.submit(queue.poll, None)
+            until(lambda: len(front.asked) > asked, WAIT_S, "the queue's request")
+            queue.stop()
+            assert waiting.result(WAIT_S) is None
+
+
 def test_full_caches_forget_and_ask_again(
     logeion_registry: Registry, front: Front, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -285,6 +311,29 @@ def test_a_url_that_is_none_is_refused(logeion_registry: Registry, url: str) -> 
         with pytest.raises(logeion.ConfigError, match="http://HOST:PORT") as caught:
             publish(client, Topic("orders", value=Order, codec="avro"), Order(1))
     assert "s3cret" not in str(caught.value)
+
+
+def test_a_secured_cluster_gives_its_login_only_to_its_own_registry(name: str, tmp_path: Path) -> None:
+    topic = Topic(name, value=Order, codec="avro")
+    with secured_broker({"registry.port": "0"}) as broker:
+        with logeion.connect(**broker.admin) as client:
+            publish(client, topic, Order(1))
+        given = broker.admin | {"schema_registry_url": broker.registry_url}
+        other = Authority(tmp_path).cert_file
+        for settings, reason in (
+            (given, "basic_auth_user_info"),
+            (given | {"schema_registry_ssl_cafile": other}, "not trusted"),
+        ):
+            with logeion.connect(**settings) as client, pytest.raises(logeion.RegistryError, match=reason):
+                read(client, topic, 1)
+        with logeion.connect(**given, basic_auth_credentials_source="SASL_INHERIT") as client:
+            assert values(client, topic, 1) == [Order(1)]
+
+
+def test_brokers_without_a_registry_say_so(logeion_broker: Running) -> None:
+    with logeion.connect(logeion_broker.bootstrap) as client:
+        with pytest.raises(logeion.ConfigError, match="set schema_registry_url"):
+            publish(client, Topic("orders", value=Order, codec="avro"), Order(1))
 
 
 def test_a_program_without_schemas_loads_nothing_for_them() -> None:

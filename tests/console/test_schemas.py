@@ -1,0 +1,76 @@
+"""Subjects and decoded records in the console, in Chromium, against real nodes."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+
+import httpx
+import pytest
+from playwright.sync_api import Page, expect
+
+import logeion
+from logeion.schemas import parse
+from logeion.schemas.framing import VALUE_HEADER, prefix
+from logeion.testing.clusters import Cluster
+from tests.console.test_console import MARKUP, browser, click, page, row  # noqa: F401
+from tests.harness.browser import PHONE, address, running
+from tests.harness.polling import until
+from tests.harness.registry import Rest
+
+
+def schema(*more: dict[str, object]) -> str:
+    return json.dumps({"type": "record", "name": "Order", "fields": [{"name": "item", "type": "string"}, *more]})
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with running(tmp_path_factory.mktemp("schemas"), nodes=2, settings={"registry.port": "0"}) as cluster:
+        rest, encode = Rest(cluster.registry_url(1)), parse("AVRO", schema()).encode
+        first = rest.register("orders-value", schema())
+        rest.register("orders-value", schema({"name": "note", "type": "string", "default": MARKUP}))
+        rest.register("orders-value", schema({"name": "gift", "type": "boolean", "default": False}))
+        cluster.topic(2, name="orders")
+        with logeion.connect(cluster.bootstrap) as client, client.producer() as producer:
+            for partition in (0, 1):
+                for item in (MARKUP, "long" * 500):
+                    producer.send("orders", prefix(first["id"]) + encode({"item": item}), b"ada", partition=partition)
+            headers = [(VALUE_HEADER, prefix(first["guid"]))]
+            producer.send("orders", encode({"item": "by header"}), headers=headers, partition=0)
+            producer.send("orders", prefix(first["id"]) + b"\x7e", partition=0)
+            producer.send("orders", bytes(8), partition=0)
+        yield cluster
+
+
+def test_the_records_of_all_leaders_are_decoded(nodes: Cluster) -> None:
+    def listed() -> list[dict[str, object]]:
+        records = httpx.get(f"{address(nodes)}/api/records?topic=orders", trust_env=False, timeout=60).json()["records"]
+        records.sort(key=lambda record: (record["partition"], record["offset"]))
+        return [record["value"] for record in records] if len(records) == 7 else []
+
+    short, long, by_header, bad, plain, *others = until(listed, 60, "all records")
+    assert others == [short, long] and nodes.leader("orders", 0) != nodes.leader("orders", 1)
+    assert (json.loads(short["text"]), short["subject"], short["version"]) == ({"item": MARKUP}, "orders-value", 1)
+    assert (len(long["text"]), long["cut"], by_header["text"]) == (256, True, '{"item": "by header"}')
+    assert bad["hex"] and "field item" in bad["problem"]
+    assert plain == {"text": "00 00 00 00 00 00 00 00", "size": 8, "hex": True, "cut": False}
+
+
+def test_from_a_record_to_the_changes_of_its_schema(page: Page) -> None:  # noqa: F811
+    page.set_viewport_size(PHONE)
+    page.goto("/#/records?topic=orders")
+    expect(row(page, "not decoded")).to_be_visible()
+    row(page, "longlong").locator("button").click()
+    expect(page.locator("dialog pre").last).to_contain_text("long" * 500)
+    click(page, "orders-value version 1")
+    expect(page.locator("main")).to_contain_text("This is the first version.")
+    page.get_by_label("New version").select_option("3")
+    expect(page.locator(".lines .bad", has_text="onerror=alert(1)")).to_be_visible()
+    expect(page.locator(".lines .good")).to_contain_text(["gift"])
+    page.get_by_label("Old version").select_option("1")
+    expect(page.locator(".lines .bad")).to_have_count(0)
+    assert page.evaluate("document.documentElement.scrollWidth") <= PHONE["width"]
+    click(page, "Schemas")
+    expect(row(page, "orders-value")).to_contain_text("Avro")
+    page.goto("/#/subject?name=nothing")
+    expect(page.locator("#trouble")).to_contain_text("no subject 'nothing'")
