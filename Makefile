@@ -180,6 +180,7 @@ bench: tools ## every figure of docs/internals/performance.md (two hours, needs 
 	$(PY) -m bench.deciding
 	$(PY) -m bench.catchup
 	$(PY) -m bench.console
+	$(PY) -m bench.avro_codec
 
 .PHONY: wheel
 wheel: install ## build the wheel into dist/

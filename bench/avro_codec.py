@@ -126,7 +126,7 @@ def main() -> None:
     options = parser.parse_args()
     with logeion.testing.broker({"registry.port": "0"}) as broker:
         found = {
-            name: asyncio.run(measure(broker.bootstrap, broker.registry_url, sample, options.turns))
+            name: asyncio.run(measure(broker.bootstrap, broker.registry_url(), sample, options.turns))
             for name, sample in SAMPLES.items()
         }
     report.append("avro_codec", vars(options), found)

@@ -28,6 +28,7 @@ cluster/test_full_disk.py
 cluster/test_group_records.py
 console/test_console.py
 console/test_proxy.py
+console/test_schemas.py
 console/test_security_metrics.py::test_the_alerts_fire
 deploy/test_containers.py
 host/test_broken_ext4.py
@@ -56,6 +57,7 @@ cli/test_commands.py
 cli/test_group.py
 cli/test_publishing.py
 cli/test_queue.py
+cli/test_schema
 cli/test_transaction.py::test_a_transaction_that_its_coordinator
 client/test_backoff.py::test_a_program_that_lost
 client/test_examples.py
@@ -64,6 +66,7 @@ client/test_forks.py
 client/test_memory.py
 client/test_queue_faults.py
 client/test_queues.py
+client/test_registry.py::test_[!t]
 client/test_transaction_faults.py
 cluster/test_as_on_a_mac.py
 cluster/test_bad_input.py::test_a_connection_that_asks

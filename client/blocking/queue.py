@@ -54,7 +54,8 @@ class Queue(Generic[K, V]):
     def poll(self, timeout: float | None = 0.0) -> Job[K, V] | None:
         """The next job; None after ``timeout`` seconds (None: no limit), or once the queue is stopped.
 
-        Raises KafkaError, DecodeError (the job is released), RegistryError (the job is kept), and ClosedError after ``close``.
+        Raises KafkaError, DecodeError (the job is released), RegistryError (the job is kept), and ClosedError
+        after ``close``.
         """
         return self._background.run(self._core.poll(timeout))
 

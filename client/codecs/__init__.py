@@ -61,7 +61,7 @@ def schema_codec(kind: Any, codec: str) -> SchemaCodec:
     try:
         make = getattr(import_module(module, __package__), name)
     except ModuleNotFoundError as cause:
-        raise ConfigError(f"codec={codec!r} needs {cause.name}: pip install 'logeion[schemas]'") from cause
+        raise ConfigError(f"codec={codec!r} needs {cause.name}: pip install 'logeion[{codec}]'") from cause
     found: SchemaCodec = make(kind)
     found.allows_none = allows_none
     return found

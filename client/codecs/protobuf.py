@@ -9,12 +9,10 @@ from typing import Any
 from google.protobuf import descriptor_pb2, message
 
 from logeion.schemas.framing import Framed
+from logeion.schemas.protobuf.built_in import is_built_in
 from logeion.wire.errors import ConfigError
 
 from . import SchemaCodec, Source
-
-# Every registry knows these files without a reference.
-_BUILT_IN = ("google/protobuf/", "google/type/", "confluent/")
 
 
 class ProtobufCodec(SchemaCodec):
@@ -67,9 +65,7 @@ class ProtobufCodec(SchemaCodec):
 
 def _source(file: Any, known: dict[str, Source]) -> Source:
     if file.name not in known:
-        imports = [
-            (each.name, _source(each, known)) for each in file.dependencies if not each.name.startswith(_BUILT_IN)
-        ]
+        imports = [(each.name, _source(each, known)) for each in file.dependencies if not is_built_in(each.name)]
         known[file.name] = Source("PROTOBUF", b64encode(file.serialized_pb).decode(), tuple(imports))
     return known[file.name]
 

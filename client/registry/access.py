@@ -55,8 +55,8 @@ class Access:
         self._cluster = cluster
         self._settings = settings = cluster.settings
         given = settings.get("schema_registry_url") or ""
-        texts = given.split(",") if isinstance(given, str) else given
-        self._given = [_checked_url(text.strip()) for text in texts if text.strip()]
+        texts = given if isinstance(given, list | tuple) else str(given).split(",")
+        self._given = [_checked_url(str(text).strip()) for text in texts if str(text).strip()]
         self._tls: ssl.SSLContext | None = None
         if settings.get("basic_auth_user_info") and ":" not in settings["basic_auth_user_info"]:
             raise ConfigError("basic_auth_user_info must be USER:PASSWORD")

@@ -14,9 +14,9 @@ PAGE = Path(__file__).parents[2] / "docs/use/cli.md"
 ANSI = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 
 
-def examples() -> list[tuple[str, str]]:
+def examples(page: str) -> list[tuple[str, str]]:
     """(command, what it prints), in order."""
-    blocks = re.findall(r"^```console\n(.*?)^```", PAGE.read_text(encoding="utf-8"), re.DOTALL | re.MULTILINE)
+    blocks = re.findall(r"^```console\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
     return [
         (command, output)
         for block in blocks
@@ -30,30 +30,31 @@ def as_lines(text: str) -> list[str]:
     return [line.rstrip() for line in ANSI.sub("", text).splitlines() if line.strip()]
 
 
+def check_examples(found: list[tuple[str, str]], folder: Path, environment: dict[str, str]) -> None:
+    """Types each command in this folder. "…" in what a command should print stands for any text."""
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    environment = environment | {"PATH": path, "COLUMNS": "200", "NO_COLOR": "1"}
+    other = []
+    for command, expected in found:
+        session = Session(command=["bash", "-c", command], env=environment, cwd=folder)
+        try:
+            session.ends()
+            shown = as_lines(session.shown)
+        finally:
+            session.close()
+        wanted = [".*".join(map(re.escape, line.split("…"))) for line in as_lines(expected)]
+        if len(shown) != len(wanted) or not all(map(re.fullmatch, wanted, shown)):
+            other.append("\n".join(("$ " + command, *shown)))
+    assert not other, "the page says otherwise:\n" + "\n".join(other)
+
+
 def test_every_example_prints_what_the_page_says(tmp_path: Path) -> None:
-    found = examples()
+    found = examples(PAGE.read_text(encoding="utf-8"))
     assert len(found) >= 15
     work = tmp_path / "work"
     work.mkdir()
-    other = []
     with running_broker(tmp_path / "broker") as broker:
-        environment = {
-            "LOGEION_BOOTSTRAP": broker.bootstrap,
-            "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
-            "COLUMNS": "200",
-            "NO_COLOR": "1",
-        }
-        for command, expected in found:
-            session = Session(command=["bash", "-c", command], env=environment, cwd=work)
-            try:
-                session.ends()
-                shown = as_lines(session.shown)
-            finally:
-                session.close()
-            wanted = [".*".join(map(re.escape, line.split("…"))) for line in as_lines(expected)]
-            if len(shown) != len(wanted) or not all(map(re.fullmatch, wanted, shown)):
-                other.append("\n".join(("$ " + command, *shown)))
-    assert not other, "the page says otherwise:\n" + "\n".join(other)
+        check_examples(found, work, {"LOGEION_BOOTSTRAP": broker.bootstrap})
 
 
 def test_every_command_is_on_the_page() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import sys
 import uuid
@@ -64,6 +65,7 @@ def shell(
     monkeypatch: pytest.MonkeyPatch,
 ) -> Shell:
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "stdin", io.StringIO())
     monkeypatch.setenv("LOGEION_BOOTSTRAP", logeion_registry.bootstrap)
     monkeypatch.setenv("LOGEION_PROFILE", "")
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
@@ -153,7 +155,7 @@ def test_lines_go_through_a_schema_and_back(shell: Shell) -> None:
     Path("in").write_text(lines)
     shell.fails("produce NAME in --subject NAME", 3, "did you mean 'NAME-value'")
     shell.fails(
-        "produce NAME in -K | --subject NAME-value --key-subject NAME-key", 1, "line 4: field item", "2 records"
+        "produce NAME in -K | --subject NAME-value --key-subject NAME-key", 1, "line 4 of in: field item", "2 records"
     )
     assert shell.ok("consume NAME -f %k=%v;") == f"1={first};2=;"
     assert shell.ok("consume NAME -g NAME -n 1") == first + "\n"

@@ -318,7 +318,7 @@ def test_a_secured_cluster_gives_its_login_only_to_its_own_registry(name: str, t
     with secured_broker({"registry.port": "0"}) as broker:
         with logeion.connect(**broker.admin) as client:
             publish(client, topic, Order(1))
-        given = broker.admin | {"schema_registry_url": broker.registry_url}
+        given = broker.admin | {"schema_registry_url": broker.registry_url()}
         other = Authority(tmp_path).cert_file
         for settings, reason in (
             (given, "basic_auth_user_info"),
