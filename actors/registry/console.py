@@ -41,7 +41,7 @@ async def subject(store: Store, checkers: Checkers, question: m.ShowSubject) -> 
     against = question.against or max((number for number in numbers if number < version.number), default=0)
     old = store.version(name, against).content if against else None
     content = version.content
-    lines, difference = await checkers.run(Lay((content.type, content.text), old and (old.type, old.text)))
+    lines, difference = await checkers.run(Lay((content.type, content.text), (old.type, old.text) if old else None))
     return {
         "version": version.number,
         "against": against,

@@ -39,7 +39,8 @@ def difference(old: list[str], new: list[str]) -> list[str]:
 
     Each line begins with "-", "+" or a space. "@@" begins a place. A comma at the end of a line is no change.
     """
-    matcher = SequenceMatcher(None, *([line.removesuffix(",") for line in lines] for lines in (old, new)))
+    before, after = ([line.removesuffix(",") for line in lines] for lines in (old, new))
+    matcher = SequenceMatcher(None, before, after)
     shown = []
     for place in matcher.get_grouped_opcodes(CONTEXT):
         shown.append(f"@@ line {place[0][3] + 1} @@")

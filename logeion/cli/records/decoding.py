@@ -80,4 +80,4 @@ class Decoding:
         if not self._noted:
             self._noted = True
             reason = error.message if isinstance(error, RegistryError) else error
-            note(f"note: {what} is printed as it is, as is all that cannot be decoded: {reason}")
+            note(f"note: {what} cannot be decoded: {reason}; such parts are printed as they are")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -60,7 +61,7 @@ def _source_options(command: F) -> F:
     return click.argument("subject")(click.argument("source", metavar="FILE|MODULE:CLASS")(command))
 
 
-def _version_option(text: str) -> Any:
+def _version_option(text: str) -> Callable[[F], F]:
     return click.option("-v", "--version", type=click.IntRange(min=1), help=text)
 
 
@@ -73,7 +74,7 @@ def schema() -> None:
 @click.argument("pattern", default="*", metavar="[PATTERN]")
 @_shared_options
 def ls(pattern: str, output: str, bootstrap: str, timeout_s: float) -> None:
-    """List the subjects with their latest versions; with a PATTERN such as 'orders*', only some."""
+    """List the subjects with their latest versions. A PATTERN such as 'orders*' chooses some."""
     found = run_registry(bootstrap, timeout_s, lambda registry: _latest(registry, pattern))
     columns = ["subject", "type", "version", "id"]
     rows = [(stored.subject, stored.format, stored.version, stored.id) for stored in found]
@@ -208,9 +209,9 @@ def register(
     bootstrap: str,
     timeout_s: float,
 ) -> None:
-    """Register a file, or the schema of a Python class or Topic, as the next version of SUBJECT.
+    """Add a schema as the next version of SUBJECT.
 
-    A schema that the subject has already keeps its version.
+    The schema is a file, or that of a Python class or Topic. A schema that the subject has already keeps its version.
     """
     from logeion.cli.schemas.sources import source_of
 
@@ -243,9 +244,9 @@ def check(
     bootstrap: str,
     timeout_s: float,
 ) -> None:
-    """Say whether a file, or the schema of a Python class or Topic, can be registered under SUBJECT.
+    """Say whether SUBJECT would take a schema, and exit with 10 if not.
 
-    Nothing is changed. The exit code is 10 if the schema is not compatible.
+    The schema is a file, or that of a Python class or Topic. Nothing is changed.
     """
     from logeion.cli.schemas.sources import source_of
 

@@ -48,8 +48,9 @@ export function subjectPage(visit) {
       ["Version", (row) => row.version, "number"],
     ]);
     const type = TYPES[found.type] ?? found.type;
+    const level = found.level.replace("_", " ");
     return [
-      tiles(["Type", type], ["Compatibility", found.level], ["Version", found.version], ["Id", found.id]),
+      tiles(["Type", type], ["Compatibility", level], ["Version", found.version], ["Id", found.id]),
       found.versions.length > 1 && card("Changes", changes(found), chooser(found, show)),
       card(`Version ${found.version}`, block(found.lines, () => "")),
       found.references.length > 0 && card("References", references),
