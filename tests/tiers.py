@@ -84,7 +84,9 @@ cluster/test_many_partitions.py
 cluster/test_moves.py::test_a_leader_stays
 cluster/test_operations.py
 cluster/test_queue_actors.py
+cluster/test_queue_figures.py
 cluster/test_serve.py
+cluster/test_share_protocol.py::test_[!w]
 cluster/test_spares.py
 cluster/test_strays.py
 cluster/test_surroundings.py

@@ -24,6 +24,7 @@ from ..metadata.features import (
     supports,
 )
 from ..metadata.image import METADATA_VERSION, ConfigChanged, FeatureLevelSet, MetadataImage, MetadataRecord
+from ..rules.queues_topic import QUEUES_TOPIC
 from ..settings.resources import BROKER, FIRST_OF_BROKERS, GROUP, TABLES, TOPIC
 
 UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
@@ -109,7 +110,8 @@ def _check(image: MetadataImage, change: FeatureChange) -> None:
         raise errors.InvalidUpdateVersionError(f"{at}: going down to {wanted} must be asked for as such")
     if level > present and change.upgrade != UPGRADE:
         raise errors.InvalidUpdateVersionError(f"{at}: level {wanted} is no downgrade")
-    loses = name in (METADATA_VERSION, SECURITY) or (name in (TRANSACTION_VERSION, SHARE_VERSION) and not level)
+    has_records = name == TRANSACTION_VERSION or (name == SHARE_VERSION and image.topic(QUEUES_TOPIC) is not None)
+    loses = name in (METADATA_VERSION, SECURITY) or (has_records and not level)
     if loses and level < present and change.upgrade != UNSAFE_DOWNGRADE:
         raise errors.InvalidUpdateVersionError(
             f"{at}: what {wanted} does not know would be lost, so only an unsafe downgrade can do it"

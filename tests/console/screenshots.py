@@ -16,10 +16,11 @@ from playwright.sync_api import Page
 import logeion
 from logeion.testing.clusters import Cluster
 from tests.harness.browser import PHONE, address, chromium, running, token
+from tests.harness.share_member import busy_queue
 
 DESK = {"width": 1100, "height": 626}
 PLACES = ["topics", "topic?name=orders", "records?topic=orders&limit=9", "groups", "group?name=billing"]
-PLACES += ["transactions", "actors", "events", "chaos", ""]
+PLACES += ["queues", "queue?name=mail", "transactions", "actors", "events", "chaos", ""]
 
 
 def trade(bootstrap: str, done: threading.Event) -> None:
@@ -50,6 +51,8 @@ def photograph(page: Page, cluster: Cluster, out: Path) -> None:
     shoot("empty")
     for name, partitions in (("orders", 3), ("payments", 2), ("page-views", 6)):
         cluster.topic(partitions, name=name)
+    with busy_queue(cluster, "mail"):
+        shoot("working", "queue?name=mail")
     done = threading.Event()
     trader = threading.Thread(target=trade, args=(cluster.bootstrap, done))
     trader.start()

@@ -22,6 +22,7 @@ from tests.console import dashboards
 from tests.harness.browser import PHONE, address, chromium, running, token
 from tests.harness.group_offsets import commit
 from tests.harness.polling import until
+from tests.harness.share_member import busy_queue
 from tests.harness.tools import ROOT, require_tool
 
 expect.set_options(timeout=30_000)
@@ -88,6 +89,7 @@ def test_every_page_shows_the_cluster_and_fits_a_phone(page: Page) -> None:
         "records?topic=orders": "order 299.",
         "groups": "billing",
         "group?name=billing": "orders-0",
+        "queue?name=nothing": "There is no queue nothing.",
         "transactions": "Transactional ids",
         "actors": "gateway/3",
         "events?match=topic.": "topic orders is created",
@@ -192,6 +194,17 @@ def test_transactions_are_shown_with_what_they_hold_back(page: Page, nodes: Clus
     expect(row(page, MARKUP)).to_contain_text("CompleteAbort")
     page.goto(f"/#/records?topic={topic}")
     expect(page.locator("td.value")).to_contain_text(["aborts its", "aborteddropped", "commits its", "committedkept"])
+
+
+def test_a_queue_is_shown_with_its_counts(page: Page, nodes: Cluster) -> None:
+    with busy_queue(nodes, "mail"):
+        page.goto("/")
+        click(page, "Queues")
+        expect(row(page, "mail").locator("td.number")).to_have_text(["1", "4", "3", "2", "1"])
+        click(page, "mail")
+        expect(row(page, "mail-0").locator("td.number")).to_have_text(["5", "4", "3", "2", "1"])
+        page.set_viewport_size(PHONE)
+        assert page.evaluate("document.documentElement.scrollWidth") == PHONE["width"]
 
 
 def test_two_clicks_find_the_consumer_that_is_stuck(page: Page, nodes: Cluster) -> None:

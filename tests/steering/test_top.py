@@ -45,3 +45,17 @@ def test_a_group_is_stuck_if_it_has_lagged_for_long_without_a_commit():
     for second in range(16):
         text = shown(top, second, {}, [("hung", 4, 9), ("slow", second // 5, 9), ("woken", 4, int(second > 12))])
         assert re.findall(r"(\w+) .* stuck", text) == (["hung"] if second == 15 else [])
+
+
+def test_a_queue_is_marked_without_workers_and_when_its_dead_letters_are_held():
+    top, empty = Top(), {"rows": [], "total": 0, "at_ms": 0}
+    counts = {"topics": [], "waiting": 1, "locked": 0, "delayed": 0, "dead": 0}
+    for second in range(6):
+        figures = (("alone", 0, 0), ("held", 1, 3), ("passing", 1, second % 2))
+        rows = [{"name": name, "members": members, "archiving": held, **counts} for name, members, held in figures]
+        queues = {"rows": rows, "total": 3, "at_ms": second * 1000}
+        picture = top.picture(OVERVIEW, empty, empty, Tree(chaos=False, nodes=[], faults=[]), queues)
+        marked = re.findall(
+            r"(\w+) .* (no workers|dead letters held)", "\n".join(line.plain for line in picture(120, 20))
+        )
+        assert marked == [("alone", "no workers"), ("held", "dead letters held")][: 1 + (second == 5)]

@@ -32,7 +32,12 @@ def update(world: World, *changes: tuple[str, int] | tuple[str, int, int], valid
 
 
 def test_a_new_cluster_begins_at_the_newest_level_and_an_old_one_where_it_was() -> None:
-    assert World(0).image.features == {NAME: SUPPORTED[NAME][1], "transaction.version": 2, "journal.version": 1}
+    assert World(0).image.features == {
+        NAME: SUPPORTED[NAME][1],
+        "transaction.version": 2,
+        "journal.version": 1,
+        "share.version": 2,
+    }
     image = MetadataImage()
     image.apply(ClusterCreated(cluster_id="old"))
     assert image.features == {NAME: 1} and image.metadata_version == 1

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from typing import Any, cast
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
@@ -69,6 +69,7 @@ class GroupWorld(World):
     def __init__(self) -> None:
         super().__init__()
         self.groups: Any = Coordinators()
+        self.forget_progress = AsyncMock()
 
     def call(self, handler: Any, key: int, version: int, request: Any) -> Any:
         """Our codec's answer; kio has read it, too."""

@@ -1,0 +1,106 @@
+"""What operators see of a queue, and what a back-up keeps of it, with three real nodes."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import httpx
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+import logeion
+from logeion.cli.backups import archive
+from logeion.testing import broker
+from logeion.testing.clusters import Cluster
+from logeion.wire import apis
+from tests.harness.browser import address, running
+from tests.harness.in_process import run
+from tests.harness.polling import until
+from tests.harness.share_member import Member, busy_queue
+from tests.harness.wire_client import WITHIN_S, WireClient
+
+COUNTS = {"waiting": 4, "locked": 3, "delayed": 2, "dead": 1}
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with running(
+        tmp_path_factory.mktemp("figures"), settings={"groups.share_session_timeout_ms": "3600000"}
+    ) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def worker(nodes: Cluster) -> Iterator[Member]:
+    with busy_queue(nodes, "mail") as member:
+        yield member
+
+
+def test_every_node_shows_the_counts_in_its_api_its_metrics_and_top(nodes: Cluster, worker: Member) -> None:
+    for node in nodes.nodes:
+        with httpx.Client(base_url=address(nodes, node), trust_env=False, timeout=WITHIN_S) as http:
+            wanted = {"name": "mail", "members": 1, "topics": ["mail"], "archiving": 0, **COUNTS}
+            until(
+                lambda http=http, wanted=wanted: http.get("/api/queues").json()["rows"] == [wanted],
+                WITHIN_S,
+                "the counts",
+            )
+            (partition,) = http.get("/api/queue?name=mail").json()["rows"]
+            assert partition.items() >= {"partition": 0, "start": 5, **COUNTS}.items()
+            assert http.get("/api/queue?name=none").status_code == 404
+            assert http.get("/api/groups").json()["rows"] == [], "a queue is no consumer group"
+            families = text_string_to_metric_families(http.get("/metrics/cluster").text)
+            samples = {one.name: one.value for family in families for one in family.samples if one.labels.get("group")}
+        assert samples == {
+            "logeion_queue_members": 1,
+            "logeion_queue_waiting_records": 4,
+            "logeion_queue_locked_records": 3,
+            "logeion_queue_delayed_records": 2,
+            "logeion_queue_archiving_records": 0,
+            "logeion_queue_dead_records_total": 1,
+        }
+    shown = " ".join(run("top", "--once", "-i", "0.5s", "-b", nodes.bootstrap).split())
+    assert "QUEUE WORKERS WAITING LOCKED DELAYED DEAD mail 1 4 3 2 1" in shown
+
+
+def test_a_node_that_does_not_lead_names_the_leader(nodes: Cluster, worker: Member) -> None:
+    leader = nodes.leader("mail")
+    with Member(nodes.address(leader % 3 + 1), ("mail", worker.topic_id)) as stray:
+        stray.get()
+        answer = stray.get((0, 0, apis.ACK_ACCEPT))
+    (result,) = answer.responses[0].partitions
+    assert (result.error_code, result.acknowledge_error_code, result.current_leader.leader_id) == (6, 6, leader)
+    assert [endpoint.node_id for endpoint in answer.node_endpoints] == [leader]
+
+
+def test_a_restored_queue_goes_on_where_it_was_although_its_records_have_new_offsets(
+    nodes: Cluster, worker: Member, tmp_path: Path
+) -> None:
+    with logeion.connect(nodes.bootstrap) as client:
+        client.admin.delete_records("mail", 0, 3)
+    assert "1 queue" in run("backup", "create", tmp_path / "saved", "-b", nodes.bootstrap)
+    refused = run("backup", "restore", tmp_path / "saved", "mail=copy", "-b", nodes.bootstrap, code=1)
+    assert "the queue mail has workers" in refused
+    with broker() as target, logeion.connect(target.bootstrap) as client, WireClient(target.bootstrap) as wire:
+        assert "new offsets, 0 groups, 1 queue" in run(
+            "backup", "restore", tmp_path / "saved", "-r", 1, "-b", target.bootstrap
+        )
+        (backlog,) = client.admin.queue_backlog("mail").values()
+        assert (backlog.start_offset, backlog.waiting, backlog.locked, backlog.delayed, backlog.dead) == (2, 7, 0, 2, 1)
+        assert ("share.retry.delay.ms", "3600000") in [
+            (one.name, one.value) for one in client.admin.queue_configs("mail")
+        ]
+        topic_id = wire.ask(3, 12, apis.MetadataRequest([apis.MetadataRequestTopic(name="mail")])).topics[0].topic_id
+        with Member(target.bootstrap, ("mail", topic_id)) as again:
+            offsets = [offset for first, last, _ in again.take() for offset in range(first, last + 1)]
+        assert offsets == [2, 3, 4, 9, 10, 11, 12]
+
+
+def test_a_back_up_from_before_queues_still_opens(nodes: Cluster, worker: Member, tmp_path: Path) -> None:
+    run("backup", "create", tmp_path, "mail", "-b", nodes.bootstrap)
+    manifest = json.loads((tmp_path / archive.MANIFEST).read_text())
+    assert manifest["topics"][0].pop("queues")
+    archive.finish(tmp_path, manifest)
+    assert "queue" not in run("backup", "restore", tmp_path, "mail=older", "-b", nodes.bootstrap).split()
