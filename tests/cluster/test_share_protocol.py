@@ -116,6 +116,40 @@ def test_closing_and_disconnecting_release_at_once_but_leaving_does_not(wire: Wi
     assert offsets(wire, queue[0]) == {(queue[0], 0): (1, 0)}
 
 
+def test_ranges_shrink_towards_the_last_attempt(wire: WireClient, member: Members) -> None:
+    queue = new_queue(wire, [8])
+    worker, alone = member(queue), [(offset, offset, 5) for offset in range(8)]
+    for wanted in [(0, 7, 1), (0, 7, 2), (0, 7, 3), (0, 3, 4), *alone[:4], (4, 7, 4), *alone[4:]]:
+        assert worker.take() == [wanted] and worker.ack((*wanted[:2], RELEASE)) == 0
+    assert offsets(wire, queue[0]) == {(queue[0], 0): (8, 0)}
+
+
+def test_one_open_record_stops_the_partition_at_the_limit_of_locks(wire: WireClient, member: Members) -> None:
+    worker = member(new_queue(wire, [50] * 3, {"share.partition.max.record.locks": "100"}))
+    assert worker.take(most=100) == [(0, 99, 1)]
+    assert acquired(worker.get((1, 99, ACCEPT))) == {}
+    assert configure(wire, worker.group, {"share.overtake.enable": "true"}) == 0
+    assert worker.take() == [(100, 149, 1)], "a new setting reaches a Queue that had nothing left"
+
+
+@pytest.mark.parametrize(
+    ("level", "wanted"), [("read_uncommitted", [(0, 10, 1)]), ("read_committed", [(0, 2, 1), (5, 8, 1)])]
+)
+def test_markers_are_acquired_and_aborted_records_only_without_isolation(
+    broker: Broker, wire: WireClient, member: Members, level: str, wanted: list[tuple[int, int, int]]
+) -> None:
+    name, _ = queue = new_queue(wire, [], {"share.isolation.level": level})
+    with logeion.connect(broker.bootstrap) as client, client.producer(transactional_id=name) as producer:
+        for end in ("commit", "abort", "commit", "open"):
+            with contextlib.suppress(ZeroDivisionError), producer.transaction():
+                for sent in [producer.send(name, b"value") for _ in range(2)]:
+                    sent.result()
+                if end == "abort":
+                    raise ZeroDivisionError
+                if end == "open":
+                    assert member(queue).take() == wanted
+
+
 def test_a_member_that_has_reconnected_keeps_its_locks_when_the_old_connection_ends(
     wire: WireClient, member: Members
 ) -> None:
