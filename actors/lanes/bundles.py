@@ -7,7 +7,7 @@ from typing import Any, get_args
 
 from logeion.wire.buffers import Buffer, FileRange
 
-from ..messages import Bundle, FetchPart, ProducePart
+from ..messages import Bundle, FetchPart, ProducePart, QueuePart, encode
 from .frames import pack
 
 # The limits of one frame. The receiver handles all its parts in one turn of the event loop.
@@ -17,7 +17,9 @@ PART_MAX = 32 * 1024
 
 # The messages that may be parts. Between hosts no part is a request or an answer.
 BETWEEN_HOSTS: frozenset[type] = frozenset(get_args(FetchPart))
-WITHIN_HOST: frozenset[type] = BETWEEN_HOSTS | frozenset(get_args(ProducePart))
+# These may be large without a payload.
+_OF_QUEUES: frozenset[type] = frozenset(get_args(QueuePart))
+WITHIN_HOST: frozenset[type] = BETWEEN_HOSTS | frozenset(get_args(ProducePart)) | _OF_QUEUES
 
 
 class NextBundle:
@@ -30,7 +32,7 @@ class NextBundle:
         self.payload: bytearray = bytearray()
 
     def add(self, number: int, message: Any, payload: Sequence[Buffer]) -> bool:
-        """Take the message and a copy of its payload. False if the payload is large, or in a file."""
+        """Take the message and a copy of its payload. False if either is large, or the payload is in a file."""
         size = 0
         if payload:
             if len(payload) > 1:
@@ -39,6 +41,8 @@ class NextBundle:
             if (size := len(piece)) > PART_MAX or type(piece) is FileRange:
                 return False
             self.payload += piece  # type: ignore[arg-type]  # not a FileRange
+        elif type(message) in _OF_QUEUES and len(encode(message)) > PART_MAX:
+            return False
         self.parts.append((number, message, size))
         return True
 

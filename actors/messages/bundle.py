@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from .base import Message
 from .partition import Advanced, Append, Appended
+from .queues import Acknowledge, Acquire, Acquired, ProgressStored, StoreProgress
 from .replication import FetchPart
 
 # What a gateway and a leader say to each other for each batch. Older releases do not know these as parts, so they are
 # bundled only within a host.
 ProducePart = Append | Appended | Advanced
+# The same for each fetch of a share group.
+QueuePart = Acquire | Acquired | Acknowledge | StoreProgress | ProgressStored
 
 
 class Bundle(Message, frozen=True, kw_only=True, tag="SharedFetch"):
@@ -18,4 +21,4 @@ class Bundle(Message, frozen=True, kw_only=True, tag="SharedFetch"):
     halves exchanged: the lane is in the lower half.
     """
 
-    parts: list[tuple[int, FetchPart | ProducePart, int]]
+    parts: list[tuple[int, FetchPart | ProducePart | QueuePart, int]]

@@ -110,7 +110,7 @@ class ReturnUnsent(Message, frozen=True, kw_only=True):
 
 
 class Acknowledge(Message, frozen=True, kw_only=True):
-    """Gateway to Queue: apply all of these (first, last, types), or none. Done answers once the result is durable.
+    """Gateway to Queue: apply all of these (first, last, types), or none. The answer is ProgressStored.
 
     ``types`` has Kafka's numbers: one for the range, or one for each offset. Only with ``renews`` may it renew locks.
     """
@@ -240,13 +240,17 @@ class ProgressOpened(Message, frozen=True, kw_only=True):
 
 
 class StoreProgress(Message, frozen=True, kw_only=True):
-    """Queue to QueueStore: store the ``whole`` progress, or only its changed ranges. Done answers once that is durable.
+    """Queue to QueueStore: store the ``whole`` progress, or only its changed ranges. The answer is ProgressStored.
 
     Changes apply in their order. Records between the earlier end and the new one are available, unless they changed.
     """
 
     progress: Progress
     whole: bool = False
+
+
+class ProgressStored(Message, frozen=True, kw_only=True):
+    """QueueStore to Queue, and Queue to Gateway: the changes are durable."""
 
 
 class CountLocks(Message, frozen=True, kw_only=True):
@@ -277,6 +281,7 @@ AnyQueueMessage = (
     | OpenProgress
     | ProgressOpened
     | StoreProgress
+    | ProgressStored
     | CountLocks
     | LocksCounted
 )

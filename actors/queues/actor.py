@@ -69,6 +69,8 @@ class QueueShell(CompanionShell):
         self._storing: asyncio.Task[None] | None = None
         self._mailing: asyncio.Task[None] | None = None
         self._planned = self._watching = self._renewing = self._ending = False
+        # Whether the log's state was read in this turn of the loop.
+        self._looked = False
         self._alarm = Alarm(self.loop, self._on_alarm)
         self._used_at = self.loop.time()
         # The machine's clock begins at the time of day, and never jumps.
@@ -171,6 +173,7 @@ class QueueShell(CompanionShell):
     def _configure(self, configs: dict[str, str]) -> None:
         if configs != self._configs:
             self._configs, self._settings = configs, QueueSettings.of(configs)
+            self._looked = False
         if self.machine is not None:
             self.machine.settings = self._settings
         if self._storing is None:
@@ -195,7 +198,7 @@ class QueueShell(CompanionShell):
 
     def _confirm(self, lane: Lane, request: int, durable: bool) -> None:
         if durable:
-            lane.reply(request, m.Done())
+            lane.reply(request, m.ProgressStored())
         else:
             _refuse(lane, request, self._not_stored())
 
@@ -242,7 +245,8 @@ class QueueShell(CompanionShell):
     def _refreshed(self) -> QueueMachine | None:
         """The machine, after a look at the log's start and end."""
         machine = self.writer.machine
-        if machine is not None:
+        if machine is not None and not self._looked:
+            self._looked = True
             self._batches.refresh(read_committed=machine.settings.read_committed)
             machine.trim(self._batches.state.log_start)
         return machine
@@ -280,11 +284,12 @@ class QueueShell(CompanionShell):
 
     def _settle(self) -> None:
         """Do what the events of this turn have made due. All their changes are one write."""
-        self._planned = False
+        self._planned = self._looked = False
         if self._ending:
             return
         self._serve()
         machine = self._refreshed() if self._hungry else self.machine
+        self._looked = False
         self.writer.flush()
         if machine is None:
             return

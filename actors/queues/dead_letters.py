@@ -127,12 +127,13 @@ class DeadLetters:
         for done, (offset, run) in enumerate(wanted.items()):
             if offset >= self._batches.state.high_watermark:
                 raise OffsetNotAvailableError(f"the new leader's watermark has not reached offset {offset} yet")
-            if header is None or offset > header.last_offset:
+            reads = header is None or offset > header.last_offset
+            if reads:
                 data = await self._batches.read(offset)
                 header, records = read_header(data) if data else None, {}
                 if header is not None and copies and not header.is_control:
                     records = await self._records(data, header, wanted, config)
-            if not (done + 1) % STEP_LETTERS:
+            if reads or not done % STEP_LETTERS:
                 await asyncio.sleep(0)
             if header is not None and header.is_control and offset == header.base_offset:
                 continue

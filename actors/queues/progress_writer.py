@@ -139,7 +139,7 @@ class ProgressWriter:
 
     def _on_reply(self, store: LeaderLane, number: int, sent_at: float, reply: m.AnyMessage | LaneError) -> None:
         self._under_way -= 1
-        if not isinstance(reply, m.Done):
+        if not isinstance(reply, m.ProgressStored):
             self.obstacle = str(reply)
             store.lane.close("a write has failed")
             return

@@ -72,10 +72,11 @@ class StoreShell(StateLogShell):
     def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         """Take a request from a Queue, or from a gateway of any host."""
         assert lane.peer is not None
-        answer: Callable[[], object] = partial(lane.reply, request, m.Done())
+        answer: Callable[[], object]
         try:
             if type(message) is m.StoreProgress:
                 self.ledger.store(lane, lane.peer.node, message)
+                answer = partial(lane.reply, request, m.ProgressStored())
             elif type(message) is m.OpenProgress:
                 answer = partial(lane.reply, request, self.ledger.open(lane, lane.peer, message))
                 lane.on_closed = lambda closed, reason: self.ledger.lane_closed(closed)
@@ -83,10 +84,10 @@ class StoreShell(StateLogShell):
             elif type(message) is m.ResetQueues:
                 self.ledger.reset(message)
                 self._forget_deleted()
-                answer = partial(self.loop.call_later, LEASE_OVER_S, answer)
+                answer = partial(self.loop.call_later, LEASE_OVER_S, lane.reply, request, m.Done())
             elif type(message) is m.DeleteQueues:
                 self.ledger.delete(message)
-                answer = partial(self.loop.call_later, LEASE_OVER_S, answer)
+                answer = partial(self.loop.call_later, LEASE_OVER_S, lane.reply, request, m.Done())
             elif type(message) is m.DescribeQueues:
                 self._begin(self._describe(lane, request, message))
                 return

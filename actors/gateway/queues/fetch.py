@@ -84,7 +84,7 @@ class ShareCall:
         link.acknowledge(worker.session.member, ranges, renews, partial(self._on_acknowledged, key))
 
     def _on_acknowledged(self, key: Key, reply: m.AnyMessage | LaneError) -> None:
-        self._acknowledged[key] = None if type(reply) is m.Done else as_kafka(reply, QUEUE)
+        self._acknowledged[key] = None if type(reply) is m.ProgressStored else as_kafka(reply, QUEUE)
         self._unanswered -= 1
         if not self._unanswered:
             self.proceed()

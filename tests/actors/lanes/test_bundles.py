@@ -8,9 +8,9 @@ from unittest import mock
 
 import pytest
 
-from logeion.actors.lanes.bundles import BETWEEN_HOSTS, WITHIN_HOST
+from logeion.actors.lanes.bundles import BETWEEN_HOSTS, PART_MAX, WITHIN_HOST, NextBundle
 from logeion.actors.lanes.lane import Lane, LaneError, unpack
-from logeion.actors.messages import Append, Appended, Bundle, LogFetched, Message, encode
+from logeion.actors.messages import Acknowledge, Append, Appended, Bundle, LogFetched, Message, encode
 from tests.actors.lanes.lane_table_world import World, run, run_by, until
 
 ANSWER = LogFetched(epoch=1, log_start=0, high_watermark=0, end=1)
@@ -79,7 +79,16 @@ def test_a_bundle_for_another_host_is_what_older_releases_know_as_a_shared_fetch
         assert encode(sent) == encode(SharedFetch(parts=[(lane._number, ANSWER, 4) for lane in lanes]))
 
     run(tmp_path, body)
-    assert {kind.__name__ for kind in WITHIN_HOST - BETWEEN_HOSTS} == {"Append", "Appended", "Advanced"}
+    assert {kind.__name__ for kind in WITHIN_HOST - BETWEEN_HOSTS} == {
+        "Append",
+        "Appended",
+        "Advanced",
+        "Acquire",
+        "Acquired",
+        "Acknowledge",
+        "StoreProgress",
+        "ProgressStored",
+    }
 
 
 @run_by(run)
@@ -117,3 +126,8 @@ def test_parts_that_do_not_add_up_end_the_connection(tmp_path: Path, sizes: list
         assert heard == [[]]
 
     run(tmp_path, body)
+
+
+def test_a_large_acknowledgement_is_no_part_so_that_no_bundle_outgrows_a_frame() -> None:
+    small, large = (Acknowledge(member="a", ranges=[(1, size, bytes(size))]) for size in (500, PART_MAX))
+    assert [NextBundle().add(1, message, ()) for message in (small, large)] == [True, False]
