@@ -33,6 +33,8 @@ TOGETHER = 500
 NEAR_OFFSETS = 5000
 # Larger than any record that a broker takes by default: the broker decides what fits.
 REQUEST_BYTES_MAX = 16 * 2**20
+# More than the bytes that a batch adds to each part of a record.
+RECORD_OVERHEAD = 64
 
 
 class Redriven(msgspec.Struct, frozen=True):
@@ -140,7 +142,8 @@ class Redrive:
                 partition = letter.place.partition if not self._to and letter.place.partition < partitions else None
                 headers = [header for header in job.headers if header[0] != REDRIVE_HEADER]
                 headers.append((REDRIVE_HEADER, self._queue.encode()))
-                await producer.room(len(job.value or b""))
+                parts = [job.key, job.value, *(part for header in headers for part in header)]
+                await producer.room(sum(len(part or b"") + RECORD_OVERHEAD for part in parts))
                 deliveries.append(producer.send_nowait(topic, job.value, job.key, headers=headers, partition=partition))
         await asyncio.gather(*deliveries)
 

@@ -29,7 +29,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 # A loop that has waited this long for room may have forgotten to end its jobs.
-FULL_S = 30.0
+FULL_S = 10.0
 
 
 class Queue(Generic[K, V]):
@@ -137,13 +137,12 @@ class Queue(Generic[K, V]):
                 timer.cancel()
 
     def _warn_if_full(self) -> None:
-        machine = self._worker.machine
-        if machine.running >= machine.max_jobs:
+        if (lock := self._worker.machine.unattended()) is not None and not self._warned:
             self._warned = True
             log.warning(
-                "queue %r: the loop has waited %g s, because its max_jobs=%d jobs have not ended. "
+                "queue %r: the loop waits, because the worker has max_jobs=%d jobs that have not ended, such as %s. "
                 "End each job by `with job:`, accept(), release() or reject()",
-                *(self._group, FULL_S, machine.max_jobs),
+                *(self._group, self._worker.machine.max_jobs, lock),
             )
 
     async def _job(self, lock: Lock) -> Job[K, V] | None:

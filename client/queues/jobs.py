@@ -104,6 +104,7 @@ class Job(Generic[K, V]):
         return self._end(ACK_REJECT)
 
     def __enter__(self) -> Job[K, V]:
+        self._lock.entered = True
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
@@ -111,7 +112,7 @@ class Job(Generic[K, V]):
             self._end(ACK_ACCEPT if kind is None else ACK_RELEASE)
 
     async def __aenter__(self) -> Job[K, V]:
-        return self
+        return self.__enter__()
 
     async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
         self.__exit__(kind, error, traceback)

@@ -96,6 +96,12 @@ class WorkerMachine:
         else:
             self._fail(lock, outcome)
 
+    def unattended(self) -> Lock | None:
+        """A running job outside any ``with``, if the worker is full. The program may have forgotten to end that job."""
+        locks = (lock for session in self._sessions.values() for lock in session.locks.values())
+        found = (lock for lock in locks if lock.running_since is not None and not lock.entered)
+        return next(found, None) if self.running >= self.max_jobs else None
+
     def close(self) -> None:
         """From now on ``requests`` only sends the remaining acknowledgements, and closes the sessions."""
         self._closing = True

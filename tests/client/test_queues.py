@@ -220,6 +220,18 @@ def test_a_worker_waits_for_its_topic_and_says_so(client: logeion.Client, caplog
         assert next_job(queue).value == b"at last"
 
 
+def test_a_loop_that_never_ends_its_job_is_told_why_it_waits(
+    client: logeion.Client, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("logeion.client.aio.queue.FULL_S", 0.0)
+    name = jobs(client, [b"a", b"b", b"c"])
+    with client.queue(name, group=name) as queue:
+        with next_job(queue):
+            assert queue.poll(0.1) is None and "not ended" not in caplog.text
+        next_job(queue)
+        until(lambda: not queue.poll(0.1) and f"not ended, such as {name}[0] offset 1" in caplog.text, PATIENCE_S)
+
+
 def test_wrong_arguments_get_clear_errors(client: logeion.Client) -> None:
     name = jobs(client, [b"a"])
     with pytest.raises(logeion.ConfigError, match="max_jobs=0"):

@@ -239,6 +239,8 @@ def completions(line):
         ("consume orders -g 'my g", ["'my group'"]),
         ("chaos pause --for 5s 1 ", ["'my target'"]),
         ("cluster unregister ", ["'my node'"]),
+        ("queue redrive ", ["'my queue'"]),
+        ("queue redrive mail --to ", ["'my topic'"]),
         ("topic grow orders ", []),
     ],
 )

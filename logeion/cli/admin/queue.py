@@ -42,9 +42,9 @@ def queue() -> None:
 
 
 def _totals(backlogs: Collection[Backlog]) -> dict[str, int | None]:
-    """The sum of each figure; None if no partition has the figure."""
-    known = {name: [one for row in backlogs if (one := getattr(row, name)) is not None] for name in FIGURES}
-    return {name: sum(figures) if figures else None for name, figures in known.items()}
+    """The sum of each figure over the partitions that the queue has begun; None if one of them lacks the figure."""
+    columns = {name: [getattr(row, name) for row in backlogs if row.start_offset is not None] for name in FIGURES}
+    return {name: sum(column) if column and None not in column else None for name, column in columns.items()}
 
 
 async def _existing(admin: Admin, name: str) -> GroupInfo:
@@ -226,7 +226,7 @@ def delete(
         await _existing(Admin(cluster), name)
         await Admin(cluster).delete_queue(name, topics=topics or None)
 
-    delete_each(names, delete_one, output, bootstrap, timeout_s)
+    delete_each(names, delete_one, output, bootstrap, timeout_s, f"the progress{where} of " if topics else "")
 
 
 @queue.command()
@@ -269,6 +269,8 @@ def redrive(
         result = run_admin(bootstrap, timeout_s, lambda admin: admin.redrive_queue(name, to=topic, limit=planned))
     if output == "json":
         print_json({"queue": name, "done": yes, "sent": result.sent, "empty": result.empty})
+    elif yes and result.sent:
+        say(f"sent {count(sum(result.sent.values()), 'job')}")
     if result.empty:
         raise CliError(
             f"{count(result.empty, 'dead letter')} cannot be sent: no copy of the job, and the original is gone",

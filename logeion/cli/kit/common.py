@@ -205,8 +205,12 @@ def delete_each(
     output: str,
     bootstrap: str,
     timeout_s: float,
+    part: str = "",
 ) -> None:
-    """Deletes the names one after the other and prints the result of each. Raises the last error as a CliError."""
+    """Deletes the names one after the other and prints the result of each. Raises the last error as a CliError.
+
+    ``part`` stands before each printed name, if only a part is deleted.
+    """
 
     async def work(cluster: Cluster) -> dict[str, CliError | None]:
         from logeion.errors import KafkaError
@@ -221,7 +225,7 @@ def delete_each(
             except CliError as error:
                 results[name] = error
             if output != "json" and results[name] is None:
-                say(f"deleted {name}")
+                say(f"deleted {part}{name}")
         return results
 
     results = run_client(bootstrap, timeout_s, work)
