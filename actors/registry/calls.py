@@ -14,7 +14,7 @@ import msgspec
 
 from logeion.schemas import FORMATS, SchemaError
 from logeion.schemas.errors import shortened
-from logeion.schemas.limits import REFERENCES_MAX, SCHEMA_BYTES_MAX, check_size
+from logeion.schemas.limits import REFERENCES_MAX, check_size, is_deeper
 from logeion.wire.acls import Operation
 
 from ..gateway.core.rights import CLUSTER, DESCRIBE, EVERYTHING, TOPIC, Rights
@@ -25,8 +25,8 @@ from .store import CONTEXT, LATEST
 T = TypeVar("T")
 
 NAME_MAX = 1_000
-# The bytes of a schema's metadata and rules.
-EXTRAS_MAX = 65_536
+# The bytes and the depth of a schema's metadata and rules. Deeper JSON might be written, and then not be read back.
+EXTRAS_MAX, EXTRAS_DEPTH_MAX = 65_536, 20
 DEFAULT_CONTEXT = ":.:"
 
 
@@ -98,10 +98,11 @@ class Call:
         fields = self.json(SchemaFields, Code.BAD_SCHEMA)
         try:
             check_size(fields.schema)
-            content = fields.content()
-        except (SchemaError, RecursionError):
-            message = f"a schema may have {SCHEMA_BYTES_MAX:,} bytes; move parts of it into schemas that it refers to"
-            raise RegistryError(Code.TOO_LARGE, message) from None
+        except SchemaError as error:
+            raise RegistryError(Code.TOO_LARGE, str(error)) from None
+        if is_deeper([fields.metadata, fields.rule_set], EXTRAS_DEPTH_MAX + 1):
+            raise RegistryError(Code.TOO_LARGE, f"metadata and rules may be nested {EXTRAS_DEPTH_MAX} levels deep")
+        content = fields.content()
         if content.type not in FORMATS:
             message = f"'{shortened(content.type)}' is no schemaType: use one of {', '.join(FORMATS)}"
             raise RegistryError(Code.BAD_SCHEMA, message)

@@ -51,11 +51,11 @@ class Registry:
         content = _resolved(store, content)
         if (exact := store.find(subject, content, deleted=deleted)) is not None:
             return exact
-        deadline, wanted, normalize = Deadline(CHECKS_S), None, _normalizes(store, subject, normalize)
-        for version in sorted(versions, key=lambda version: (version.deleted, -version.number)):
-            if _beside_text(version.content) != _beside_text(content):
-                continue
-            wanted = wanted or await self._fingerprint(store, content, _digest(store.sources(content)))
+        deadline, normalize, rest = Deadline(CHECKS_S), _normalizes(store, subject, normalize), _beside_text(content)
+        alike = [version for version in reversed(versions) if _beside_text(version.content) == rest]
+        wanted = await self._fingerprint(store, content, _digest(store.sources(content))) if alike else (b"", b"")
+        # A version that this registry has printed is found first, and without a checker for the other versions.
+        for version in sorted(alike, key=lambda one: (one.deleted, _digest(one.content.text) not in wanted)):
             _check_time(deadline)
             try:
                 theirs = await self._fingerprint(store, version.content, (version.id, version.guid))

@@ -29,8 +29,8 @@ T = TypeVar("T")
 
 # How long a request waits for a writer. A failover takes a second or two.
 WRITER_S = 10.0
-# How long a read waits for the writer before the copy answers: at first, and after the writer was missed once.
-FRESH_S, MISSED_S = 3.0, 0.1
+# How long a read waits for the writer before the copy answers.
+FRESH_S = 3.0
 # The pauses between two sessions.
 AGAIN_S, AGAIN_MAX_S = 0.02, 0.5
 CONFIGS: dict[str, str | None] = {
@@ -54,6 +54,8 @@ class Replica:
         # The session of ``_route``, once it has loaded the log.
         self._session: Session | None = None
         self._trouble = f"{SCHEMAS_TOPIC} is being read"
+        # Once a read has missed the writer, this task waits for the writer in place of the later reads.
+        self._search: asyncio.Task[None] | None = None
         self._missed = False
 
     # Sessions
@@ -153,15 +155,28 @@ class Replica:
         Without a writer the copy answers, unless the look-up raises ``RegistryError``: only the writer can confirm that
         something does not exist.
         """
-        try:
-            await self.refresh(MISSED_S if self._missed else FRESH_S)
-        except RegistryError:
-            self._missed = True
+        if not await self._is_fresh():
             if self._is_whole:
                 with contextlib.suppress(RegistryError):
                     return await look_up(self.store)
             await self.refresh()
         return await look_up(self.store)
+
+    async def _is_fresh(self) -> bool:
+        if not self._missed:
+            with contextlib.suppress(RegistryError):
+                await self.refresh(FRESH_S)
+                return True
+        self._missed = True
+        if self._search is None or self._search.done():
+            self._search = self._cluster.loop.create_task(self._find_writer())
+            self._search.add_done_callback(raise_errors)
+        return False
+
+    async def _find_writer(self) -> None:
+        while self._missed:
+            with contextlib.suppress(RegistryError):
+                await self.refresh()
 
     # Writing
 
@@ -179,6 +194,8 @@ class Replica:
                 await self._pause(deadline, error.reason)
                 continue
             if not reply.error_code:
+                # The client's next read must show this change.
+                self._missed = False
                 return msgspec.json.decode(reply.result)
             again = reply.error_code == Code.NO_WRITER or (reply.error_code == Code.TIMED_OUT and change.repeatable)
             if not again or deadline.left < AGAIN_S:

@@ -10,12 +10,12 @@ from urllib.parse import parse_qsl
 
 import msgspec
 
-from logeion.addresses import canonical, is_loopback
+from logeion.addresses import is_loopback
 from logeion.console.access import Guard, Need, host_in
 from logeion.schemas.limits import SCHEMA_BYTES_MAX
 
 from ..node.http.connections import HttpConnection
-from ..settings.config import Config, parse_address
+from ..settings.config import Config
 from .calls import Call
 from .errors import Code, RegistryError
 from .logins import Logins
@@ -49,8 +49,8 @@ class Rest:
         self._registry, self._logins = registry, logins
         # A page in a browser on this host could reach a registry without logins, under the page's own DNS name.
         local = all(map(is_loopback, config.registry_bind())) and not config.registry_needs_login()
-        own = canonical(parse_address(config.registry_url().partition("//")[2], 0)[0])
-        self._guard = Guard(hosts=frozenset([own, *map(host_in, config.http.hosts)])) if local else None
+        advertised = [section.advertise for section in (*config.listeners.all(), config.registry)]
+        self._guard = Guard(hosts=frozenset(map(host_in, filter(None, advertised + config.http.hosts)))) if local else None
 
     async def __call__(self, scope: Event, receive: Receive, send: Send) -> None:
         headers = [(b"content-type", CONTENT_TYPE), (b"x-content-type-options", b"nosniff")]

@@ -195,6 +195,8 @@ class Writer(Session):
                 records, result = decide(self.store, _change.decode(change), self.cluster.config.registry.max_size)
                 if records and not await self.reach(await self._append(records), ANSWER_S):
                     raise LaneTimeout("the records cannot be read back")
+            except msgspec.DecodeError as error:
+                raise not_done(f"the writer's release does not know this change: {error}") from error
             except RegistryError as error:
                 return m.SchemasChanged(end=self.offset, error_code=error.code.value, reason=str(error))
             except LaneError as error:

@@ -184,6 +184,7 @@ def test_a_long_list_arrives_whole(rest: Rest, subject: str) -> None:
         ("POST", "/subjects/none/versions", {"schema": "[" * 5000 + "]" * 5000}, 42209),
         ("POST", "/subjects/none/versions", {"schema": " " * (2**20 + 1)}, 42209),
         ("POST", "/subjects/none/versions", b" " * (BODY_MAX + 1), 42209),
+        ("POST", "/subjects/none/versions", b'{"schema": "", "metadata": {"a": %s}}' % (b"[" * 20 + b"]" * 20), 42209),
         ("POST", "/subjects/a%0Ab/versions", {"schema": '"int"'}, 42208),
         ("POST", "/subjects/:.other:a/versions", {"schema": '"int"'}, 42208),
         ("PUT", "/config", {"compatibility": "SIDEWAYS"}, 42203),
