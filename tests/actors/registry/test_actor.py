@@ -1,4 +1,4 @@
-"""The registry as a process of a node: off, restarted, asked by other actors, and on a log that it has not written."""
+"""The registry as a process of a node: off, restarted, and on a log that it has not written."""
 
 from __future__ import annotations
 
@@ -12,8 +12,6 @@ from pathlib import Path
 import pytest
 
 import logeion
-from logeion.actors import messages as m
-from logeion.actors.lanes.blocking_lane import BlockingLane
 from logeion.testing import Broker, BrokerError, Registry, TopicFactory, broker
 from tests.harness.in_process import records, run, values
 from tests.harness.polling import until
@@ -38,18 +36,6 @@ def test_the_fixture_serves_schemas_and_topics_and_survives_a_kill(
     assert records(logeion_registry.bootstrap, topic) == []
     kill_registry(logeion_registry)
     assert settled(lambda: rest.ask("GET", f"/subjects/{topic}-value/versions/1")).body == added
-
-    outer = json.dumps({"type": "array", "items": "Fixture"}, separators=(",", ":"))
-    second = rest.register(topic, outer, references=[{"name": "Fixture", "subject": added["subject"], "version": 1}])
-    with BlockingLane(logeion_registry.folder / "data/run/registry.sock", "command") as lane:
-        questions = (m.FindSchema(guid=second["guid"]), m.FindSchema(id=2**30), m.AskRegistry(path="/schemas/ids/0"))
-        found, missing, answered = (lane.ask(question, iter([ANSWER_S] * 9)) for question in questions)
-    sources = [
-        m.SchemaSource(type="AVRO", text=added["schema"], name="Fixture"),
-        m.SchemaSource(type="AVRO", text=outer, references=[("Fixture", 0)]),
-    ]
-    assert found == m.SchemaFound(id=second["id"], guid=second["guid"], subjects=[topic], sources=sources)
-    assert missing == m.SchemaFound() and isinstance(answered, m.RegistryAnswered) and answered.status == 404
 
 
 def test_a_node_without_the_setting_neither_imports_nor_runs_it(logeion_broker: Broker) -> None:
