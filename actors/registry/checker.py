@@ -30,7 +30,7 @@ def frame(item: object) -> bytes:
 def serve(title: str) -> None:
     host.set_title(title)
     os.nice(NICE)
-    # macOS does not always take this limit.
+    # A lower limit may be in force already.
     with contextlib.suppress(ValueError, OSError):
         resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES, MEMORY_BYTES))
     jobs, results = sys.stdin.buffer, sys.stdout.buffer

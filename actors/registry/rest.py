@@ -50,7 +50,9 @@ class Rest:
         # A page in a browser on this host could reach a registry without logins, under the page's own DNS name.
         local = all(map(is_loopback, config.registry_bind())) and not config.registry_needs_login()
         advertised = [section.advertise for section in (*config.listeners.all(), config.registry)]
-        self._guard = Guard(hosts=frozenset(map(host_in, filter(None, advertised + config.http.hosts)))) if local else None
+        self._guard = (
+            Guard(hosts=frozenset(map(host_in, filter(None, advertised + config.http.hosts)))) if local else None
+        )
 
     async def __call__(self, scope: Event, receive: Receive, send: Send) -> None:
         headers = [(b"content-type", CONTENT_TYPE), (b"x-content-type-options", b"nosniff")]

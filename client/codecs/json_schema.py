@@ -77,4 +77,6 @@ def _for_registry(schema: dict[str, Any]) -> dict[str, Any]:
         schema |= definitions[name]
         if json.dumps(reference) not in json.dumps(definitions):
             del definitions[name]
-    return {"$schema": DIALECT, **schema, **({"$defs": definitions} if definitions else {})}
+    schema |= {"$defs": definitions} if definitions else {}
+    # kafkajs's registry client refuses this dialect. Only a tuple needs it: all else means the same in draft 7.
+    return {"$schema": DIALECT, **schema} if '"prefixItems"' in json.dumps(schema) else schema
