@@ -11,7 +11,7 @@ const HELD_MS = 5_000;
 
 const noted = (queue, figure, at) => series(`${figure} ${queue.name}`).add(at, queue[figure]);
 const holdsLetters = (queue, at) => noted(queue, "archiving", at).heldFor((value) => value > 0) >= HELD_MS;
-const incomplete = (answer) => !answer.complete && notice("warn", "Figures are missing, because a node does not answer.");
+const incomplete = (answer) => !answer.complete && notice("warn", "Figures are missing: a node does not answer.");
 
 const COUNTS = [
   ["Waiting", (row) => h("b", count(row.waiting)), "number"],
@@ -56,6 +56,7 @@ export function queuePage(visit) {
   async function draw() {
     const queue = await get("queue", { name, ...listing(visit) });
     const lines = ["waiting", "locked", "delayed"].map((figure) => [figure, noted(queue, figure, queue.at_ms)]);
+    const partitions = queue.total ? [partitionTable(queue), pager(visit, queue)] : empty("No worker has fetched yet.");
     return [
       incomplete(queue),
       holdsLetters(queue, queue.at_ms) && notice("bad",
@@ -67,10 +68,9 @@ export function queuePage(visit) {
         ["Locked", count(queue.locked)],
         ["Delayed", count(queue.delayed)],
         ["Dead", count(queue.dead)],
-        ["Workers", count(queue.members)],
       ),
       chart("Records", lines),
-      card("Partitions", queue.total ? [partitionTable(queue), pager(visit, queue)] : empty("No worker has fetched yet.")),
+      card("Partitions", partitions, h("span.muted", `Workers: ${count(queue.members)}`)),
     ];
   }
   return { title: name, trail: [["Queues", "queues"]], draw };
