@@ -9,9 +9,10 @@ from __future__ import annotations
 import asyncio
 from array import array
 from functools import partial
+from operator import attrgetter
 from typing import NamedTuple
 
-from logeion.log.view import ByteRange, LogView
+from logeion.log.view import ByteRange
 from logeion.wire import apis, errors
 from logeion.wire.buffers import Buffer, FileRange
 from logeion.wire.errors import KafkaError
@@ -40,6 +41,8 @@ Ranges = list[tuple[int, int, bytes]]
 GRANTS_MAX = 32
 # The most ranges and types in the acknowledgements of one request.
 RANGES_MAX, TYPES_MAX = 25_000, 1_000_000
+
+_SIZE = attrgetter("size")
 
 # Java's share consumer ends at any other error of a fetched partition.
 _UNDERSTOOD = (
@@ -155,14 +158,11 @@ class FetchCall(ShareCall):
             return
         if self._beds:
             self._get_up()
-        if self._wants_records() and self._seek():
+        has_room = self._records_left > 0 and self._bytes_left > 0 and len(self._grants) < GRANTS_MAX
+        if has_room and self._cluster.loop.time() < self._give_up_at and self._seek():
             return
         if not self._unanswered:
             self._answer()
-
-    def _wants_records(self) -> bool:
-        room = self._records_left > 0 and self._bytes_left > 0 and len(self._grants) < GRANTS_MAX
-        return room and self._cluster.loop.time() < self._give_up_at
 
     def _seek(self) -> bool:
         """Whether this fetch has asked a Queue, or waits for one."""
@@ -229,36 +229,41 @@ class FetchCall(ShareCall):
     def _acquire(self, link: QueueLink) -> None:
         assert link.lane is not None
         self._busy = True
-        on_reply = partial(self._on_acquired, link.key, link.lane)
+        on_reply = partial(self._on_acquired, link, link.lane)
         link.acquire(self._worker.session.member, self._records_left, self._bytes_left, self._exact, on_reply)
 
-    def _on_acquired(self, key: Key, lane: Lane, reply: m.AnyMessage | LaneError) -> None:
+    def _on_acquired(self, link: QueueLink, lane: Lane, reply: m.AnyMessage | LaneError) -> None:
         self._busy = False
         if type(reply) is m.Acquired:
-            if reply.ranges and not self._take(key, lane, reply):
+            if reply.ranges and not self._take(link, lane, reply):
                 self._give_back(lane, reply.ranges)
         elif not isinstance(reply, LaneClosed):
-            self._failures[key] = as_kafka(reply, QUEUE)
+            self._failures[link.key] = as_kafka(reply, QUEUE)
         self.proceed()
 
-    def _take(self, key: Key, lane: Lane, acquired: m.Acquired) -> bool:
+    def _take(self, link: QueueLink, lane: Lane, acquired: m.Acquired) -> bool:
         """Whether these records go into the response."""
-        topic, served = self._cluster.image.topics.get(key[0]), self._worker.served
-        size = sum(span.size for span in acquired.spans)
-        if self._exchange.closed or topic is None or key not in served:
+        key, served, size = link.key, self._worker.served, sum(map(_SIZE, acquired.spans))
+        if self._exchange.closed or key not in served:
             return False
         if self._grants and size > self._bytes_left:
             self._bytes_left = 0
             return False
-        try:
-            records = self._records(self._partitions.link(topic, key[1]).source.view, acquired.spans)
-        except (errors.StorageError, OSError) as error:
-            self._failures[key] = errors.KafkaStorageError(str(error))
-            return False
-        if records is None:
-            return False
+        if link.recent is not None and link.recent[0] == acquired.spans:
+            records = link.recent[1]
+        else:
+            try:
+                records = self._read(key, acquired.spans)
+            except (errors.StorageError, OSError) as error:
+                self._failures[key] = errors.KafkaStorageError(str(error))
+                return False
+            if not records:
+                return False
+            if size <= BATCH_MAX and not self._slices:
+                link.recent = acquired.spans, records
         self._grants[key] = Grant(lane, acquired.ranges, records)
-        self._records_left -= sum(last - first + 1 for first, last, _ in acquired.ranges)
+        for first, last, _ in acquired.ranges:
+            self._records_left -= last - first + 1
         self._bytes_left -= size
         # The other partitions come first in the member's next fetch.
         served[key] = served.pop(key)
@@ -267,13 +272,17 @@ class FetchCall(ShareCall):
         traffic.bytes_out += size
         return True
 
-    def _records(self, view: LogView, spans: list[m.FileSpan]) -> list[Buffer] | None:
-        """The bytes of these spans; None if a file was replaced."""
+    def _read(self, key: Key, spans: list[m.FileSpan]) -> list[Buffer]:
+        """The bytes of these spans; none if a file was replaced, or the topic deleted."""
+        topic = self._cluster.image.topics.get(key[0])
+        if topic is None:
+            return []
+        view = self._partitions.link(topic, key[1]).source.view
         records: list[Buffer] = []
         for span in spans:
             piece = view.span(span.segment, span.identity, span.position, span.size, span.first_offset)
             if piece is None:
-                return None
+                return []
             if piece.size > BATCH_MAX or not self._cluster.system.files.is_cached(piece.fd, piece.position, piece.size):
                 self._slices.append(piece)
                 records.append(FileRange(piece.fd, piece.position, piece.size))
@@ -344,10 +353,9 @@ def _acknowledgements(request: Request) -> dict[Key, Ranges]:
     found: dict[Key, Ranges] = {}
     for topic in request.topics:
         for partition in topic.partitions:
-            found.setdefault((topic.topic_id, partition.partition_index), []).extend(
-                (batch.first_offset, batch.last_offset, array("b", batch.acknowledge_types).tobytes())
-                for batch in partition.acknowledgement_batches
-            )
+            ranges = found.setdefault((topic.topic_id, partition.partition_index), [])
+            for batch in partition.acknowledgement_batches:
+                ranges.append((batch.first_offset, batch.last_offset, array("b", batch.acknowledge_types).tobytes()))
     return found
 
 

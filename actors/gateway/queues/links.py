@@ -9,9 +9,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from functools import cached_property, partial
+from functools import cached_property
 from typing import Protocol
 
+from logeion.wire.buffers import Buffer
 from logeion.wire.errors import KafkaError
 
 from ... import messages as m
@@ -61,7 +62,10 @@ class QueueLink:
         self.users: int = 0
         # Why Node does not start the Queue.
         self.refusal: str = ""
+        # The small batches that were read last. Members that take single records get the same batch again and again.
+        self.recent: tuple[list[m.FileSpan], list[Buffer]] | None = None
         self._links = links
+        self._suspicion = links.cluster.suspicion
         self._configs: dict[str, str] = {}
         self._dialling = False
 
@@ -84,7 +88,7 @@ class QueueLink:
 
     def lost(self, failure: LaneError | None = None) -> None:
         """The lane has closed, or its dial has failed."""
-        self.lane, self._dialling = None, False
+        self.lane, self.recent, self._dialling = None, None, False
         for waiter in list(self.waiters):
             waiter.disturb(self, failure)
 
@@ -100,18 +104,24 @@ class QueueLink:
 
     def acquire(self, member: str, max_records: int, max_bytes: int, exact: bool, on_reply: OnReply) -> None:
         """Ask for records. The lane must be open."""
+        lane = self.lane
+        assert lane is not None
 
         def answered(reply: m.AnyMessage | LaneError) -> None:
+            self._suspicion.end(watch)
+            if type(reply) is LaneTimeout:
+                # The late answer may have locks that no member knows of. They end with the lane.
+                lane.close("the queue did not answer in time")
             self.dry = type(reply) is m.Acquired and not reply.more
             on_reply(reply)
             if self.waiters and not self.dry:
                 self._wake(WOKEN_BY_MORE)
 
-        assert self.lane is not None
+        watch = self._suspicion.begin(lane, _PROBE)
         message = m.Acquire(
             member=member, max_records=max_records, max_bytes=max_bytes, exact=exact, configs=self._configs
         )
-        self._call(message, answered, self.lane)
+        lane.call(message, on_reply=answered, timeout_s=ANSWER_S)
 
     def acknowledge(self, member: str, ranges: list[tuple[int, int, bytes]], renews: bool, on_reply: OnReply) -> None:
         """Send acknowledgements, after a dial if need be."""
@@ -122,16 +132,10 @@ class QueueLink:
 
         self.users += 1
         message = m.Acknowledge(member=member, ranges=ranges, renews=renews, configs=self._configs)
-        self._links.pool.use(self, partial(self._call, message, answered), answered)
-
-    def _call(self, message: m.Message, on_reply: OnReply, lane: Lane) -> None:
-        def answered(reply: m.AnyMessage | LaneError) -> None:
-            if isinstance(reply, LaneTimeout):
-                # The late answer may have locks that no member knows of. They end with the lane.
-                lane.close("the queue did not answer in time")
-            on_reply(reply)
-
-        self._links.cluster.suspicion.call(lane, message, on_reply=answered, timeout_s=ANSWER_S, probe=_PROBE)
+        if self.lane is not None:
+            self.lane.call(message, on_reply=answered, timeout_s=ANSWER_S)
+        else:
+            self._links.pool.call(self, message, answered, ANSWER_S)
 
 
 class QueueLinks:
