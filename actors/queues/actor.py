@@ -226,7 +226,9 @@ class QueueShell(CompanionShell):
         while self._wishes:
             wish = self._wishes[0]
             machine = self._refreshed()
-            if machine is None or (wish.came > self.writer.lease_end and self._has_records(machine)):
+            # Even an empty answer waits for the first write. Else a crash could move a new group's start past records.
+            lease_end = self.writer.lease_end
+            if machine is None or (wish.came > lease_end and (lease_end == -math.inf or self._has_records(machine))):
                 if not self._renewing:
                     self._renewing = True
                     self.writer.when_stored(self._renewed, new_write=True)
