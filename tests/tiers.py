@@ -109,6 +109,7 @@ sim/test_bad_copies.py::test_a_flip_outside
 sim/test_cluster_world.py::test_no_seed_breaks
 sim/test_damage.py::test_any_damage
 sim/test_group_world.py::test_no_seed_breaks
+sim/test_queue_world.py::test_no_seed_breaks
 sim/test_transaction_world.py::test_no_seed_breaks
 steering/test_faults_of_hosts.py
 testing/test_cluster.py::test_each_worker_of_xdist

@@ -176,6 +176,8 @@ class ClusterWorld(PopulatedWorld):
     """One seed's life: boot, faults, calm."""
 
     kind = "cluster"
+    # The product's constants that have other values while the world lives.
+    constants: tuple[tuple[object, str, float], ...] = (*TIMES, *SIZES)
 
     def __init__(self, seed: int, settings: Settings | None = None) -> None:
         super().__init__(seed, settings or drawn(seed))
@@ -205,7 +207,7 @@ class ClusterWorld(PopulatedWorld):
         logging.disable(logging.CRITICAL)
         try:
             with contextlib.ExitStack() as stack:
-                for module, name, value in (*TIMES, *SIZES):
+                for module, name, value in self.constants:
                     stack.enter_context(mock.patch.object(module, name, value))
                 self._live()
         finally:
@@ -307,9 +309,9 @@ class ClusterWorld(PopulatedWorld):
             if node != newest.leader
         )
 
-    def check_equal(self) -> None:
-        """All replicas hold the same bytes, and those are the truth."""
-        for truth in self.judge.truths.values():
+    def check_equal(self, truths: Sequence[Truth] = ()) -> None:
+        """All replicas of these partitions, or of all, hold the same bytes, and those are the truth."""
+        for truth in truths or self.judge.truths.values():
             assert truth.newest is not None
             for node in truth.newest.replicas:
                 replica = self.judge.replica(node, truth)

@@ -25,12 +25,14 @@ from tests.sim import test_scenarios_disks as disks
 from tests.sim import test_scenarios_gateways as gateways
 from tests.sim import test_scenarios_isr as isr
 from tests.sim import test_scenarios_logs as logs
+from tests.sim import test_scenarios_queues as jobs
 from tests.sim import test_scenarios_raft as raft
 from tests.sim import test_scenarios_transactions as txn
 from tests.sim import test_unclean as unclean
 from tests.sim import test_voters as quorum
 from tests.sim.cluster_world import ClusterWorld, Crashed
-from tests.sim.plants import cluster, groups, transactions, voters
+from tests.sim.plants import cluster, groups, queues, transactions, voters
+from tests.sim.queue_world import QueueWorld
 from tests.sim.transaction_world import TransactionWorld
 from tests.sim.world.engine import Stuck, Violated
 from tests.sim.world.process import Process
@@ -44,6 +46,7 @@ def live(number: int, *, first: int = 0, step: int = 1, kind: type[ClusterWorld]
 
 RAFT = raft_world.run_seed
 TRANSACTIONS = partial(live, kind=TransactionWorld)
+QUEUES = partial(live, kind=QueueWorld)
 MOVING = partial(live, first=3, step=cluster_world.MOVING)
 BAD_DISK = partial(live, first=6, step=cluster_world.BAD_DISK)
 UNCLEAN = partial(live, first=cluster_world.CLASS, step=cluster_world.UNCLEAN)
@@ -243,6 +246,34 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
         Plant(transactions.stable_too_far, "T1: .* is stable to", TRANSACTIONS),
         Plant(transactions.open_forgotten, "T1: .* is stable to", TRANSACTIONS),
         Plant(transactions.one_index_read, "T1: a reader", TRANSACTIONS),
+    ],
+    jobs.test_an_acceptance_that_is_lost_with_its_queue_is_not_confirmed: [
+        Plant(queues.confirmed_unstored, "Q5: .* is confirmed", QUEUES),
+    ],
+    jobs.test_a_new_queue_delivers_the_open_record_that_a_later_one_has_overtaken: [
+        Plant(queues.locked_counts_as_finished, "Q1: .* nobody has accepted", QUEUES),
+    ],
+    jobs.test_a_renewed_lock_holds_and_the_worker_of_an_expired_lock_is_refused: [
+        Plant(queues.renewal_ignored, "Q2: .* have locks", QUEUES),
+        Plant(queues.any_member_acknowledges, "Q2: .* has acknowledged", QUEUES),
+    ],
+    jobs.test_a_queue_that_was_replaced_unawares_does_not_deliver_what_its_successor_has_finished: [
+        Plant(queues.lease_without_end, "Q3", QUEUES),
+    ],
+    jobs.test_a_queue_that_was_replaced_unawares_cannot_store_its_progress: [
+        Plant(queues.old_queue_writes, "Q5: .* takes .* back", QUEUES),
+    ],
+    jobs.test_a_dead_letter_that_is_lost_with_its_queue_is_written_by_the_next: [
+        Plant(queues.archived_before_the_letter, "Q4: .* without its dead letter", QUEUES),
+    ],
+    jobs.test_a_retry_delay_outlives_its_queue: [
+        Plant(queues.delay_not_stored, "Q7: .* before its delay", QUEUES),
+    ],
+    jobs.test_a_new_store_finds_all_progress_in_a_state_log_that_was_cut: [
+        Plant(queues.cut_without_snapshots, "Q5: from offset", QUEUES),
+    ],
+    jobs.test_read_committed_skips_an_aborted_transaction: [
+        Plant(queues.aborted_delivered, "T1: a reader", QUEUES),
     ],
 }
 PLANTS = {plant.patch.__name__: (plant, scenario) for scenario, plants in SCENARIOS.items() for plant in plants}

@@ -20,8 +20,8 @@ class TransactionStage(Stage, TransactionWorld):
     """One node, unless the settings say otherwise."""
 
     def __init__(self, **settings: Any) -> None:
-        alone = {"nodes": 1, "voters": 1, "replicas": 1, "min_isr": 1}
-        super().__init__(partitions=2, gateways=1, **alone | settings)
+        alone = {"nodes": 1, "voters": 1, "replicas": 1, "min_isr": 1, "partitions": 2}
+        super().__init__(gateways=1, **alone | settings)
 
     def boot(self) -> None:
         self.faults = StepFaults(self, until=0.0)

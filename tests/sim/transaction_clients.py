@@ -217,7 +217,7 @@ class Producer(Caller):
         elif plan == "dawdle":
             await asyncio.sleep(self.timeout_ms / 1000 + self.chance.uniform(-0.05, 0.15))
         elif plan == "be replaced":
-            Producer(self.world, self.transactional_id, 1)
+            type(self)(self.world, self.transactional_id, 1)
             await asyncio.sleep(self.chance.uniform(0.0, 0.08))
         await self._end(transaction, plan not in ("abort", "give up"))
 
@@ -230,16 +230,14 @@ class Producer(Caller):
     def _produce_version(self) -> int:
         return 12 if self.bumps else 9
 
+    def _record(self, transaction: Transaction, truth: Truth) -> Record:
+        value = b"%d " % transaction.number * self.chance.choice((1, 120)) + b"%d" % truth.key[1]
+        return Record(0, 1_700_000_000_000, None, value)
+
     def _produce(self, transaction: Transaction, truth: Truth) -> apis.ProduceRequest:
         sequence = self._sequences[truth.directory] = self._sequences.get(truth.directory, -1) + 1
-        record = Record(
-            0,
-            1_700_000_000_000,
-            None,
-            b"%d " % transaction.number * self.chance.choice((1, 120)) + b"%d" % truth.key[1],
-        )
         batch = build_batch(
-            [record],
+            [self._record(transaction, truth)],
             producer_id=self.producer_id,
             producer_epoch=self.epoch,
             base_sequence=sequence,

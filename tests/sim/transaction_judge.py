@@ -153,6 +153,11 @@ class TransactionJudge:
         """Whether the coordinators have finished all transactions."""
         return not {ONGOING, PREPARE_COMMIT, PREPARE_ABORT} & set(self._states.values())
 
+    def is_aborted(self, truth: Truth, batch: Batch) -> bool:
+        """Whether a committed marker aborts this batch."""
+        aborted = self._ledger(truth).aborted
+        return any(producer == batch.producer and first <= batch.base < marker for producer, first, marker in aborted)
+
     # Readers
 
     def stable(self, truth: Truth, offset: int) -> None:

@@ -39,9 +39,9 @@ WITH_OFFSETS = 5
 FAULTY_S = 2.0
 
 
-def drawn(seed: int) -> Settings:
+def drawn(seed: int, shapes: tuple[tuple[int, int, int], ...] = SHAPES) -> Settings:
     """What this seed's cluster is like."""
-    nodes, replicas, voters = SHAPES[seed % len(SHAPES)]
+    nodes, replicas, voters = shapes[seed % len(shapes)]
     chance = random.Random(seed * 7919 + 2)
     return Settings(
         nodes=nodes,
@@ -59,7 +59,7 @@ def drawn(seed: int) -> Settings:
     )
 
 
-class _Faulty(ShellProcess):
+class Faulty(ShellProcess):
     world: TransactionWorld
 
     def hears(self, lane: SimLane, request: int, message: Any, payload: bytes) -> None:
@@ -73,15 +73,15 @@ class _Faulty(ShellProcess):
             self.world.faults.step(self, lane.port, message, says=True)
 
 
-class _Coordinator(_Faulty):
+class _Coordinator(Faulty):
     shell_class = TransactionShell
 
 
-class _Group(_Faulty, CoordinatorProcess):
+class _Group(Faulty, CoordinatorProcess):
     pass
 
 
-class _Leader(_Faulty, PartitionProcess):
+class FaultyLeader(Faulty, PartitionProcess):
     def hears(self, lane: SimLane, request: int, message: Any, payload: bytes) -> None:
         if isinstance(message, m.WriteMarker):
             self.world.note(f"{self.name} gets {message}")
@@ -114,7 +114,7 @@ class TransactionWorld(ClusterWorld):
 
     def make_actor(self, host: Host, spec: ActorSpec, pid: int) -> Process:
         if spec.kind == "partition":
-            return _Leader(self, host, spec, pid)
+            return FaultyLeader(self, host, spec, pid)
         if spec.kind == "transactions":
             return _Coordinator(self, host, spec, pid)
         if spec.kind in ("coordinator", "index"):

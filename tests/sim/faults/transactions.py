@@ -29,6 +29,8 @@ STEPS = (
 class StepFaults(Faults):
     """Beside them come a few of the faults that go by the clock."""
 
+    steps: tuple[type[m.Message], ...] = STEPS
+
     def __init__(self, world: World, until: float) -> None:
         super().__init__(world, until, pace=0.8)
         # These need the clients of other worlds, or put a time-out off for longer than a world lasts.
@@ -54,7 +56,7 @@ class StepFaults(Faults):
     def step(self, process: Process, port: Port, message: Any, *, says: bool) -> None:
         """Perhaps inject a fault. A message that the process sends may leave before the fault."""
         chance = self.engine.random
-        if not isinstance(message, STEPS) or self.engine.time >= self.until:
+        if not isinstance(message, self.steps) or self.engine.time >= self.until:
             return
         self._steps_to_failover -= 1
         if self._steps_to_failover <= 0 and not says and self.world.voters != (process.host,):

@@ -40,7 +40,7 @@ class Batch(NamedTuple):
 def _parse(whole: bytes) -> Batch | None:
     """What these bytes are, whose length is right; None: no batch."""
     base, _, epoch, magic, crc, _, delta, _, _, producer, producer_epoch, sequence, count = _HEADER.unpack_from(whole)
-    if magic != 2 or count < 1 or fastcrc.crc32.iscsi(whole[_CRC_FROM:]) != crc:
+    if magic != 2 or count < 0 or fastcrc.crc32.iscsi(whole[_CRC_FROM:]) != crc:
         return None
     return Batch(base, base + delta + 1, epoch, producer, producer_epoch, sequence, whole[_BODY_FROM:])
 

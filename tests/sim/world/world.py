@@ -152,10 +152,14 @@ class World:
         self._create(topic)
 
     def _create(self, topic: m.TopicToCreate, *, internal: bool = False) -> None:
+        self.administer(m.CreateTopics(topics=[topic], internal=internal))
+
+    def administer(self, message: m.Message) -> None:
+        """Send a request to the first host's controller."""
         host = self.hosts[1]
 
         def opened(lane: Port) -> None:
-            lane.call(m.CreateTopics(topics=[topic], internal=internal), lambda reply: None, 10.0)
+            lane.call(message, lambda reply: None, 10.0)
 
         self.network.dial(self.admin, lambda: host.processes.get("controller"), opened, lambda: None, host.number)
 

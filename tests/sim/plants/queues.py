@@ -1,0 +1,112 @@
+"""The patches of ``planted`` that break queues."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from math import inf
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from logeion.actors import messages as m
+from logeion.actors.queues import progress_writer
+from logeion.actors.queues.actor import QueueShell
+from logeion.actors.queues.batches import Batches
+from logeion.actors.queues.dead_letters import DeadLetters
+from logeion.actors.queues.ledger import Account, Ledger
+from logeion.actors.queues.machine import QueueMachine
+from logeion.actors.queues.runs import Run
+from logeion.wire.errors import InvalidRecordStateError
+
+# The Queue
+
+
+def confirmed_unstored(patch: pytest.MonkeyPatch) -> None:
+    """An acknowledgement is confirmed before its write is durable."""
+    honest = QueueShell._acknowledge
+
+    def acknowledge(self: QueueShell, *arguments: Any) -> None:
+        with pytest.MonkeyPatch.context() as hasty:
+            if self.machine is not None:
+                hasty.setattr(self.writer, "when_stored", lambda done: done(True))
+            honest(self, *arguments)
+
+    patch.setattr(QueueShell, "_acknowledge", acknowledge)
+
+
+def renewal_ignored(patch: pytest.MonkeyPatch) -> None:
+    """A renewal is confirmed, but the lock keeps its old end."""
+    honest = QueueMachine._renew
+    patch.setattr(QueueMachine, "_renew", lambda self, runs, due_ms: [honest(self, [run], run.due_ms) for run in runs])
+
+
+def any_member_acknowledges(patch: pytest.MonkeyPatch) -> None:
+    """A locked record can be acknowledged by a member whose own lock has ended."""
+    honest = QueueMachine._check_held
+
+    def check_held(self: QueueMachine, member: str, first: int, last: int, start: int) -> None:
+        for run in self.locked.within(first, last):
+            with suppress(InvalidRecordStateError):
+                return honest(self, run.member, first, last, start)
+        return honest(self, member, first, last, start)
+
+    patch.setattr(QueueMachine, "_check_held", check_held)
+
+
+def lease_without_end(patch: pytest.MonkeyPatch) -> None:
+    """A Queue hands out records however long ago its last write has succeeded."""
+    patch.setattr(progress_writer, "LEASE_S", inf)
+
+
+def archived_before_the_letter(patch: pytest.MonkeyPatch) -> None:
+    """A dead record is finished while its letter is still on its way."""
+    honest = DeadLetters._write
+
+    async def write(self: DeadLetters, wanted: dict[int, Run]) -> int:
+        for offset in wanted:
+            self._machine.archived(offset, offset)
+        self._on_archived()
+        return await honest(self, wanted)
+
+    patch.setattr(DeadLetters, "_write", write)
+
+
+def delay_not_stored(patch: pytest.MonkeyPatch) -> None:
+    """The end of a retry delay is only in the Queue's memory."""
+    honest = Run.stored
+    patch.setattr(Run, "stored", lambda self: replace(honest(self), due_ms=0))
+
+
+def aborted_delivered(patch: pytest.MonkeyPatch) -> None:
+    """With read_committed the index of aborted transactions is not read."""
+    patch.setattr(Batches, "_aborted", lambda self, piece: {})
+
+
+# The QueueStore
+
+
+def locked_counts_as_finished(patch: pytest.MonkeyPatch) -> None:
+    """The records between two stored ranges are not delivered again, as once in Kafka (kafka#18696)."""
+    honest = Account.update
+
+    def update(self: Account, changes: m.Progress) -> None:
+        self.end = changes.end
+        honest(self, changes)
+
+    patch.setattr(Account, "update", update)
+
+
+def old_queue_writes(patch: pytest.MonkeyPatch) -> None:
+    """The Queue of an old leader epoch may open the progress again."""
+    honest = Ledger.open
+
+    def opened(self: Ledger, lane: Any, queue: m.Hello, message: m.OpenProgress) -> m.ProgressOpened:
+        return honest(self, lane, replace(queue, epoch=2**30, incarnation=0), message)
+
+    patch.setattr(Ledger, "open", opened)
+
+
+def cut_without_snapshots(patch: pytest.MonkeyPatch) -> None:
+    """A checkpoint cuts the state log, and writes no snapshots."""
+    patch.setattr(Ledger, "write_again", lambda self, key: None)

@@ -1,0 +1,38 @@
+"""Queues on the simulated cluster; ``make sim`` runs many more seeds."""
+
+from __future__ import annotations
+
+import multiprocessing
+
+import pytest
+
+from tests.sim.cluster_world import run_chunk, tell
+from tests.sim.queue_world import QueueWorld
+
+SEEDS = 120
+REACHED = {
+    *("API 78 v1", "API 78 v2", "API 79 v1", "API 79 v2", "session closed", "answer lost", "worker dies"),
+    *("renewed", "released", "released with a delay", "overtaken", "acknowledgement refused"),
+    *("delivered again", "delivered in another epoch", "returned unsent", "state log trimmed"),
+    *("letter: rejected", "letter: exhausted", "dead without a topic for letters"),
+    *("skipped: aborted", "skipped: marker", "skipped: compacted", "skipped: deleted", "retention"),
+}
+
+
+@pytest.mark.timeout(300)
+def test_no_seed_breaks_a_rule_of_queues() -> None:
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        report = pool.apply(run_chunk, ((0, SEEDS, 1), QueueWorld))
+    assert report.failed == []
+    # Seeds in which nothing happens prove nothing.
+    assert report.gateways["finished"] > 5 * SEEDS
+    assert REACHED - set(report.gateways) == set()
+    assert {"actor_dies", "worker_dies", "host_dies", "host_is_replaced", "lane_breaks"} <= set(report.faults)
+
+
+@pytest.mark.parametrize("seed", [1, 3])
+def test_one_seed_keeps_the_rules_and_is_one_history(seed: int) -> None:
+    first, second = QueueWorld(seed), QueueWorld(seed)
+    tell(first)
+    tell(second)
+    assert first.digest() == second.digest()
