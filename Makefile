@@ -80,9 +80,10 @@ matrix: install ## the wheel on each Python, with its lowest dependencies, and o
 	$(PY) -m tests.matrix $(PARTS)
 
 .PHONY: sim
-sim: install ## simulate a whole cluster, transactions, a group's machine and the quorum's Raft: SEEDS=10000 worlds each from SEED=0 on
+sim: install ## simulate a whole cluster, transactions, queues, a group's machine and the quorum's Raft: SEEDS=10000 worlds each from SEED=0 on
 	$(PY) -m tests.sim.cluster_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
 	$(PY) -m tests.sim.transaction_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
+	$(PY) -m tests.sim.queue_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
 	$(PY) -m tests.sim.group_world --start $(SEED) --seeds $(SEEDS) --protocol classic
 	$(PY) -m tests.sim.group_world --start $(SEED) --seeds $(SEEDS) --protocol consumer
 	$(PY) -m tests.sim.raft_world --start $(SEED) --seeds $(SEEDS)
@@ -112,6 +113,10 @@ transaction-kills: install ## KILLS=500 of partitions, coordinators and nodes un
 .PHONY: registry-kills
 registry-kills: install ## 100 kills of registries, leaders and nodes under registrations at three nodes, judged: SEED=0
 	$(PY) -m tests.soak.registry_kills --seed $(SEED)
+
+.PHONY: queue-kills
+queue-kills: install ## KILLS=500 of a queue's workers, its actors and nodes, judged: SEED=0
+	$(PY) -m tests.soak.queue_kills --kills $(KILLS) --seed $(SEED)
 
 .PHONY: tools
 tools: install ## fetch the foreign clients and brokers that the interop tests and benchmarks use into .tools/

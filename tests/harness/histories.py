@@ -62,7 +62,7 @@ class Load:
 
     def __init__(self, module: str, folder: Path, *, first: int, **options: Any) -> None:
         self.name = f"{module}-{first}"
-        self.module, self.options = module, options
+        self.module, self.first, self.options = module, first, options
         self.history = folder / f"{self.name}.jsonl"
         self.errors = folder / f"{self.name}.err"
         self.counts: dict[str, int] = {}

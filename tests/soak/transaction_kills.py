@@ -5,12 +5,7 @@ The next kill comes as soon as a few transactions have committed, or at once; it
 
 from __future__ import annotations
 
-import argparse
-import itertools
-import json
 import random
-import sys
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Sequence
@@ -18,14 +13,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from logeion.testing.inject import inject_actor_fault
 from tests.checker.judge import judge_files
-from tests.harness.cluster import ASK_S, Cluster, running_cluster
+from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.histories import Load
 from tests.harness.loads.common import History
 from tests.harness.loads.transaction_load import COPIERS, OUTPUT
 from tests.harness.polling import until
-from tests.harness.soak import Workload, run_folder, soak
+from tests.harness.soak import Workload, soak
+from tests.soak.kills import Victim, kill, main
 
 NODES = 3
 PROGRESS_S = 90.0
@@ -34,8 +29,7 @@ ENVIRONMENT = {
     "LOGEION_TRANSACTIONS__STATE_PARTITIONS": "2",
     "LOGEION_GROUPS__OFFSETS_PARTITIONS": "2",
 }
-# The victim -> (its share of the kills, the kind of actor, the starts of the actor's name).
-VICTIMS = {
+VICTIMS: dict[str, Victim] = {
     "partition": (5, "partition", OUTPUT),
     "partition of __transaction_state": (3, "partition", "__transaction_state"),
     "partition of __consumer_offsets": (2, "partition", "__consumer_offsets"),
@@ -46,25 +40,6 @@ VICTIMS = {
     "gateway": (1, "gateway", ""),
     "node": (2, "node", ""),
 }
-
-
-def kill(cluster: Cluster, victim: str, chance: random.Random) -> bool:
-    """Kills one such victim. Returns False if the chosen node runs none."""
-    _, kind, prefix = VICTIMS[victim]
-    if victim == "node" and not cluster.healthy():
-        return False  # a majority must live on
-    node = chance.choice(cluster.nodes)
-    found = [actor for actor in cluster.actors(kind, node=node) if actor.name.startswith(prefix)]
-    if not found:
-        return False
-    actor = chance.choice(found)
-    if actor.shared:
-        return not inject_actor_fault(cluster.folder_of(node), actor.shared, "kill", ASK_S)
-    if victim == "node":
-        cluster.kill_node(node)
-    else:
-        cluster.kill(actor)
-    return True
 
 
 class Transactions(Workload):
@@ -80,7 +55,10 @@ class Transactions(Workload):
         self.load.until("running")
 
     def inject(self, victim: str) -> None:
-        until(lambda: kill(self.cluster, victim, self.chance), PROGRESS_S, f"a running {victim}", pause_s=0.2)
+        def killed() -> bool:
+            return kill(self.cluster, VICTIMS[victim], self.chance.choice(self.cluster.nodes), self.chance)
+
+        until(killed, PROGRESS_S, f"a running {victim}", pause_s=0.2)
         self.kills.write("fault", "ok", 0, time.monotonic(), f"kill of a {victim}")
         self.load.tell(str(self.chance.choice((0, 4, 8, 12))))
         self.load.until("committed")
@@ -117,21 +95,5 @@ def run(folder: Path, victims: Sequence[str], seed: int) -> dict[str, Any]:
     return result | {"seconds": round(time.monotonic() - began), "kills": Counter(victims)}
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--kills", type=int, default=500)
-    parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--keep", action="store_true", help="keep the folder of a run without anomalies, too")
-    wanted = parser.parse_args()
-    shares = [victim for victim, (share, _, _) in VICTIMS.items() for _ in range(share)]
-    victims = list(itertools.islice(itertools.cycle(shares), wanted.kills))
-    random.Random(wanted.seed).shuffle(victims)
-    with run_folder(Path(tempfile.mkdtemp(prefix="logeion-soak-")) if wanted.keep else None) as folder:
-        result = run(folder, victims, wanted.seed)
-        print(json.dumps(result, indent=1))
-        if not result["valid"]:
-            sys.exit(1)
-
-
 if __name__ == "__main__":
-    main()
+    main(run, VICTIMS)

@@ -1,0 +1,154 @@
+"""Judges the history of a queue. The rules are those of ``tests/sim/queue_judge.py``, as far as clients can see them.
+
+The lines have the form that ``history`` describes. A job is a partition and an offset. The values of ``f``:
+
+* ``acquired``: [[partition, offset, delivery count], …], from the broker ``node``.
+* ``acknowledging``: [[partition, offset, type], …], written before the request leaves. ``acknowledged``: the same, with
+  the answer. ok is confirmed, and fail is surely not applied.
+* ``disconnect``: the process gives up its session with ``node``, or all sessions.
+* ``locks_dropped``: a kill may have ended a Queue or a gateway of ``node``.
+* ``epochs``: for each partition the lowest and the highest leader epoch that any node has told.
+* ``record``: [partition, offset, content], read in the end. ``letter``: the same for a dead letter and its origin, with
+  ``rejected`` and ``count``.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from itertools import combinations
+from math import inf
+from operator import itemgetter
+from typing import Any
+
+ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4
+# A Queue counts whole milliseconds.
+ROUNDING_S = 0.002
+
+Op = dict[str, Any]
+
+
+@dataclass
+class Lock:
+    """A process had the job from ``told_at`` until at least ``until``. It had asked at ``asked_at``."""
+
+    proc: int
+    node: int
+    asked_at: float
+    told_at: float
+    until: float
+    is_ended: bool = False
+
+    def end(self, at: float) -> None:
+        self.until, self.is_ended = min(self.until, at), True
+
+
+@dataclass
+class Job:
+    """``sent`` counts the acknowledgements that were not refused, by type."""
+
+    locks: list[Lock] = field(default_factory=list)
+    sent: Counter[int] = field(default_factory=Counter)
+    confirmed_at: float = inf
+    content: Any = None
+    letters: list[Op] = field(default_factory=list)
+
+
+class QueueHistory:
+    """``anomalies`` has one sentence for each broken rule, and ``counts`` says what has happened."""
+
+    def __init__(self, ops: Iterable[Op], *, lock_s: float, delivery_limit: int) -> None:
+        self.anomalies: list[str] = []
+        self.counts: Counter[str] = Counter()
+        self._lock_s, self._limit = lock_s - ROUNDING_S, delivery_limit
+        self._jobs: dict[tuple[int, int], Job] = defaultdict(Job)
+        self._locks_of: dict[int, list[Lock]] = defaultdict(list)
+        self._drops: list[Op] = []
+        self._epochs: list[Op] = []
+        for op in sorted(ops, key=itemgetter("t_ret")):
+            getattr(self, f"_on_{op['f']}")(op)
+        for (partition, offset), job in sorted(self._jobs.items()):
+            broken = (*self._judge_end(job), *self._judge_locks(job, partition))
+            self.anomalies += (f"{rule}: partition {partition}, offset {offset}: {job}" for rule in broken)
+
+    def _on_acquired(self, op: Op) -> None:
+        for partition, offset, _ in op["value"]:
+            lock = Lock(op["proc"], op["node"], op["t_inv"], op["t_ret"], op["t_inv"] + self._lock_s)
+            self._jobs[partition, offset].locks.append(lock)
+            self._locks_of[lock.proc].append(lock)
+
+    def _on_acknowledging(self, op: Op) -> None:
+        for partition, offset, kind in op["value"]:
+            job = self._jobs[partition, offset]
+            job.sent[kind] += 1
+            for lock in job.locks:
+                if lock.proc == op["proc"] and kind != RENEW:
+                    lock.end(op["t_inv"])
+
+    def _on_acknowledged(self, op: Op) -> None:
+        for partition, offset, kind in op["value"]:
+            job = self._jobs[partition, offset]
+            if op["type"] == "fail":
+                job.sent[kind] -= 1
+            elif op["type"] == "ok" and kind in (ACCEPT, REJECT):
+                job.confirmed_at = min(job.confirmed_at, op["t_ret"])
+            elif op["type"] == "ok" and kind == RENEW:
+                self.counts["renewals"] += 1
+                for lock in job.locks:
+                    if lock.proc == op["proc"] and not lock.is_ended and op["t_ret"] < lock.until:
+                        lock.until = op["t_inv"] + self._lock_s
+
+    def _on_disconnect(self, op: Op) -> None:
+        for lock in self._locks_of[op["proc"]]:
+            if op.get("node", lock.node) == lock.node:
+                lock.end(op["t_inv"])
+
+    def _on_locks_dropped(self, op: Op) -> None:
+        self._drops.append(op)
+
+    def _on_epochs(self, op: Op) -> None:
+        self._epochs.append(op)
+
+    def _on_record(self, op: Op) -> None:
+        partition, offset, content = op["value"]
+        self._jobs[partition, offset].content = content
+
+    def _on_letter(self, op: Op) -> None:
+        self._jobs[op["value"][0], op["value"][1]].letters.append(op)
+
+    def _judge_end(self, job: Job) -> Iterable[str]:
+        if job.content is None:
+            yield "Q6, the log lacks this record"
+        if any(lock.asked_at > job.confirmed_at for lock in job.locks):
+            yield "Q3, delivered after its end was confirmed"
+        for letter in job.letters:
+            if job.sent[REJECT] <= 0 if letter["rejected"] else letter["count"] != self._limit:
+                yield "Q4, a dead letter without cause"
+            if letter["value"][2] != job.content:
+                yield "Q4, the dead letter differs from its record"
+        if job.letters:
+            self.counts["rejected" if job.letters[0]["rejected"] else "exhausted"] += 1
+        elif job.sent[ACCEPT] > 0:
+            self.counts["accepted"] += 1
+        else:
+            yield "Q1 or Q4, neither accepted nor a dead letter"
+
+    def _judge_locks(self, job: Job, partition: int) -> Iterable[str]:
+        for first, second in combinations(job.locks, 2):
+            may_be_lost = self._may_be_lost(first, second, partition)
+            self.counts["pairs of locks across a fault" if may_be_lost else "pairs of locks compared"] += 1
+            if second.told_at < min(first.until, second.until) and not may_be_lost:
+                yield "Q2, two live locks in one leader epoch"
+
+    def _may_be_lost(self, first: Lock, second: Lock, partition: int) -> bool:
+        """Whether a kill or a new leader epoch may lie between the two acquisitions."""
+        began, ended = min(first.asked_at, second.asked_at), second.told_at
+        if any(op["node"] == first.node and op["t_inv"] < ended and began < op["t_ret"] for op in self._drops):
+            return True
+        before = bisect_left(self._epochs, began, key=itemgetter("t_ret")) - 1
+        after = bisect_left(self._epochs, ended, key=itemgetter("t_inv"))
+        if before < 0 or after == len(self._epochs):
+            return True
+        return bool(self._epochs[before]["value"][partition][0] != self._epochs[after]["value"][partition][1])
