@@ -87,6 +87,7 @@ def test_every_page_shows_the_cluster_and_fits_a_phone(page: Page) -> None:
         "topics?match=ord": "300",
         "topic?name=orders": "Partition 2",
         "records?topic=orders": "order 299.",
+        "schemas": "runs no schema registry",
         "groups": "billing",
         "group?name=billing": "orders-0",
         "queue?name=nothing": "There is no queue nothing.",

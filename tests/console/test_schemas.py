@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import json
+import os
+import signal
 from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
 
 import httpx
 import pytest
@@ -54,6 +58,28 @@ def test_the_records_of_all_leaders_are_decoded(nodes: Cluster) -> None:
     assert (len(long["text"]), long["cut"], by_header["text"]) == (256, True, '{"item": "by header"}')
     assert bad["hex"] and "field item" in bad["problem"]
     assert plain == {"text": "00 00 00 00 00 00 00 00", "size": 8, "hex": True, "cut": False}
+
+
+def test_a_part_past_the_limit_and_a_registry_that_hangs_leave_the_bytes(nodes: Cluster) -> None:
+    def get(path: str) -> Any:
+        return httpx.get(f"{address(nodes)}/{path}", trust_env=False, timeout=60).json()
+
+    nodes.topic(4, name="large")
+    with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
+        producer.send("large", prefix(1) + parse("AVRO", schema()).encode({"item": 600_000 * "a"}), partition=0)
+    (listed,) = until(lambda: get("api/records?topic=large")["records"], 60, "the record")
+    assert "too large" in listed["value"]["problem"]
+    assert len(get("api/record?topic=large&partition=0&offset=0")["value"]["text"]) == 600_012
+
+    pid = next(actor["pid"] for actor in nodes.actors() if actor["id"] == "registry/1")
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        value = get("api/record?topic=orders&partition=0&offset=0")["value"]
+    finally:
+        with suppress(ProcessLookupError):  # its node may have ended it
+            os.kill(pid, signal.SIGCONT)
+    assert value["hex"] and "does not answer" in value["problem"]
+    until(lambda: "rows" in get("api/subjects"), 60, "the registry answers again")
 
 
 def test_from_a_record_to_the_changes_of_its_schema(page: Page) -> None:  # noqa: F811

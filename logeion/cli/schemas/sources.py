@@ -61,9 +61,9 @@ def _format_of(name: str, text: str) -> str:
         document = json.loads(text)
     except (ValueError, RecursionError) as cause:
         raise CliError(f"{name} is not JSON: {cause}", "correct it; or for Protobuf add --type protobuf") from None
-    if isinstance(document, str | list) or (isinstance(document, dict) and document.get("type") in _ONLY_AVRO):
+    if not isinstance(document, dict) or "fields" in document or document.get("type") in _ONLY_AVRO:
         return "AVRO"
-    if isinstance(document, dict) and ("$schema" in document or document.get("type") == "object"):
+    if "$schema" in document or "properties" in document or document.get("type") == "object":
         return "JSON"
     raise CliError(f"{name} may be Avro or JSON Schema", "add --type avro or --type json-schema", USAGE)
 
