@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import difflib
 import functools
-import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from numbers import Real
+from pathlib import Path
 from types import NoneType, UnionType
 from typing import Any, ForwardRef, Literal, TypedDict, Union, get_args, get_origin, get_type_hints
 
@@ -30,9 +30,9 @@ class RegistrySettings(TypedDict, total=False):
     """
 
     schema_registry_url: str | Sequence[str]
-    schema_registry_ssl_cafile: str | os.PathLike[str] | None
-    schema_registry_ssl_certfile: str | os.PathLike[str] | None
-    schema_registry_ssl_keyfile: str | os.PathLike[str] | None
+    schema_registry_ssl_cafile: str | Path | None
+    schema_registry_ssl_certfile: str | Path | None
+    schema_registry_ssl_keyfile: str | Path | None
     schema_registry_ssl_password: str | None
     basic_auth_user_info: str | None
     basic_auth_credentials_source: str

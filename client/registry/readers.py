@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from logeion.wire.records import Record as RawRecord
 
@@ -27,9 +27,10 @@ Wanted = tuple[SchemaCodec, int | str]
 class SchemaNeededError(Exception):
     """A record names a schema that is not fetched yet. The record is not bad: ``Readers.fetch``, and read it again."""
 
-    def __init__(self, wanted: Wanted) -> None:
-        super().__init__(wanted)
-        self.wanted = wanted
+    @property
+    def wanted(self) -> Wanted:
+        """The codec, and the id or GUID of the schema."""
+        return cast(Wanted, self.args[0])
 
 
 class Readers:

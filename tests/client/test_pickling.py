@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import copy
+import enum
 import importlib
 import inspect
 import pickle
@@ -72,6 +73,8 @@ def sample(hint: Any) -> Any:
     """A value of such a type."""
     if hint in SAMPLES:
         return SAMPLES[hint]
+    if isinstance(hint, enum.EnumType):
+        return next(iter(hint))
     kind, parts = typing.get_origin(hint), [sample(part) for part in typing.get_args(hint) if part is not Ellipsis]
     assert kind is not None, f"add a value of {hint} to SAMPLES"
     if kind in (typing.Union, types.UnionType):

@@ -26,7 +26,7 @@ topic delete 'test-*'  # all topics of this pattern
 produce logs app.log  # a record for each line
 produce orders orders.tsv -K '\t'  # the key ends at the first tab
 produce copy --input json orders.json
-produce orders orders.jsonl --subject orders-value  # encode by a schema
+produce orders orders.json --subject orders-value  # encode by a schema
 consume orders --from -10  # the last ten of each partition
 consume orders refunds --follow  # new records of two topics
 consume orders -f '%k %v %o\n'  # key, value and offset
