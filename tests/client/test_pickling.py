@@ -60,7 +60,7 @@ def kinds() -> list[type[Exception]]:
 
 def raised(kind: type[Exception]) -> Exception:
     """One of this class, with a value for each argument that it names."""
-    if kind.__init__ is Exception.__init__:
+    if not inspect.isfunction(kind.__init__):
         return kind("some text", 7)
     hints = typing.get_type_hints(kind.__init__)
     values = {}
