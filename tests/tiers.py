@@ -92,6 +92,7 @@ cluster/test_strays.py
 cluster/test_surroundings.py
 cluster/test_unregister.py
 cluster/test_up_n.py
+cluster/test_validation.py
 deploy/test_backup.py::test_a_key_that_is_compacted
 deploy/test_backup.py::test_every_damage
 deploy/test_check.py::test_good_settings

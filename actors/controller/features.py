@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from logeion.log.config import TOPIC_CONFIGS
+from logeion.log.config import TOPIC_CONFIGS, VALIDATION_CONFIGS
 from logeion.wire import errors
 
 from ..messages import FeatureChange, UpdateFeatures
@@ -20,6 +20,7 @@ from ..metadata.features import (
     SHARE_VERSION,
     SUPPORTED,
     TRANSACTION_VERSION,
+    VALIDATION,
     named,
     supports,
 )
@@ -50,15 +51,15 @@ def needed_by(image: MetadataImage, changes: Sequence[MetadataRecord]) -> list[F
             raise errors.InvalidConfigError(
                 f"{change.key} cannot be set yet: upgrade all nodes, then finalise {SHARE_VERSION}={level}"
             )
-    news = next((change for change in changes if isinstance(change, ConfigChanged) and _is_new(change)), None)
-    if news is None or image.features.get(SETTINGS):
+    news = max((change for change in changes if isinstance(change, ConfigChanged)), key=_settings_level, default=None)
+    if news is None or (level := _settings_level(news)) <= image.features.get(SETTINGS, 0):
         return []
     for node, broker in sorted(image.brokers.items()):
-        if not supports(broker.features, SETTINGS, 1):
+        if not supports(broker.features, SETTINGS, level):
             raise errors.InvalidConfigError(
                 f"{news.key}={news.value!r} cannot be set yet: node {node} runs an older release that does not know it"
             )
-    return [FeatureLevelSet(name=SETTINGS, level=1)]
+    return [FeatureLevelSet(name=SETTINGS, level=level)]
 
 
 def _share_level(change: ConfigChanged) -> int:
@@ -70,10 +71,12 @@ def _share_level(change: ConfigChanged) -> int:
     return QUEUES if change.key.startswith("share.") else 0
 
 
-def _is_new(change: ConfigChanged) -> bool:
-    """Whether a node of 0.1.0 would fail at this setting, or not do what it says."""
+def _settings_level(change: ConfigChanged) -> int:
+    """The level of ``settings.version`` below which a node would fail at this setting, or not do what it says."""
     if change.value is None or change.resource not in TABLES:
-        return False
+        return 0
+    if change.key in VALIDATION_CONFIGS:
+        return VALIDATION
     if change.resource == BROKER:
         return change.key not in FIRST_OF_BROKERS
     row = TOPIC_CONFIGS.get(change.key)
@@ -117,7 +120,7 @@ def _check(image: MetadataImage, change: FeatureChange) -> None:
             f"{at}: what {wanted} does not know would be lost, so only an unsafe downgrade can do it"
         )
     if name in (SETTINGS, SHARE_VERSION) and change.upgrade != UNSAFE_DOWNGRADE:
-        needs = _is_new if name == SETTINGS else _share_level
+        needs = _settings_level if name == SETTINGS else _share_level
         news = next((config for config in image.set_configs() if needs(config) > level), None)
         if news is not None:
             where = f"{news.resource} {news.name!r}" if news.name else "all brokers"

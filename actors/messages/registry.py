@@ -10,17 +10,6 @@ from .base import Message
 REGISTRY = "registry"
 
 
-class FindSchema(Message, frozen=True, kw_only=True):
-    """An actor to its node's registry: the schema with this id, or with this GUID.
-
-    With ``fresh`` the answer has all changes that any node has answered. It is refused while that cannot be known.
-    """
-
-    id: int = 0
-    guid: str = ""
-    fresh: bool = False
-
-
 class SchemaSource(msgspec.Struct, frozen=True, kw_only=True):
     """A schema's text. Each reference is the name that the text uses, and the place of an earlier source in the list.
 
@@ -33,16 +22,50 @@ class SchemaSource(msgspec.Struct, frozen=True, kw_only=True):
     references: list[tuple[str, int]] = []
 
 
-class SchemaFound(Message, frozen=True, kw_only=True):
-    """The registry to an actor: the schema is the last of ``sources``; ``id`` 0 says that there is no such schema.
+class SchemaUse(msgspec.Struct, frozen=True):
+    """A record's "key" or "value" names the schema of this id or GUID. ``strategy`` says which subject must have it."""
 
-    ``subjects`` are those in which the schema is a version that is not deleted.
+    part: str
+    strategy: str
+    schema_id: int | str
+
+
+class SchemaVerdict(msgspec.Struct, frozen=True):
+    """Why the schema may not be used; empty if it may. The Protobuf messages at ``paths`` may be used all the same."""
+
+    refusal: str
+    paths: frozenset[tuple[int, ...]] = frozenset()
+
+
+class JudgeSchemas(Message, frozen=True, kw_only=True):
+    """Partition to its node's registry: may records of this topic name these schemas?
+
+    With ``fresh`` the answer has all changes that any node has answered. It is refused while that cannot be known.
     """
 
-    id: int = 0
-    guid: str = ""
-    subjects: list[str] = []
-    sources: list[SchemaSource] = []
+    topic: str
+    uses: list[SchemaUse]
+    fresh: bool = False
+
+
+class SchemasJudged(Message, frozen=True, kw_only=True):
+    """The registry to a Partition: a verdict for each use."""
+
+    verdicts: list[SchemaVerdict]
+
+
+class CheckPayloads(Message, frozen=True, kw_only=True):
+    """Partition to its node's registry: do the records of the batch in the payload fit the schemas they name?"""
+
+    topic: str
+    uses: list[SchemaUse]
+
+
+class PayloadsChecked(Message, frozen=True, kw_only=True):
+    """The registry to a Partition: why the batch is refused, and which of its records; empty if all fit."""
+
+    refusal: str = ""
+    records: tuple[tuple[int, str], ...] = ()
 
 
 class ListSubjects(Message, frozen=True, kw_only=True):
@@ -130,8 +153,10 @@ class SchemasChanged(Message, frozen=True, kw_only=True):
 
 
 AnyRegistryMessage = (
-    FindSchema
-    | SchemaFound
+    JudgeSchemas
+    | SchemasJudged
+    | CheckPayloads
+    | PayloadsChecked
     | ListSubjects
     | ShowSubject
     | DecodeParts

@@ -16,7 +16,8 @@ from .image import METADATA_VERSION, MetadataImage
 ALONE, REPLICATED = 1, 2
 
 # Level 1: settings may be used that nodes of 0.1.0 would ignore, or could not even read.
-SETTINGS = "settings.version"
+# Level 2: a topic may refuse records that do not fit a schema.
+SETTINGS, VALIDATION = "settings.version", 2
 
 # Level 1: a consumer group can change its protocol while it has members.
 GROUP_VERSION, MIGRATING = "group.version", 1
@@ -36,7 +37,7 @@ SHARE_VERSION, QUEUES, DEAD_LETTERS = "share.version", 1, 2
 # What this release supports, each from the lowest to the highest level.
 SUPPORTED: dict[str, list[int]] = {
     METADATA_VERSION: [ALONE, REPLICATED],
-    SETTINGS: [0, 1],
+    SETTINGS: [0, VALIDATION],
     SECURITY: [0, 1],
     GROUP_VERSION: [0, MIGRATING],
     TRANSACTION_VERSION: [0, EPOCH_PER_TRANSACTION],

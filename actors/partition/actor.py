@@ -111,7 +111,7 @@ class PartitionShell(LogShell[LeaderService]):
         spec = self.spec
         assert spec.topic is not None and spec.topic_id is not None
         assert spec.partition is not None and spec.epoch is not None
-        hello = spec.hello()
+        hello, topic = spec.hello(), spec.topic
         await self.serve(
             lambda log: LeaderService(
                 self.system,
@@ -125,6 +125,7 @@ class PartitionShell(LogShell[LeaderService]):
                 syncs=self.syncs,
                 early=early,
                 on_full=self._report_full,
+                topic=topic,
             )
         )
         assert self.serving is not None

@@ -1,12 +1,14 @@
 """The batches that a leader cannot append at once, and the messages that wait behind these.
 
-A batch waits while its records are read, or until the files of a resting log are open again.
+A batch waits while its records are read, for the schema registry, or until the files of a resting log are open again.
 """
 
 from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING
 
 from logeion.log.admission import inspect, needs_inspection
 from logeion.log.log import Log
@@ -18,6 +20,9 @@ from ..runtime.pacer import Line
 from ..runtime.system import System
 from .effects import Mail
 from .writer import Batch
+
+if TYPE_CHECKING:
+    from .validation import Validation
 
 # The most batches and bytes of producers that wait. A Gateway sends less, unless its requests time out.
 WAITING_MAX, BYTES_MAX = 10_000, 128 * 1024 * 1024
@@ -32,6 +37,8 @@ class Inspections:
         system: System,
         accept: Callable[[Mail, Batch], None],
         refuse: Callable[[Mail, KafkaError], None],
+        run_dir: Path,
+        topic: str,
     ) -> None:
         self._log = log
         self._system = system
@@ -39,6 +46,9 @@ class Inspections:
         # None until the first batch has to wait.
         self._line: Line | None = None
         self._bytes = 0
+        self._run_dir, self._topic = run_dir, topic
+        # None until the topic checks the schemas of a batch.
+        self._validation: Validation | None = None
 
     def take(self, mail: Mail, batch: Batch) -> None:
         """Take a batch that has just come."""
@@ -46,7 +56,9 @@ class Inspections:
         if log.resting:
             self._wake()
         # The writer refuses a batch that has failed its check.
-        needed = isinstance(header, BatchHeader) and needs_inspection(header, log.config, self._system.now_ms())
+        needed = isinstance(header, BatchHeader) and (
+            log.config.subject_strategies or needs_inspection(header, log.config, self._system.now_ms())
+        )
         if not needed and (self._line is None or not self._line.jobs):
             self._accept(mail, batch)
             return
@@ -71,11 +83,20 @@ class Inspections:
         """Give up the waiting batches. Their buffers do not return to the pool, because a thread may read one."""
         if self._line is not None:
             self._line.close()
+        if self._validation is not None:
+            self._validation.close()
 
     def _made_line(self) -> Line:
         if self._line is None:
             self._line = Line(self._system.pacer, self._system.loop)
         return self._line
+
+    def _made_validation(self) -> Validation:
+        if self._validation is None:
+            from .validation import Validation
+
+            self._validation = Validation(self._system, self._run_dir, self._topic)
+        return self._validation
 
     def _wake(self) -> None:
         """One request may wake thousands of logs. They take turns, so the batches of open logs pass them."""
@@ -92,10 +113,16 @@ class Inspections:
         view = batch.frame.view
         try:
             if isinstance(batch.header, BatchHeader):
+                # An actor's own records have no schema.
+                if self._log.config.subject_strategies and not mail.writer:
+                    yield from self._made_validation().check(view, batch.header, self._log.config)
                 batch.inspected = yield from inspect(view, batch.header, self._log.config, self._system.now_ms())
         except KafkaError as error:
             # The traceback and the cause would keep the decompressed records in memory.
             error.__cause__ = error.__context__ = None
             batch.inspected = error.with_traceback(None)
         self._bytes -= len(view)
-        self._accept(mail, batch)
+        if isinstance(batch.inspected, NotEnoughReplicasError):
+            self._refuse(mail, batch.inspected)  # so that no later batch of its producer passes it
+        else:
+            self._accept(mail, batch)

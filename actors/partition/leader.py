@@ -103,7 +103,8 @@ class LeaderService:
     ``slice`` None is a partition with one replica. ``propose`` asks the controller for another ISR. ``fatal`` is told
     the ``StorageError`` after which this replica must end. ``syncs`` is what the logs of one process share. Raises
     ``StorageError``. ``early`` has listened at the path already; its messages come by ``take_over``. ``on_full`` is
-    called for each batch that finds no room on the disk, if all followers in the ISR have room.
+    called for each batch that finds no room on the disk, if all followers in the ISR have room. ``topic`` is the name
+    from which the subjects of schemas are made.
     """
 
     def __init__(
@@ -120,6 +121,7 @@ class LeaderService:
         syncs: SharedSyncs | None = None,
         early: EarlyMessages | None = None,
         on_full: Callable[[], None] = lambda: None,
+        topic: str = "",
     ) -> None:
         assert hello.epoch is not None
         loop = system.loop
@@ -133,7 +135,7 @@ class LeaderService:
         self._mail: list[Mail] = []
         # Whether batches for other partitions wait behind those that are being written.
         self._crowded = False
-        self._inspections = Inspections(log, system, self._accept, self._turn_away)
+        self._inspections = Inspections(log, system, self._accept, self._turn_away, path.parent, topic)
         self._pacer = system.pacer
         # None until the first search by time or DeleteRecords.
         self._slow: Line | None = None

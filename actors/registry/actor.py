@@ -23,7 +23,7 @@ from .checkers import Checkers
 from .logins import Logins
 from .registry import Registry
 from .replica import Replica
-from .store import Store
+from .validation import Validation
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -43,6 +43,7 @@ class RegistryShell(Shell):
         cluster = self._cluster = ClusterView(spec.node, config, Path(spec.data_dir), self.loop, self.system)
         self.checkers: Checkers = Checkers(f"{spec.title} checker")
         self.registry: Registry = Registry(Replica(cluster), self.checkers)
+        self._validation = Validation(self.registry.replica, f"{spec.title} record checker")
         self._answers: set[asyncio.Task[None]] = set()
         self._follow_metadata()
         while not await cluster.confirmation.catch_up():
@@ -81,39 +82,31 @@ class RegistryShell(Shell):
         lane.on_message = self._on_message
 
     def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-        task = self.loop.create_task(self._reply(lane, request, message))
+        task = self.loop.create_task(self._reply(lane, request, message, bytes(frame.view)))
         self._answers.add(task)
         task.add_done_callback(self._answers.discard)
         task.add_done_callback(raise_errors)
 
-    async def _reply(self, lane: Lane, request: int, message: m.AnyMessage) -> None:
+    async def _reply(self, lane: Lane, request: int, message: m.AnyMessage, payload: bytes) -> None:
         try:
-            answer = await self._answer(message)
+            answer = await self._answer(message, payload)
         except (LaneError, LogeionError) as error:
             answer = m.Refused(code=RequestTimedOutError.code, reason=str(error))
         lane.reply(request, answer)
 
-    async def _answer(self, message: m.AnyMessage) -> m.Message:
+    async def _answer(self, message: m.AnyMessage, payload: bytes) -> m.Message:
         replica = self.registry.replica
         match message:
             case m.ReadSchemas():
                 return await replica.writer(message.topic_id, message.epoch).page(message.offset)
             case m.ChangeSchemas():
                 return await replica.writer(message.topic_id, message.epoch).ask(message.change)
-            case m.FindSchema():
-                identity = message.guid.lower() or message.id
-                if message.fresh or not replica.store.having(identity):
-                    await replica.refresh()
-                return _found(replica.store, identity)
+            case m.JudgeSchemas():
+                return await self._validation.judge(message)
+            case m.CheckPayloads():
+                return await self._validation.check(message, payload)
             case m.ListSubjects() | m.ShowSubject():
                 return await console.answer(replica.store, self.checkers, message)
             case m.DecodeParts():
                 return await console.decoded(replica.store, self.checkers, message)
         return m.Refused(code=InvalidRequestError.code, reason=f"a registry does not answer {type(message).__name__}")
-
-
-def _found(store: Store, identity: int | str) -> m.SchemaFound:
-    if not (versions := store.having(identity)):
-        return m.SchemaFound()
-    version, subjects = versions[-1], sorted({version.subject for version in versions if not version.deleted})
-    return m.SchemaFound(id=version.id, guid=version.guid, subjects=subjects, sources=store.sources(version.content))

@@ -136,5 +136,7 @@ def _ended(status: int) -> RegistryError:
         return RegistryError(
             Code.TOO_LARGE, f"the work on the schema takes more than {checker.CPU_S:.0f} s of CPU time; simplify it"
         )
+    if status in (-signal.SIGABRT, -signal.SIGSEGV):  # how a compiled library ends without memory or stack
+        return RegistryError(Code.TOO_LARGE, "the work on the schema needs too much memory; simplify it")
     log.warning("a checker has ended with status %d", status)
     return RegistryError(Code.STORE, f"the process that checked the schema has ended with status {status}")

@@ -12,7 +12,7 @@ from concurrent.futures import Executor
 from functools import cache, partial
 from typing import Any
 
-from logeion.log.steps import Aside, Claim, Steps, T, aside
+from logeion.log.steps import Aside, Claim, Steps, T, Wait, aside
 
 from ..lanes.lane import run_as
 
@@ -183,6 +183,9 @@ class Line:
             return True
         if isinstance(need, Aside):
             self.loop.run_in_executor(self._pacer.threads(), need.call).add_done_callback(partial(self._returned, need))
+            return False
+        if isinstance(need, Wait):
+            need.begin(partial(self._pacer.ready, self))
             return False
         return need is None or self._pacer.claim(need, self)
 

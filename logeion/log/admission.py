@@ -149,13 +149,14 @@ def _check_records(header: BatchHeader, config: LogConfig, now_ms: int, body: me
         del bad[NAMED_MAX:]
         yield None
     if bad:
-        raise _refusal(kind, bad, len(bad) + unnamed, number)
+        raise refusal(kind, bad, len(bad) + unnamed, number)
     if header.max_timestamp > high:
         raise InvalidTimestampError(f"the batch claims the timestamp {header.max_timestamp}, past {high}")
     return newest
 
 
-def _refusal(kind: type[KafkaError], named: list[tuple[int, str]], refused: int, count: int) -> KafkaError:
+def refusal(kind: type[KafkaError], named: list[tuple[int, str]], refused: int, count: int) -> KafkaError:
+    """The error for a batch of ``count`` records. ``named`` has the numbers and reasons of the first refused ones."""
     first = "; ".join(f"record {number}: {reason}" for number, reason in named[:SHOWN])
     more = f"; and {refused - SHOWN} more" if refused > SHOWN else ""
     error = kind(f"{refused} of {count} records in the batch are refused: {first}{more}")

@@ -153,7 +153,31 @@ def _at_least(low: int) -> Callable[[Value], bool]:
 _ANY = (0, LONG_MAX)
 _TIERED = "kept for Kafka's tools: there is no tiered storage"
 
-TOPIC_CONFIGS: dict[str, TopicConfig] = _table(
+TOPIC_NAME, RECORD_NAME, TOPIC_RECORD_NAME = "TopicNameStrategy", "RecordNameStrategy", "TopicRecordNameStrategy"
+_JAVA_PACKAGE = "io.confluent.kafka.serializers.subject."
+
+
+def _strategy(value: Value) -> str:
+    return one_of(TOPIC_NAME, RECORD_NAME, TOPIC_RECORD_NAME)(str(value).removeprefix(_JAVA_PACKAGE))
+
+
+def _validation_rows(part: str) -> list[tuple[Any, ...]]:
+    by_id = f"whether a record's {part} must name a schema of its subject"
+    subject = f"which subject must have the schema of a record's {part}"
+    rows = [
+        (f"confluent.{part}.schema.validation", BOOLEAN, "false", anything, by_id),
+        (f"redpanda.{part}.schema.id.validation", BOOLEAN, "false", anything, by_id),
+        (f"confluent.{part}.subject.name.strategy", STRING, _JAVA_PACKAGE + TOPIC_NAME, _strategy, subject),
+        (f"redpanda.{part}.subject.name.strategy", STRING, TOPIC_NAME, _strategy, subject),
+        (f"logeion.{part}.payload.validation", BOOLEAN, "false", anything, f"{by_id}, and fit that schema"),
+    ]
+    return [(*row, "", _never) for row in rows]
+
+
+# The keys by which a topic refuses records, under Confluent's and Redpanda's names.
+VALIDATION_CONFIGS: dict[str, TopicConfig] = _table(*_validation_rows("key"), *_validation_rows("value"))
+
+TOPIC_CONFIGS: dict[str, TopicConfig] = VALIDATION_CONFIGS | _table(
     (
         "cleanup.policy",
         LIST,
@@ -455,6 +479,9 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     segment_index_bytes: int = 10_485_760
     segment_jitter_ms: int = 0
     segment_ms: int = 604_800_000
+    # Each part, "key" or "value", that must name a schema, with its strategy; and the parts that must fit it, too.
+    subject_strategies: tuple[tuple[str, str], ...] = ()
+    checked_payloads: tuple[str, ...] = ()
     # These are no topic configs: the broker sets them for all of its logs.
     producer_id_expiration_ms: int = 86_400_000
     max_decompressed_bytes: int = 64 * 1_048_576
@@ -476,7 +503,9 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     @classmethod
     def from_topic(cls, configs: Mapping[str, str]) -> LogConfig:
         """From a topic's effective configuration (absent keys have Kafka's default); raises ``ConfigError``."""
-        fields: dict[str, Value] = {}
+        fields: dict[str, object] = {}
+        if not VALIDATION_CONFIGS.keys().isdisjoint(configs):
+            fields["subject_strategies"], fields["checked_payloads"] = _validation(configs)
         for name, text in configs.items():
             value = BROKER_ONLY[name].parse(text) if name in BROKER_ONLY else validate(name, text)
             if name == "cleanup.policy":
@@ -499,3 +528,17 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
                 if field in cls.__struct_fields__:
                     fields[field] = value
         return msgspec.convert(fields, cls)
+
+
+def _validation(configs: Mapping[str, str]) -> tuple[list[tuple[str, str]], list[str]]:
+    """Any of the keys turns the check on. Of two strategies that are not the default, Confluent's counts."""
+    values = {name: row.parse(configs.get(name, row.default)) for name, row in VALIDATION_CONFIGS.items()}
+    strategies, payloads = [], []
+    for part in ("key", "value"):
+        own = [value for name, value in values.items() if f".{part}." in name]
+        if True in own:
+            named = [value.removeprefix(_JAVA_PACKAGE) for value in own if isinstance(value, str)]
+            strategies.append((part, next((name for name in named if name != TOPIC_NAME), TOPIC_NAME)))
+        if values[f"logeion.{part}.payload.validation"]:
+            payloads.append(part)
+    return strategies, payloads

@@ -33,7 +33,14 @@ class Claim:
         self.over = True
 
 
-Steps = Generator[Aside | Claim | None, None, T]
+class Wait:
+    """The need for an answer from elsewhere. ``begin`` asks, and later calls its argument. Only a pacer heeds this."""
+
+    def __init__(self, begin: Callable[[Callable[[], None]], None]) -> None:
+        self.begin = begin
+
+
+Steps = Generator[Aside | Claim | Wait | None, None, T]
 
 
 def aside(call: Callable[[], T], *, long: bool = True) -> Steps[T]:

@@ -71,6 +71,10 @@ class Schema(ABC):
     def record_name(self, indexes: Sequence[int] = (0,)) -> str | None:
         """The name that the subject strategies use: a full name, or a JSON Schema's title."""
 
+    def record_paths(self) -> list[tuple[int, ...]]:
+        """All values of ``indexes`` that lead to a record."""
+        return [(0,)]
+
     @abstractmethod
     def cannot_read(self, writer: Self, roles: Roles, lenient: bool) -> list[Incompatibility]:
         """Why this schema cannot read all that ``writer`` allows."""

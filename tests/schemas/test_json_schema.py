@@ -287,7 +287,7 @@ def test_alternatives_that_multiply_are_refused_by_the_limit_of_steps() -> None:
 def test_a_wrong_payload_is_refused_with_its_field(payload: bytes, words: str) -> None:
     line = opened(sku=STRING | {"pattern": r"^(a+)+\1?$"}) | {"required": ["sku"]}
     with pytest.raises(PayloadError, match=words):
-        schema(opened(lines={"items": line})).check(payload)
+        schema(opened(lines={"items": {"anyOf": [{"type": "null"}, line]}})).check(payload)
 
 
 def test_a_value_is_checked_when_it_is_written_and_shown_even_if_it_does_not_fit() -> None:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from enum import IntEnum
 from typing import TYPE_CHECKING, NamedTuple
 
-from logeion.log.config import TOPIC_CONFIGS, TopicConfig
+from logeion.log.config import TOPIC_CONFIGS, VALIDATION_CONFIGS, TopicConfig
 
 from ...settings.group_settings import group_defaults
 from ...settings.log_levels import effective
@@ -69,8 +69,10 @@ def topic_rows(image: MetadataImage, overrides: Mapping[str, str | None]) -> lis
     """All keys of a topic: the topic's own value, otherwise the brokers' value, otherwise Kafka's default."""
     rows = []
     for key, known in sorted(TOPIC_CONFIGS.items()):
-        layers = default_layers(image, key) if known.broker or key in image.own_defaults else []
         own = overrides.get(key)
+        if own is None and key in VALIDATION_CONFIGS:
+            continue  # these ten rows would make every topic's description a quarter longer
+        layers = default_layers(image, key) if known.broker or key in image.own_defaults else []
         if own is not None:
             layers.insert(0, Layer(key, known.show(own), ConfigSource.TOPIC))
         # Logeion's own keys are shown as read-only, though they can be set: tools that copy topics to Kafka skip those.

@@ -20,6 +20,7 @@ from logeion.client.admin.groups import Groups
 from logeion.client.consumer.scan import for_each
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
+from logeion.log.config import VALIDATION_CONFIGS
 from logeion.wire import apis
 from logeion.wire.errors import GroupIdNotFoundError, InvalidReplicationFactorError, TopicAlreadyExistsError
 
@@ -38,6 +39,7 @@ FILLING = {
     "message.timestamp.type": "CreateTime",
     "message.timestamp.before.max.ms": str(2**63 - 1),
     "message.timestamp.after.max.ms": str(2**63 - 1),
+    **{name: "false" for name in VALIDATION_CONFIGS if name.endswith(".validation")},
 }
 
 

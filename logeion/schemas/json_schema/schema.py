@@ -110,8 +110,18 @@ class JsonSchema(Schema):
 
 
 def _misfit(error: jsonschema_rs.ValidationError) -> PayloadError:
+    """Of the branches of ``anyOf`` and ``oneOf``, the one that got furthest names the field."""
+    while branches := [inner for branch in getattr(error.kind, "context", None) or () for inner in branch]:
+        furthest = max(branches, key=lambda inner: len(_path(inner)))
+        if len(_path(furthest)) <= len(error.instance_path):
+            break
+        error = furthest
     misfit = PayloadError(shortened(error.message.replace(_VALUE, shown(error.instance)), 300))
-    missing = getattr(error.kind, "property", None)
-    for step in reversed([*error.instance_path, *([missing] if isinstance(missing, str) else [])]):
+    for step in reversed(_path(error)):
         misfit.within(step)
     return misfit
+
+
+def _path(error: jsonschema_rs.ValidationError) -> list[str | int]:
+    missing = getattr(error.kind, "property", None)
+    return [*error.instance_path, *([missing] if isinstance(missing, str) else [])]

@@ -109,6 +109,17 @@ class ProtobufSchema(Schema):
             messages = messages[index].nested_type
         return ".".join(names).removeprefix(".")
 
+    def record_paths(self) -> list[tuple[int, ...]]:
+        paths = []
+        below: list[tuple[tuple[int, ...], Any]] = [((), self.file.message_type)]
+        for start, messages in below:  # grows meanwhile
+            declared = [message for message in messages if not message.options.map_entry]
+            for index, message in enumerate(messages):
+                if not message.options.map_entry or index < len(declared):
+                    paths.append((*start, index))
+                    below.append((paths[-1], (declared[index] if message.options.map_entry else message).nested_type))
+        return paths
+
     def indexes_of(self, name: str) -> tuple[int, ...]:
         """The path to a message, by its name with or without the package. Raises SchemaError."""
         indexes, messages = [], self.file.message_type

@@ -150,6 +150,17 @@ def test_what_an_older_node_would_not_obey_waits_until_it_is_upgraded(
     assert refused(world.register(3, features=FIRST)) == 35, "it would act against what is set"
 
 
+def test_a_topic_refuses_records_only_once_every_node_can() -> None:
+    world, setting = World(1), ("confluent.value.schema.validation", "true")
+    world.topic("t", [1])
+    world.register(2, features=SUPPORTED | {SETTINGS: [0, 1]})
+    assert alter(world, "topic", "t", ("preallocate", "false")) == 0
+    assert alter(world, "topic", "t", ("preallocate", "true"), setting) == 40
+    world.register(2)
+    assert alter(world, "topic", "t", setting) == 0
+    assert world.image.features[SETTINGS] == 2
+
+
 def test_what_an_older_node_knows_needs_no_level() -> None:
     world = World(1)
     world.topic("t", [1])

@@ -1,0 +1,82 @@
+"""The walk over a batch for a topic that refuses records without a fitting schema. Pure.
+
+A partition's leader walks to check the schemas' ids. A checker of the registry walks again to check the payloads.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from functools import partial
+
+from logeion.log.admission import refusal
+from logeion.log.bodies import UNREADABLE, check_count, with_body
+from logeion.log.config import LogConfig
+from logeion.log.files import Data
+from logeion.log.steps import Steps
+from logeion.schemas.errors import PayloadError
+from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER
+from logeion.wire.batch import BatchHeader
+from logeion.wire.errors import InvalidRecordError, KafkaError
+from logeion.wire.records import get_varint
+from logeion.wire.spans import PAGE_ITEMS, pages
+
+# A refusal names at most so many records.
+NAMED_MAX = 100
+
+Check = Callable[[str, memoryview, memoryview | None], None]
+"""Gets "key" or "value", its bytes, and the header that names its schema. Raises ``PayloadError``."""
+
+_KEY_HEADER, _VALUE_HEADER = memoryview(KEY_HEADER.encode()), memoryview(VALUE_HEADER.encode())
+_NO_HEADERS: dict[str, memoryview | None] = {}
+
+
+def walk(
+    batch: Data, header: BatchHeader, config: LogConfig, parts: Collection[str], check: Check
+) -> Steps[KafkaError | None]:
+    """The batch's refusal; None if these parts of all its records pass the check. A null key or value passes."""
+    try:
+        check_count(header, config)
+        return (yield from with_body(batch, header, config, partial(_walk, header, parts, check)))
+    except UNREADABLE as error:
+        return InvalidRecordError(f"the records cannot be read: {error}")
+
+
+def _walk(header: BatchHeader, parts: Collection[str], check: Check, body: memoryview) -> Steps[KafkaError | None]:
+    named: list[tuple[int, str]] = []
+    number = refused = 0
+    for page in pages(body, header):
+        for _, _, key, _, at, _ in page:
+            value, at = _sized(body, _sized(body, at)[1])
+            headers = (yield from _schema_headers(body, at)) if body[at] else _NO_HEADERS
+            for part in parts:
+                try:
+                    if (data := key if part == "key" else value) is not None:
+                        check(part, data, headers.get(part))
+                except PayloadError as error:
+                    refused += 1
+                    if refused <= NAMED_MAX:
+                        named.append((number, f"the {part} is refused: {error}"))
+                    break
+            number += 1
+        yield None
+    return refusal(InvalidRecordError, named, refused, number) if refused else None
+
+
+def _schema_headers(body: memoryview, at: int) -> Steps[dict[str, memoryview | None]]:
+    """The last header for each part, as Confluent's consumers take it."""
+    found = {}
+    count, at = get_varint(body, at)
+    for done in range(1, count + 1):
+        name, at = _sized(body, at)
+        value, at = _sized(body, at)
+        if name in (_KEY_HEADER, _VALUE_HEADER):
+            found["key" if name == _KEY_HEADER else "value"] = value
+        if not done % PAGE_ITEMS:
+            yield None
+    return found
+
+
+def _sized(body: memoryview, at: int) -> tuple[memoryview | None, int]:
+    """The bytes behind the length at this position, and their end. ``pages`` has checked the lengths."""
+    size, at = get_varint(body, at)
+    return (None, at) if size < 0 else (body[at : at + size], at + size)
