@@ -178,6 +178,7 @@ bench: tools ## every figure of docs/internals/performance.md (two hours, needs 
 	$(PY) -m bench.queues
 	$(PY) -m bench.neighbours
 	$(PY) -m bench.large_work
+	$(PY) -m bench.validation
 	$(PY) -m bench.large_requests
 	for fault in actor move worker; do $(PY) -m bench.pauses --fault $$fault || exit; done
 	$(PY) -m bench.overload

@@ -45,8 +45,8 @@ def create(cluster: Cluster, topic: str, configs: dict[str, str]) -> None:
         client.create_topic(topic, 2, configs)
 
 
-def send(cluster: Cluster, topic: str, *records: Record | bytes) -> Any:
-    """The answer for one batch, which both partitions must give. Errors that clients retry are retried."""
+def answers(cluster: Cluster, topic: str, *records: Record | bytes) -> list[Any]:
+    """The answers of both partitions for one batch. Errors that clients retry are retried."""
     whole = [one if isinstance(one, Record) else Record(value=one) for one in records]
     batch = build_batch([Record(at, 1, one.key, one.value, one.headers) for at, one in enumerate(whole)], codec=1)
 
@@ -59,7 +59,15 @@ def send(cluster: Cluster, topic: str, *records: Record | bytes) -> Any:
                 return reply
         return None
 
-    first, second = (until(lambda index=index: answer(index), WITHIN_S, "an answer") for index in range(2))
+    return [until(lambda index=index: answer(index), WITHIN_S, "an answer") for index in range(2)]
+
+
+def await_validation(cluster: Cluster, topic: str) -> None:
+    until(lambda: all(answer.error_code for answer in answers(cluster, topic, b"plain")), WITHIN_S, "the setting")
+
+
+def send(cluster: Cluster, topic: str, *records: Record | bytes) -> Any:
+    first, second = answers(cluster, topic, *records)
     assert first.error_message == second.error_message
     return first
 
@@ -69,7 +77,7 @@ def turn_on(cluster: Cluster, topic: str) -> AdminClient:
     entries = [ConfigEntry(*entry, incremental_operation=AlterConfigOpType.SET) for entry in BY_PAYLOAD.items()]
     resource = ConfigResource("topic", topic, incremental_configs=entries)
     admin.incremental_alter_configs([resource])[resource].result(WITHIN_S)
-    until(lambda: send(cluster, topic, b"plain").error_code, WITHIN_S, "the new setting")
+    await_validation(cluster, topic)
     return admin
 
 
@@ -136,26 +144,26 @@ def test_a_restore_takes_records_from_before_the_validation(cluster: Cluster, tm
     turn_on(cluster, "saved")
     run("backup", "create", tmp_path / "saved", "saved", "-b", cluster.bootstrap)
     run("backup", "restore", tmp_path / "saved", "saved=restored", "-b", cluster.bootstrap)
-    until(lambda: send(cluster, "restored", b"plain").error_code, WITHIN_S, "the restored setting")
+    await_validation(cluster, "restored")
 
 
 def test_a_check_that_would_never_end_is_refused_and_the_next_one_works(cluster: Cluster, rest: Rest) -> None:
     create(cluster, "endless", BY_PAYLOAD)
     twice = [{"items": {"$ref": "#"}, "contains": {"$ref": "#"}, "minItems": least} for least in (0, 1)]
     start = prefix(
-        rest.register("endless-value", json.dumps({"type": "array", "anyOf": twice}), schemaType="JSON")["id"]
+        rest.register("endless-value", json.dumps({"type": ["array", "null"], "anyOf": twice}), schemaType="JSON")["id"]
     )
     answer = send(cluster, "endless", start + b"[" * 90 + b"1" + b"]" * 90)
     assert answer.error_code == KafkaError.INVALID_RECORD
     assert "too much CPU time or memory" in answer.error_message
-    assert refusals(send(cluster, "endless", start + b"[]")) == {}
+    assert refusals(send(cluster, "endless", start + b"null")) == {}
 
 
 def test_confluents_producer_loses_and_reorders_nothing_while_the_registry_is_killed(cluster: Cluster) -> None:
     create(cluster, "kills", {})
     admin = turn_on(cluster, "kills")
-    described = admin.describe_configs([ConfigResource("topic", "kills")]).popitem()[1].result(WITHIN_S)
-    assert [name for name in described if "validation" in name] == list(BY_PAYLOAD)
+    (described,) = admin.describe_configs([ConfigResource("topic", "kills")]).values()
+    assert [name for name in described.result(WITHIN_S) if "validation" in name] == list(BY_PAYLOAD)
     settings = {"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "batch.num.messages": 5}
     producer, reports = Producer(settings), []
     with SchemaRegistryClient({"url": cluster.details[1]["registry"]}) as registry:

@@ -70,7 +70,7 @@ def topic_rows(image: MetadataImage, overrides: Mapping[str, str | None]) -> lis
     rows = []
     for key, known in sorted(TOPIC_CONFIGS.items()):
         own = overrides.get(key)
-        if own is None and key in VALIDATION_CONFIGS:
+        if own is None and key in VALIDATION_CONFIGS and key not in image.own_defaults:
             continue  # these ten rows would make every topic's description a quarter longer
         layers = default_layers(image, key) if known.broker or key in image.own_defaults else []
         if own is not None:
