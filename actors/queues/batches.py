@@ -12,11 +12,12 @@ from operator import attrgetter
 
 from logeion.log.store import failed
 from logeion.log.txn_index import Ended
-from logeion.log.view import ByteRange, Descriptors, LogView
+from logeion.log.view import SWEEP_S, ByteRange, Descriptor, Descriptors, LogView
 from logeion.log.walk import Walk
 from logeion.wire.batch import CONTROL, LENGTH_OVERHEAD
 from logeion.wire.errors import OffsetOutOfRangeError, StorageError
 
+from ..lanes.alarm import Alarm
 from ..messages import Advanced, FileSpan
 from ..runtime.system import System
 from ..storage.cold import ColdReads
@@ -47,7 +48,10 @@ class Batches:
         self._cold = ColdReads(system)
         self._state_file = StateReader()
         self._state_file.open(system.files, directory)
-        self._pages: deque[list[Batch]] = deque(maxlen=PAGES_MAX)
+        # Each page keeps its file open. Otherwise a compacted file could get the same inode, and so its identity.
+        self._pages: deque[tuple[list[Batch], Descriptor | None]] = deque()
+        # An open file keeps its space, so pages do not stay for long.
+        self._expiry = Alarm(system.loop, self.forget)
         self._committed = False
         self._reads = 0
         self._delivered_end = 0
@@ -77,10 +81,24 @@ class Batches:
 
     def forget(self) -> None:
         """Drop the headers: compaction may have moved their batches."""
-        self._pages.clear()
+        self._keep_pages(0)
+
+    def _keep_pages(self, count: int) -> None:
+        while len(self._pages) > count:
+            if (file := self._pages.pop()[1]) is not None:
+                file.release()
+
+    def _add_page(self, page: list[Batch], file: Descriptor | None) -> Batch:
+        if file is not None:
+            file.retain()
+        self._pages.appendleft((page, file))
+        self._keep_pages(PAGES_MAX)
+        self._expiry.set(self._system.loop.time() + SWEEP_S)
+        return page[0]
 
     def close(self) -> None:
         """Close the log's files."""
+        self.forget()
         self._cold.close()
         self._state_file.close()
         self._view.close()
@@ -91,23 +109,19 @@ class Batches:
 
     def at(self, offset: int) -> Batch | None:
         """See ``BatchAt``."""
-        for page in self._pages:
+        for page, _ in self._pages:
             if page[0].first <= offset <= page[-1].last:
                 return page[bisect_left(page, offset, key=_LAST)]
         if self.loading or not self._reads or offset >= self.readable_end:
             return None
         self._reads -= 1
         try:
-            page = self._read_page(offset)
+            return self._read_page(offset)
         except (StorageError, OffsetOutOfRangeError) as error:
             self.damage = error, offset
             return None
-        if not page:
-            return None
-        self._pages.appendleft(page)
-        return page[0]
 
-    def _read_page(self, offset: int) -> list[Batch]:
+    def _read_page(self, offset: int) -> Batch | None:
         state = self.state
         held = self._committed and state.unstable_from >= 0
         segment, position = (state.stable_segment, state.stable_position) if held else (state.segment, state.position)
@@ -115,7 +129,7 @@ class Batches:
         piece = self._view.slice(offset, size, end_segment=segment, end_position=position, log_start=state.log_start)
         if piece is None:
             self._view.check_gap(offset, self.readable_end)
-            return [Batch(offset, self.readable_end - 1)]
+            return self._add_page([Batch(offset, self.readable_end - 1)], None)
 
         def loaded() -> None:
             piece.release()
@@ -124,11 +138,12 @@ class Batches:
 
         if offset != self._loaded and not self._cold.warm([piece], loaded):
             self.loading = True
-            return []
+            return None
         self._loaded = -1
         try:
             aborted = self._aborted(piece)
-            return [] if aborted is None else self._headers(piece, offset, aborted)
+            page = [] if aborted is None else self._headers(piece, offset, aborted)
+            return self._add_page(page, piece.file) if page else None
         except OSError as error:
             raise failed(error, "read a segment of", self._view.directory) from error
         finally:

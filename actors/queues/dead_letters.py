@@ -99,6 +99,7 @@ class DeadLetters:
         assert spec.group is not None and spec.topic is not None and spec.partition is not None
         name = settings.dead_letter_topic
         if not name:
+            log.warning("%s names no topic any more, so %d records get no dead letter", spec.actor, len(wanted))
             return len(wanted)
         question = m.FindLeader(topic=name, number=spec.partition)
         found = await find_leader(self._shell, question)

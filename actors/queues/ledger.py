@@ -17,6 +17,8 @@ from .runs import Run, Runs
 
 # The most pairs of a group and a partition in one partition of the topic. Clients may name any number of groups.
 KEYS_MAX = 50_000
+# The most unfinished records that a reset may bring. No Queue ever has so many.
+RESET_RECORDS_MAX = 200_000
 
 
 def cut(progress: m.Progress, end: int) -> m.Progress:
@@ -176,8 +178,11 @@ class Ledger:
 
     # Operators and topics
 
-    def reset(self, message: m.ResetQueues) -> None:
-        """Replace the progress, in a new state epoch. Raises ``KafkaError``, and then changes nothing."""
+    def reset(self, message: m.ResetQueues) -> bool:
+        """Replace the progress, in a new state epoch. Raises ``KafkaError``, and then changes nothing.
+
+        Returns whether a Queue may still have a lease.
+        """
         wanted = {QueueKey(message.group, topic_id, number): new for topic_id, number, new in message.partitions}
         for progress in wanted.values():
             _check_progress(progress)
@@ -188,11 +193,18 @@ class Ledger:
             head = account.head
             self._write(key, Snapshot(self._offset, head.leader_epoch, -1, head.written_on, progress))
             self._topics[key.topic_id] = max(self._topics[key.topic_id], message.applied)
+        return self._were_leased(wanted)
 
-    def delete(self, message: m.DeleteQueues) -> None:
-        """Forget a group's progress."""
+    def delete(self, message: m.DeleteQueues) -> bool:
+        """Forget a group's progress. Returns whether a Queue may still have a lease."""
         topic_ids = self._topics if message.topic_ids is None else set(message.topic_ids)
-        self._delete([key for key in self.accounts if key.group == message.group and key.topic_id in topic_ids])
+        keys = [key for key in self.accounts if key.group == message.group and key.topic_id in topic_ids]
+        leased = self._were_leased(keys)
+        self._delete(keys)
+        return leased
+
+    def _were_leased(self, keys: Iterable[QueueKey]) -> bool:
+        return any(self.accounts[key].head.written_on >= 0 for key in keys)
 
     def forget_deleted(self, existing: Container[str], applied: int) -> None:
         """Forget the progress in deleted topics. The metadata log is read up to ``applied``, and has these topics."""
@@ -220,5 +232,7 @@ def _check_progress(progress: m.Progress) -> None:
         if not known or not following <= stored.first <= stored.last:
             raise errors.InvalidRequestError(f"the offsets {stored.first} to {stored.last} are no valid open range")
         following = stored.last + 1
+    if sum(stored.last - stored.first + 1 for stored in progress.ranges) > RESET_RECORDS_MAX:
+        raise errors.InvalidRequestError(f"a partition may have at most {RESET_RECORDS_MAX} unfinished records")
     if progress.end < following:
         raise errors.InvalidRequestError(f"a group cannot go on at offset {progress.end}")

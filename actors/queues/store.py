@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from functools import partial
 from typing import Any, cast
 
@@ -81,13 +81,12 @@ class StoreShell(StateLogShell):
                 answer = partial(lane.reply, request, self.ledger.open(lane, lane.peer, message))
                 lane.on_closed = lambda closed, reason: self.ledger.lane_closed(closed)
                 self._forget_deleted()
-            elif type(message) is m.ResetQueues:
-                self.ledger.reset(message)
+            elif isinstance(message, m.ResetQueues | m.DeleteQueues):
+                leased = (
+                    self.ledger.reset(message) if isinstance(message, m.ResetQueues) else self.ledger.delete(message)
+                )
                 self._forget_deleted()
-                answer = partial(self.loop.call_later, LEASE_OVER_S, lane.reply, request, m.Done())
-            elif type(message) is m.DeleteQueues:
-                self.ledger.delete(message)
-                answer = partial(self.loop.call_later, LEASE_OVER_S, lane.reply, request, m.Done())
+                answer = partial(self.loop.call_later, LEASE_OVER_S if leased else 0, lane.reply, request, m.Done())
             elif type(message) is m.DescribeQueues:
                 self._begin(self._describe(lane, request, message))
                 return
@@ -151,44 +150,46 @@ class StoreShell(StateLogShell):
 
     async def _describe(self, lane: Lane, request: int, message: m.DescribeQueues) -> None:
         accounts = self.ledger.accounts
-        keys = sorted(
-            key for key, account in accounts.items() if message.group in (None, key.group) and account.end >= 0
-        )
-        deadline = self.loop.time() + DESCRIBE_S
-        entries: list[m.QueueEntry] = []
+        keys = sorted(key for key in accounts if message.group in (None, key.group))
         if keys and not self._topics.known.is_set():
             await asyncio.wait([known := self.loop.create_task(self._topics.known.wait())], timeout=DESCRIBE_S)
             known.cancel()
-        for at in range(0, len(keys), STEP_KEYS):
-            some = [key for key in keys[at : at + STEP_KEYS] if key in accounts]
-            left_s = max(0.0, deadline - self.loop.time())
-            asked = {key: (self._ask_leader(key, left_s), self._ask_queue(accounts[key], left_s)) for key in some}
-            if asked:
-                await asyncio.wait([answer for pair in asked.values() for answer in pair], timeout=left_s)
-            for key, (state, locks) in asked.items():
-                if key in accounts and accounts[key].end >= 0:
-                    entries.append(self._entry(key, _result(state), _result(locks), message))
+        asked = {key: (self._ask_leader(key), self._ask_queue(accounts[key])) async for key in self._begun(keys)}
+        if asked:
+            await asyncio.wait([answer for pair in asked.values() for answer in pair], timeout=DESCRIBE_S)
+        entries = [self._entry(key, asked[key], message) async for key in self._begun([*asked])]
         self.writer.when_committed(partial(lane.reply, request, m.QueuesDescribed(entries=entries)))
 
-    def _ask_leader(self, key: QueueKey, timeout_s: float) -> asyncio.Future[object]:
+    async def _begun(self, keys: list[QueueKey]) -> AsyncIterator[QueueKey]:
+        """Those of the keys that still have a progress, over several turns of the loop."""
+        for number, key in enumerate(keys, 1):
+            if not number % STEP_KEYS:
+                await asyncio.sleep(0)
+            if key in self.ledger.accounts and self.ledger.accounts[key].end >= 0:
+                yield key
+
+    def _ask_leader(self, key: QueueKey) -> asyncio.Future[object]:
         answer: asyncio.Future[object] = self.loop.create_future()
         state = self._topics.image.partition(key.topic_id, key.partition)
-        if state is None or not timeout_s:
+        if state is None:
             answer.set_result(None)
         else:
             watch = m.Watch(epoch=state.leader_epoch, offset=-1)
-            self._leaders.call(self._topics.image, state, watch, answer.set_result, timeout_s)
+            self._leaders.call(self._topics.image, state, watch, answer.set_result, DESCRIBE_S)
         return answer
 
-    def _ask_queue(self, account: Account, timeout_s: float) -> asyncio.Future[object]:
+    def _ask_queue(self, account: Account) -> asyncio.Future[object]:
         answer: asyncio.Future[object] = self.loop.create_future()
-        if account.writer is None or not timeout_s:
+        if account.writer is None:
             answer.set_result(None)
         else:
-            cast("Lane", account.writer).call(m.CountLocks(), on_reply=answer.set_result, timeout_s=timeout_s)
+            cast("Lane", account.writer).call(m.CountLocks(), on_reply=answer.set_result, timeout_s=DESCRIBE_S)
         return answer
 
-    def _entry(self, key: QueueKey, state: object, locks: object, message: m.DescribeQueues) -> m.QueueEntry:
+    def _entry(
+        self, key: QueueKey, answers: Iterable[asyncio.Future[object]], message: m.DescribeQueues
+    ) -> m.QueueEntry:
+        state, locks = (answer.result() if answer.done() else None for answer in answers)
         account, log = self.ledger.accounts[key], None
         if isinstance(state, m.Advanced):
             committed = QueueSettings.of(self._topics.image.configs_of("group", key.group)).read_committed
@@ -196,7 +197,3 @@ class StoreShell(StateLogShell):
         locked = locks.locked if isinstance(locks, m.LocksCounted) else 0
         entry = account.described(key, log, locked, self.system.true_ms())
         return replace(entry, progress=account.progress) if message.with_progress else entry
-
-
-def _result(answer: asyncio.Future[object]) -> object:
-    return answer.result() if answer.done() else None

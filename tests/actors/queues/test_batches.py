@@ -127,6 +127,16 @@ def test_a_span_is_outdated_after_a_compaction_and_the_next_fetch_skips_the_hole
     assert partition.sent() == [0, 3, 5] and not partition.machine.ready.all
 
 
+def test_a_page_keeps_its_file_open_so_that_no_later_file_gets_its_identity(partition: Partition) -> None:
+    append(partition.log, b"job")
+    partition.fetch()
+    (_, file), *_ = partition.batches._pages
+    partition.batches._view.close()
+    assert file is not None and Files().identity(file.fd) == partition.spans[0].identity
+    partition.batches.forget()
+    assert file.fd == -1
+
+
 def test_a_lost_segment_is_reported_and_its_records_are_not_taken_for_compacted(partition: Partition) -> None:
     for _ in range(3):
         append(partition.log, b"job")

@@ -55,9 +55,9 @@ def test_each_queue_on_another_node_waits_for_the_lease_until_one_has_written() 
 def test_a_queue_cannot_write_over_a_reset_or_a_deletion(deleted: bool) -> None:
     ledger, state_epoch = begun()
     if deleted:
-        ledger.delete(m.DeleteQueues(group="g"))
+        assert ledger.delete(m.DeleteQueues(group="g")), "the answer waits for the lease"
     else:
-        ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.Progress(2))]))
+        assert ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.Progress(2))]))
     assert ledger.dismissed == ["old"]
     ledger = replayed(ledger.records)
     opened = ledger.open("new", hello(3, incarnation=2), OPEN)
@@ -70,6 +70,7 @@ def test_a_queue_cannot_write_over_a_reset_or_a_deletion(deleted: bool) -> None:
     "progress",
     [
         m.Progress(-1),
+        m.Progress(2**62, [m.StoredRange(0, 2**61, m.ARCHIVING)]),
         m.Progress(3, [m.StoredRange(0, 3, m.AVAILABLE)]),
         m.Progress(9, [m.StoredRange(0, 3, m.AVAILABLE), m.StoredRange(3, 4, m.AVAILABLE)]),
         m.Progress(9, [m.StoredRange(0, 3, 1)]),
@@ -87,7 +88,7 @@ def test_a_deletion_takes_only_its_group_and_its_topics() -> None:
     ledger = Ledger(0)
     for group in "gh":
         ledger.reset(m.ResetQueues(group=group, partitions=[(topic, 0, m.Progress(1)) for topic in "xy"]))
-    ledger.delete(m.DeleteQueues(group="g", topic_ids=["x"]))
+    assert not ledger.delete(m.DeleteQueues(group="g", topic_ids=["x"])), "no Queue has had a lease"
     assert [key[:2] for key in replayed(ledger.records).accounts] == [("g", "y"), ("h", "x"), ("h", "y")]
 
 
