@@ -78,9 +78,9 @@ def _settings_level(change: ConfigChanged) -> int:
     if change.key in VALIDATION_CONFIGS:
         return VALIDATION
     if change.resource == BROKER:
-        return change.key not in FIRST_OF_BROKERS
+        return int(change.key not in FIRST_OF_BROKERS)
     row = TOPIC_CONFIGS.get(change.key)
-    return change.resource != TOPIC or (row is not None and not row.first(row.parse(change.value)))
+    return int(change.resource != TOPIC or (row is not None and not row.first(row.parse(change.value))))
 
 
 def update(image: MetadataImage, request: UpdateFeatures) -> list[MetadataRecord]:
