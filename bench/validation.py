@@ -140,8 +140,8 @@ def waits(node: Node, headers: int) -> Iterator[list[Any]]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--batches", type=int, default=5_000, help=f"batches of {RECORDS_EACH} records for each cost")
-    parser.add_argument("--headers", type=int, default=BODY // 2, help="the headers of the one hostile record")
+    parser.add_argument("--batches", type=int, default=2_000, help=f"batches of {RECORDS_EACH} records for each cost")
+    parser.add_argument("--headers", type=int, default=3_000_000, help="the headers of the one hostile record")
     options = parser.parse_args()
     environment = {"LOGEION_NODE__WORKERS": "1"}
     with (

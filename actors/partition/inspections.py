@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
 # The most batches and bytes of producers that wait. A Gateway sends less, unless its requests time out.
 WAITING_MAX, BYTES_MAX = 10_000, 128 * 1024 * 1024
+# So long after its time-out a batch's schemas are not checked any more: its producer has given it up.
+LATE_S = 5.0
 
 
 class Inspections:
@@ -115,6 +117,8 @@ class Inspections:
             if isinstance(batch.header, BatchHeader):
                 # An actor's own records have no schema.
                 if self._log.config.subject_strategies and not mail.writer:
+                    if self._system.loop.time() > mail.deadline + LATE_S:
+                        raise NotEnoughReplicasError("the batch has waited too long for the check of its records")
                     yield from self._made_validation().check(view, batch.header, self._log.config)
                 batch.inspected = yield from inspect(view, batch.header, self._log.config, self._system.now_ms())
         except KafkaError as error:

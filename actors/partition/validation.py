@@ -29,8 +29,8 @@ VERDICT_S = 10.0
 VERDICTS_MAX = 1_000
 # The registry gives up earlier, and says why.
 JUDGE_S, CHECK_S = 12.0, 35.0
-# After a failure the registry is not asked for so long, so that the batches in the line do not wait one by one.
-PAUSE_S = 0.5
+# After a failure that kind of question is not asked for so long, so that the waiting batches do not fail one by one.
+PAUSE_S, WRITER_PAUSE_S = 0.5, 3.0
 IDLE_S = 60.0
 
 
@@ -44,8 +44,9 @@ class Validation:
             system.loop, lambda name: system.dial(socket_path(run_dir, name)), idle_s=IDLE_S
         )
         self._verdicts: dict[m.SchemaUse, m.SchemaVerdict] = {}
-        self._forget_at = self._paused_until = float("-inf")
-        self._trouble = ""
+        self._forget_at = float("-inf")
+        # By the question's class, and whether it needs the writer: until when it is not asked, and why.
+        self._paused: dict[tuple[type, bool], tuple[float, str]] = {}
 
     def close(self) -> None:
         self._lanes.close()
@@ -92,7 +93,9 @@ class Validation:
                 f"the topic {self._topic} checks the schemas of its records, and node {config.node.id} has no schema "
                 "registry: set registry.port on every node, or turn the topic's validation off"
             )
-        if loop.time() >= self._paused_until:
+        fresh = isinstance(question, m.JudgeSchemas) and question.fresh
+        until, trouble = self._paused.get((type(question), fresh), (float("-inf"), ""))
+        if loop.time() >= until:
             replies: list[m.Message | LaneError] = []
 
             def begin(resume: Callable[[], None]) -> None:
@@ -110,6 +113,6 @@ class Validation:
             (reply,) = replies
             if isinstance(reply, expected):
                 return reply
-            self._trouble = reply.reason if isinstance(reply, RefusedError) else f"it does not answer ({reply})"
-            self._paused_until = loop.time() + PAUSE_S
-        raise NotEnoughReplicasError(f"the schema registry cannot check the records now: {self._trouble}")
+            trouble = reply.reason if isinstance(reply, RefusedError) else f"it does not answer ({reply})"
+            self._paused[type(question), fresh] = loop.time() + (WRITER_PAUSE_S if fresh else PAUSE_S), trouble
+        raise NotEnoughReplicasError(f"the schema registry cannot check the records now: {trouble}")

@@ -106,6 +106,8 @@ class DeadLetters:
         if not name.startswith(DEAD_LETTER_PREFIX) or found.configs.get(TAKES_DEAD_LETTERS, "").lower() != "true":
             raise InvalidTopicError(f"{name} must begin with {DEAD_LETTER_PREFIX!r} and have {TAKES_DEAD_LETTERS}=true")
         config = LogConfig.from_topic(found.configs)
+        if config.subject_strategies:
+            raise InvalidTopicError(f"{name} must not check schemas: it would refuse what no worker can read")
         max_bytes = min(config.max_message_bytes, config.segment_bytes, BYTES_MAX)
         batch = Letters(spec.group, spec.topic, spec.partition, max_bytes)
         done = await self._fill(batch, wanted, config, copies=settings.copies_records)

@@ -6,29 +6,43 @@ import asyncio
 import signal
 from collections import Counter
 from dataclasses import dataclass
+from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from logeion.log.bodies import with_body
 from logeion.log.config import RECORD_NAME, TOPIC_NAME, LogConfig
 from logeion.log.steps import aside, finish
-from logeion.schemas.errors import shortened
+from logeion.schemas import Schema
+from logeion.schemas.errors import CompilerStoppedError, shortened
 from logeion.schemas.framing import unframe
 from logeion.wire.batch import read_header
 
 from .. import messages as m
 from ..rules.record_schemas import walk
 from .checker import CPU_S
-from .checkers import JOB_S, Checkers
+from .checkers import JOB_S, Checkers, Job
 from .errors import Code, RegistryError
 from .jobs import parsed
 from .replica import Replica
+
+Result = TypeVar("Result")
 
 # The most bytes of batches that wait for a checker: of one topic, and of all topics.
 TOPIC_BYTES_MAX, BYTES_MAX = 32 * 1024 * 1024, 128 * 1024 * 1024
 # The CPU time for a small batch. It grows to ``CPU_S`` with the size of the decompressed records.
 BATCH_CPU_S = 0.5
+# How long a question waits for the registry's writer. The partition's other batches wait as long.
+WRITER_S = 1.0
 # Another try would meet these errors of a checker again.
 _FINAL = (Code.BAD_SCHEMA, Code.TOO_LARGE)
+
+
+def _parsed(sources: list[m.SchemaSource]) -> Schema | None:
+    """None if protoc has not finished. The schema was compiled before, so the cause is the host, and may pass."""
+    try:
+        return parsed.of(sources)
+    except CompilerStoppedError:
+        return None
 
 
 @dataclass
@@ -38,8 +52,9 @@ class FindNames:
     sources: list[m.SchemaSource]
     names: set[str]
 
-    def run(self) -> tuple[list[tuple[int, ...]], str | None]:
-        schema = parsed.of(self.sources)
+    def run(self) -> tuple[list[tuple[int, ...]], str | None] | None:
+        if (schema := _parsed(self.sources)) is None:
+            return None
         paths = schema.record_paths()
         first = schema.record_name() if paths else None
         return [path for path in paths if schema.record_name(path) in self.names], first
@@ -53,8 +68,12 @@ class CheckBatch:
     parts: list[str]
     schemas: dict[int | str, list[m.SchemaSource]]
 
-    def run(self) -> m.PayloadsChecked:
-        schemas = {schema_id: parsed.of(sources) for schema_id, sources in self.schemas.items()}
+    def run(self) -> m.PayloadsChecked | None:
+        schemas = {}
+        for schema_id, sources in self.schemas.items():
+            if (schema := _parsed(sources)) is None:
+                return None
+            schemas[schema_id] = schema
 
         def check(part: str, data: memoryview, header: memoryview | None) -> None:
             framed = unframe(bytes(data), None if header is None else bytes(header))
@@ -80,7 +99,7 @@ class Validation:
     async def judge(self, question: m.JudgeSchemas) -> m.SchemasJudged:
         """Raises ``RegistryError``."""
         if question.fresh:
-            await self._replica.refresh()
+            await self._replica.refresh(WRITER_S)
         return m.SchemasJudged(verdicts=[await self._verdict(question.topic, use) for use in question.uses])
 
     async def _verdict(self, topic: str, use: m.SchemaUse) -> m.SchemaVerdict:
@@ -96,7 +115,7 @@ class Validation:
         names = {subject.removeprefix(start) for subject in subjects if subject.startswith(start)}
         content = versions[-1].content
         try:
-            paths, first = await self._checkers.run(FindNames(store.sources(content), names))
+            paths, first = await self._run(FindNames(store.sources(content), names))
         except RegistryError as error:
             if error.code not in _FINAL:
                 raise
@@ -119,7 +138,7 @@ class Validation:
             async with asyncio.timeout(JOB_S), self._turns.setdefault(topic, asyncio.Lock()):
                 parts = sorted({use.part for use in question.uses})
                 schemas = {use.schema_id: await self._sources(use.schema_id) for use in question.uses}
-                return await self._checkers.run(CheckBatch(batch, parts, schemas))
+                return await self._run(CheckBatch(batch, parts, schemas))
         except TimeoutError:
             raise RegistryError(Code.TIMED_OUT, f"the payloads were not checked within {JOB_S:.0f} s") from None
         except RegistryError as error:
@@ -131,9 +150,14 @@ class Validation:
         finally:
             self._waiting -= Counter({topic: len(batch)})
 
+    async def _run(self, job: Job[Result | None]) -> Result:
+        if (result := await self._checkers.run(job)) is None:
+            raise RegistryError(Code.TIMED_OUT, "protoc has not compiled the schema in time")
+        return result
+
     async def _sources(self, schema_id: int | str) -> list[m.SchemaSource]:
         if not self._replica.store.having(schema_id):
-            await self._replica.refresh()  # the leader's verdict may be older than this process
+            await self._replica.refresh(WRITER_S)  # the leader's verdict may be older than this process
         store = self._replica.store
         if not (versions := store.having(schema_id)):
             raise RegistryError(Code.NO_SCHEMA, f"the schema {schema_id} has just been deleted")

@@ -17,6 +17,10 @@ class SchemaLimitError(SchemaError):
     """The schema, or the work on it, is past a limit of ``limits.py``."""
 
 
+class CompilerStoppedError(SchemaLimitError):
+    """protoc was ended, at its deadline or by the kernel. On a calmer host the same schema may compile."""
+
+
 class MissingExtraError(SchemaError):
     """The libraries of a format are not installed."""
 

@@ -21,7 +21,7 @@ FORMATS = tuple(_FORMATS)
 def parse(format: str, text: str, references: Mapping[str, Schema] | None = None, *, stored: bool = False) -> Schema:
     """The schema in ``text``. It can refer only to ``references``, by their names: never to a file or an address.
 
-    ``stored`` says that a registry has accepted the text before. Older registries let wrong defaults of Avro pass.
+    ``stored`` says that a registry has accepted the text before. Older registries let more pass.
     Raises InvalidSchemaError, SchemaLimitError or MissingExtraError.
     """
     if format not in _FORMATS:

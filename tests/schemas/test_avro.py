@@ -84,6 +84,13 @@ def test_a_stored_schema_may_have_a_wrong_default() -> None:
     assert parse("AVRO", json.dumps(with_default("string", None)), stored=True).decode(b"\2a") == {"n": "a"}
 
 
+def test_a_stored_schema_may_have_a_hyphen_and_an_invalid_logical_type_is_ignored() -> None:
+    assert parse("AVRO", json.dumps(record("my-db.Row")), stored=True).record_name() == "my-db.Row"
+    wrong = record(a={"type": "bytes", "logicalType": "decimal", "precision": 1, "scale": 2})
+    assert json.loads(avro(wrong).text) == wrong
+    assert avro(wrong).decode(b"\2x") == {"a": "x"}
+
+
 def test_defaults_that_double_at_each_level_are_refused() -> None:
     inner: Any = record("R0")
     for level in range(1, 25):

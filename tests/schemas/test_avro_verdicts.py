@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 from collections import Counter
 
@@ -10,7 +11,7 @@ import pytest
 from logeion.schemas import incompatibilities, parse
 from tests.harness.peers import AVRO_LIBS, KAFKA_LIBS, QUICK_JVM, java_program
 from tests.harness.tools import require_file, require_tool
-from tests.schemas.avro_pairs import pair
+from tests.schemas.avro_pairs import pair, places
 
 PAIRS = 2_000
 RULES = [
@@ -22,6 +23,10 @@ RULES = [
     "MISSING_UNION_BRANCH",
     "AMBIGUOUS_ALIAS",
 ]
+
+
+def has_union(text: str) -> bool:
+    return any(isinstance(holder[key], list) for holder, key in places([json.loads(text)]))
 
 
 @pytest.mark.oracle
@@ -41,7 +46,7 @@ def test_the_verdicts_and_the_printed_schemas_equal_those_of_java() -> None:
         ours = {reason.rule for reason in incompatibilities("BACKWARD", reader, [(1, writer)])}
         assert bool(ours) == bool(javas), texts
         # Java blames the union where we name the field within its branch, and looks into a type of the wrong name.
-        assert ours <= set(javas.split()) or "UNION" in javas or "ALIAS" in javas, texts
+        assert ours <= set(javas.split()) or "ALIAS" in javas or any(map(has_union, texts)), texts
         # Java drops the dot of an alias without a namespace, which changes the alias.
         assert reader.text.replace('".T', '"T') == printed
         seen.update(set(javas.split()) or {"compatible"})

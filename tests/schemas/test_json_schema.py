@@ -251,6 +251,19 @@ def test_a_wrong_schema_is_refused_with_its_place(document: Any, words: str) -> 
         schema(document)
 
 
+def test_a_schema_without_a_known_draft_is_of_draft_7() -> None:
+    for address, stored in (("http://json-schema.org/schema#", False), ("urn:our:own", True)):
+        with pytest.raises(PayloadError, match=r"field \[0\]"):
+            parse("JSON", json.dumps({"$schema": address, "items": [STRING]}), stored=stored).check(b"[1]")
+
+
+def test_what_other_validators_take_in_patterns_and_references_works() -> None:
+    boxed = schema({"$ref": "#/definitions/Box<String>", "definitions": {"Box<String>": {"pattern": r"^[\w-.]+$"}}})
+    boxed.check(b'"a-b.c"')
+    with pytest.raises(PayloadError, match="does not match"):
+        boxed.check(b'"a,b"')
+
+
 def test_a_damaged_schema_is_refused_or_can_be_compared() -> None:
     junk = [None, True, -1, 1.5, 10**30, "", "#", "#/x", "http://[", [], [[]], [1], {}, {"a": 1}, {"a": [{}]}]
     keywords = "$ref $id type enum const items required properties patternProperties anyOf dependencies multipleOf "

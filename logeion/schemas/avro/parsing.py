@@ -17,6 +17,8 @@ from .types import NAMED, PRIMITIVES, Field, Type
 _NAME = re.compile(r"[^\W\d]\w*")
 _STRUCTURE = {"type", "name", "namespace", "fields", "symbols", "size", "items", "values", "aliases"}
 _FASTAVROS_OWN = {"__fastavro_parsed", "__named_schemas"}
+# fastavro refuses an invalid logical type, which the specification says to ignore. So it does not get to see one.
+_HIDDEN, _SHOWN = {"logicalType": "\0logicalType"}, {"\0logicalType": "logicalType"}
 _NEEDS: dict[str, dict[str, type]] = {
     "record": {"name": str, "fields": list},
     "error": {"name": str, "fields": list},
@@ -27,8 +29,11 @@ _NEEDS: dict[str, dict[str, type]] = {
 }
 
 
-def parse_types(document: Any, known: dict[str, Type]) -> tuple[Type, dict[str, Type]]:
-    """The schema's type, and the named types that it defines. ``known`` has those of its references."""
+def parse_types(document: Any, known: dict[str, Type], stored: bool) -> tuple[Type, dict[str, Type]]:
+    """The schema's type, and the named types that it defines. ``known`` has those of its references.
+
+    A ``stored`` schema may have names that today's libraries refuse.
+    """
     try:
         resolved = parse_schema(
             _well_formed(document, ""),
@@ -42,7 +47,7 @@ def parse_types(document: Any, known: dict[str, Type]) -> tuple[Type, dict[str, 
         ) from None
     except (SchemaParseException, TypeError, ValueError, OverflowError) as error:
         raise InvalidSchemaError(f"the Avro schema is invalid: {shortened(str(error), 200)}") from None
-    builder = _Builder(known)
+    builder = _Builder(known, stored)
     return builder.type_of(resolved, ""), builder.defined
 
 
@@ -65,7 +70,7 @@ def _well_formed(node: Any, path: str) -> Any:
             raise _invalid(path, f'the {kind} has no valid "{key}"')
     if not isinstance(node.get("namespace") or "", str):
         raise _invalid(path, f"the namespace {shown(node['namespace'])} is no string")
-    node = {key: value for key, value in node.items() if key not in _FASTAVROS_OWN}
+    node = {_HIDDEN.get(key, key): value for key, value in node.items() if key not in _FASTAVROS_OWN}
     if node.get("namespace", "") is None:
         del node["namespace"]
     if kind in ("array", "map"):
@@ -83,7 +88,8 @@ def _well_formed(node: Any, path: str) -> Any:
 
 
 class _Builder:
-    def __init__(self, known: dict[str, Type]) -> None:
+    def __init__(self, known: dict[str, Type], stored: bool) -> None:
+        self._stored = stored
         self._known = known
         self.defined: dict[str, Type] = {}
 
@@ -93,7 +99,7 @@ class _Builder:
         if isinstance(node, list):
             return self._union(node, path)
         kind = "record" if node["type"] == "error" else node["type"]
-        built = Type(kind, properties={key: value for key, value in node.items() if key not in _STRUCTURE})
+        built = Type(kind, properties={_SHOWN.get(key, key): node[key] for key in node if key not in _STRUCTURE})
         if kind in NAMED:
             self._define(built, node, path)
         if kind == "record":
@@ -124,7 +130,7 @@ class _Builder:
     def _define(self, built: Type, node: dict[str, Any], path: str) -> None:
         built.name = node["name"].removeprefix(".")
         for part in built.name.split("."):
-            _check_name(part, path)
+            self._check_name(part, path)
         if built.name in PRIMITIVES or built.name in self.defined:
             raise _invalid(path, f"the name {shown(built.name)} is taken; choose another name")
         built.aliases = [
@@ -134,7 +140,7 @@ class _Builder:
         self.defined[built.name] = built
 
     def _add_field(self, record: Type, node: dict[str, Any], path: str) -> None:
-        _check_name(node["name"], path)
+        self._check_name(node["name"], path)
         if node["name"] in record.fields:
             raise _invalid(path, "the record has two fields of this name; rename one")
         if str(node.get("order", "ignore")).lower() not in ("ascending", "descending", "ignore"):
@@ -142,10 +148,9 @@ class _Builder:
         properties = {key: value for key, value in node.items() if key not in ("name", "type", "aliases")}
         record.fields[node["name"]] = Field(self.type_of(node["type"], path), _aliases(node, path), properties)
 
-
-def _check_name(name: str, path: str) -> None:
-    if not _NAME.fullmatch(name):
-        raise _invalid(path, f"{shown(name)} is no Avro name: use letters, digits and _, and no digit first")
+    def _check_name(self, name: str, path: str) -> None:
+        if not (name if self._stored else _NAME.fullmatch(name)):
+            raise _invalid(path, f"{shown(name)} is no Avro name: use letters, digits and _, and no digit first")
 
 
 def _aliases(node: dict[str, Any], path: str) -> list[str]:

@@ -27,7 +27,7 @@ class AvroSchema(Schema):
         for _, reference in with_theirs(references):
             assert isinstance(reference, AvroSchema)
             self._referenced |= reference._defined
-        self.root, defined = parse_types(load_json(text), self._referenced)
+        self.root, defined = parse_types(load_json(text), self._referenced, stored)
         self._defined: dict[str, Type] = defined
         if not stored:
             self._check_defaults()

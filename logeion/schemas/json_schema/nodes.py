@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
-from urllib.parse import unquote, urldefrag, urljoin
+from urllib.parse import quote, unquote, urldefrag, urljoin
 
 import jsonschema_rs
 
@@ -59,15 +60,38 @@ class _Place(NamedTuple):
     draft: int
 
 
+def with_known_draft(document: Any, stored: bool) -> Any:
+    """The document with the one spelling of its ``$schema``. Generators write the address without a draft for 7."""
+    if not isinstance(document, dict) or "$schema" not in document:
+        return document
+    declared = str(document["$schema"]).partition(":")[2].removesuffix("#")
+    known = [address for address in _DRAFTS.values() if address.partition(":")[2] == declared]
+    if not known and not stored and declared != "//json-schema.org/schema":
+        raise InvalidSchemaError(
+            f'unknown "$schema" {shown(document["$schema"])}; use a draft from {_DRAFTS[4]} to {_DRAFTS[2020]}'
+        )
+    return document | {"$schema": known[0] if known else _DRAFTS[7]}
+
+
+def strictly_spelled(value: Any) -> Any:
+    r"""A copy without two habits of other validators that the library refuses: ``[\w-.]`` and ``#/Box<String>``."""
+    if isinstance(value, list):
+        return [strictly_spelled(inner) for inner in value]
+    if not isinstance(value, dict):
+        return value
+    copy = {key: inner if key in _DATA else strictly_spelled(inner) for key, inner in value.items()}
+    if isinstance(copy.get("$ref"), str):
+        address, mark, fragment = copy["$ref"].partition("#")
+        copy["$ref"] = address + mark + quote(fragment, safe="/%$")
+    if isinstance(copy.get("pattern"), str):
+        copy["pattern"] = re.sub(r"(\\[wds])-|\\.", lambda m: rf"{m[1]}\-" if m[1] else m[0], copy["pattern"])
+    return copy
+
+
 def draft_of(document: Any, otherwise: int = 7) -> int:
     """Confluent's clients leave ``$schema`` out and mean draft 7."""
     declared = document.get("$schema") if isinstance(document, dict) else None
-    if declared is None:
-        return otherwise
-    for draft, address in _DRAFTS.items():
-        if str(declared).partition(":")[2].removesuffix("#") == address.partition(":")[2]:
-            return draft
-    raise InvalidSchemaError(f'unknown "$schema" {shown(declared)}; use a draft from {_DRAFTS[4]} to {_DRAFTS[2020]}')
+    return next((draft for draft, address in _DRAFTS.items() if address == declared), otherwise)
 
 
 def base_of(schema: Any, outer: str, draft: int) -> str:

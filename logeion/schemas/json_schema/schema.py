@@ -14,7 +14,7 @@ from ..limits import PAYLOAD_DEPTH_MAX, REFERENCES_MAX, dump_json, is_deeper, lo
 from ..schema import Incompatibility, Roles, Schema
 from .bounds import PATTERNS
 from .inclusion import Inclusion
-from .nodes import BASE, base_of, draft_of, graph, joined
+from .nodes import BASE, base_of, draft_of, graph, joined, strictly_spelled, with_known_draft
 
 _VALIDATORS = {
     4: jsonschema_rs.Draft4Validator,
@@ -35,6 +35,7 @@ class JsonSchema(Schema):
         if not isinstance(self.document, dict | bool):
             raise InvalidSchemaError(f"{shown(self.document)} is no JSON Schema: write an object, true or false")
         self.text = dump_json(self.document)
+        self._plain: Any = with_known_draft(strictly_spelled(self.document), stored)
         referenced: dict[str, Any] = {}
         self._collect(BASE, referenced)
 
@@ -45,9 +46,9 @@ class JsonSchema(Schema):
             return referenced[uri]
 
         try:
-            self._root = graph(self.document, referenced)
-            self._validator: jsonschema_rs.Validator = _VALIDATORS[draft_of(self.document)](
-                self.document,
+            self._root = graph(self._plain, referenced)
+            self._validator: jsonschema_rs.Validator = _VALIDATORS[draft_of(self._plain)](
+                self._plain,
                 retriever=retrieve,
                 base_uri=BASE,
                 validate_formats=False,
@@ -62,12 +63,12 @@ class JsonSchema(Schema):
             raise InvalidSchemaError(f"the JSON Schema is invalid: {shortened(str(error), 200)}") from None
 
     def _collect(self, address: str, referenced: dict[str, Any]) -> None:
-        base = base_of(self.document, address, draft_of(self.document))
+        base = base_of(self._plain, address, draft_of(self._plain))
         for name, reference in self.references.items():
             assert isinstance(reference, JsonSchema)
             target = joined(base, name)[0]
             if target not in referenced and len(referenced) < 10 * REFERENCES_MAX:
-                referenced[target] = reference.document
+                referenced[target] = reference._plain
                 reference._collect(target, referenced)
 
     def normalized(self) -> str:
@@ -87,7 +88,7 @@ class JsonSchema(Schema):
                 raise RecursionError
         except RecursionError:
             raise PayloadError(f"the payload is nested more than {PAYLOAD_DEPTH_MAX} levels deep") from None
-        except ValueError as error:
+        except (ValueError, msgspec.DecodeError) as error:
             raise PayloadError(f"the payload is not JSON: {error}") from None
         return value
 

@@ -7,6 +7,7 @@ schema. The imports come as descriptors, so no name of a reference ever becomes 
 from __future__ import annotations
 
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -16,7 +17,7 @@ from pathlib import Path
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 
-from ..errors import InvalidSchemaError, MissingExtraError, SchemaLimitError, shortened
+from ..errors import CompilerStoppedError, InvalidSchemaError, MissingExtraError, shortened
 from ..limits import COMPILER_SECONDS_MAX, SCHEMA_DEPTH_MAX, too_deep
 from .messages import FILE_NAME, all_messages
 
@@ -63,9 +64,12 @@ def compile_text(text: str, imports: Iterable[FileDescriptorProto]) -> FileDescr
                 command, cwd=folder, stdin=subprocess.DEVNULL, capture_output=True, timeout=COMPILER_SECONDS_MAX
             )
         except subprocess.TimeoutExpired:
-            raise SchemaLimitError(
-                f"the Protobuf schema takes more than {COMPILER_SECONDS_MAX} s to compile; make it smaller"
-            ) from None
+            done = None
+        if done is None or done.returncode in (-signal.SIGKILL, -signal.SIGALRM):
+            raise CompilerStoppedError(
+                f"the Protobuf schema takes more than {COMPILER_SECONDS_MAX} s or too much memory to compile; "
+                "make it smaller"
+            )
         if done.returncode:
             raise InvalidSchemaError(f"the Protobuf schema is invalid: {_complaints(done.stderr, done.returncode)}")
         file: FileDescriptorProto = FileDescriptorSet.FromString((folder / "compiled").read_bytes()).file[0]

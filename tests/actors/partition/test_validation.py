@@ -13,7 +13,7 @@ import msgspec
 
 from logeion.actors import messages as m
 from logeion.actors.lanes.lane import Lane, LaneListener, socket_path
-from logeion.actors.partition import validation
+from logeion.actors.partition import inspections, validation
 from logeion.actors.runtime.system import System
 from logeion.actors.settings.config import Config
 from logeion.log.config import LogConfig
@@ -81,6 +81,20 @@ async def test_no_batch_passes_one_of_its_producer_that_the_registry_could_not_j
         again = [world.send(prefix(1), sequence=0), world.send(None, sequence=1)]
         await world.judge(1)
         assert [(await reply).base_offset for reply in again] == [0, 1]
+
+
+@running
+async def test_a_schema_that_only_the_missing_writer_could_judge_holds_up_no_other(tmp_path: Path) -> None:
+    async with validating(tmp_path) as world:
+        with patch.object(validation, "WRITER_PAUSE_S", 3600):
+            unknown, again, good = world.send(prefix(9)), world.send(prefix(9)), world.send(prefix(1))
+            await world.judge()
+            lane, request, _ = await world.questions.get()
+            lane.reply(request, m.Refused(code=7, reason="no writer"))
+            assert [(await world.judge(1)).fresh for _ in range(2)] == [False, False]
+            assert [(await unknown).code, (await again).code, (await good).base_offset] == [19, 19, 0]
+        with patch.object(inspections, "LATE_S", -3600):
+            assert "waited too long" in (await world.send(prefix(1))).reason
 
 
 @running
