@@ -75,10 +75,11 @@ def _of_http(config: Config) -> _Plan:
 
 
 def _of_registry(config: Config) -> _Plan:
-    """The registry asks for a client's certificate if a listener takes its user from one."""
+    """The registry requires a client's certificate if all listeners do. It asks for one if that can name a user."""
     listeners, own = config.listeners, config.registry
-    by_certificate = any(listener.client_auth != "none" and not listener.uses_sasl for listener in listeners.all())
-    like = Listener(client_auth="requested" if by_certificate else "none")
+    like = Listener(client_auth="requested" if listeners.name_users_by_certificate else "none")
+    if not own.anonymous and all(listener.client_auth == "required" for listener in listeners.all()):
+        like = Listener(client_auth="required")
     if not config.tls.cert_file:
         like = replace(like, cert_file=listeners.cert_file, key_file=listeners.key_file)
     plan = _of_listener(config, like)

@@ -90,7 +90,7 @@ class Call:
             return msgspec.json.decode(self.body, type=kind)
         except msgspec.ValidationError as error:
             raise RegistryError(code, f"the request's body does not fit: {shortened(str(error), 300)}") from None
-        except (ValueError, RecursionError) as error:
+        except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise RegistryError(Code.BAD_REQUEST, f"the request's body is not JSON: {error}") from None
 
     def schema(self) -> tuple[SchemaFields, Content]:

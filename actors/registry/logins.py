@@ -65,7 +65,7 @@ class Logins:
             return await self._by_password(secret)
         if scheme == "Bearer" and identities.tokens is not None:
             return (await identities.tokens.check(secret.strip(), identities.first_thread)).user
-        if certificate is None:
+        if certificate is None or not self._cluster.config.listeners.name_users_by_certificate:
             return ""
         try:
             subject = await self._cluster.loop.run_in_executor(identities.first_thread, subject_of, certificate)

@@ -15,7 +15,7 @@ from logeion.schemas import versions_to_compare
 from . import changes
 from .changes import Basis, Change
 from .errors import Code, RegistryError
-from .records import CONFIG, DELETE_SUBJECT, HIGHEST_ID, ID_MAX, MODE, Content, Key, Record, Version
+from .records import CONFIG, DELETE_SUBJECT, ENTRY_SIZE, HIGHEST_ID, ID_MAX, MODE, Content, Key, Record, Version
 from .store import IMPORT, LATEST, LEVEL, POLICY, READWRITE, Store
 
 # An error names so many ids at most.
@@ -30,7 +30,13 @@ class Decision(NamedTuple):
 
 
 def decide(store: Store, change: Change, size_max: int) -> Decision:
-    """Raises ``RegistryError``. ``size_max`` limits the characters of all versions."""
+    """Raises ``RegistryError``. ``size_max`` limits the store's memory."""
+    if (
+        isinstance(change, changes.SetConfig | changes.SetMode)
+        and change.subject
+        and change.subject not in store.subjects
+    ):
+        _check_room(store, ENTRY_SIZE, size_max)
     match change:
         case changes.Register():
             return _register(store, change, size_max)
@@ -101,6 +107,8 @@ def _register(store: Store, change: changes.Register, size_max: int) -> Decision
 
 def _import(store: Store, change: changes.Import, size_max: int) -> Decision:
     subject, content = change.subject, change.content
+    if any(reference.version == LATEST for reference in content.references):
+        raise RegistryError(Code.BAD_SCHEMA, "each reference of an imported schema needs the number of its version")
     same_id = store.having(change.id)
     if any(other.content != content for other in same_id):
         raise RegistryError(Code.NOT_PERMITTED, f"the id {change.id} belongs to another schema")
@@ -128,12 +136,16 @@ def _add(store: Store, version: Version, size_max: int) -> Decision:
         raise RegistryError(Code.NOT_PERMITTED, f"no id and no version may be above {ID_MAX}")
     if any(other.content != version.content for other in store.having(version.guid)):
         raise RegistryError(Code.BAD_SCHEMA, f"another schema has the GUID {version.guid}: change this schema's text")
-    if store.size + version.content.size > size_max:
+    _check_room(store, version.size, size_max)
+    return _registered(version, [version.record()])
+
+
+def _check_room(store: Store, size: int, size_max: int) -> None:
+    if store.size + ENTRY_SIZE * (len(store.configs) + len(store.modes)) + size > size_max:
         raise RegistryError(
             Code.TOO_LARGE,
-            f"the registry is full at {size_max} characters: raise registry.max_size, or delete versions permanently",
+            f"the registry is full at {size_max} bytes: raise registry.max_size, or delete versions permanently",
         )
-    return _registered(version, [version.record()])
 
 
 def _registered(version: Version, records: list[Record]) -> Decision:

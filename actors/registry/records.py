@@ -16,6 +16,8 @@ AVRO = "AVRO"
 SCHEMA, CONFIG, MODE = "SCHEMA", "CONFIG", "MODE"
 DELETE_SUBJECT, CLEAR_SUBJECT, NOOP = "DELETE_SUBJECT", "CLEAR_SUBJECT", "NOOP"
 ID_MAX = 2**31 - 1
+# The memory of a version, a config or a mode, without its texts.
+ENTRY_SIZE = 1_000
 
 Record = tuple[bytes, bytes | None]
 """A key and a value. A tombstone has no value."""
@@ -59,10 +61,6 @@ class Content(msgspec.Struct, frozen=True, gc=False, cache_hash=True):
     references: tuple[Reference, ...] = ()
     metadata: bytes = b""
     rules: bytes = b""
-
-    @property
-    def size(self) -> int:
-        return len(self.text) + len(self.metadata) + len(self.rules)
 
     def guid(self) -> str:
         digest = hashlib.md5(self.text.encode(), usedforsecurity=False)
@@ -119,6 +117,13 @@ class Version(msgspec.Struct, eq=False, gc=False):
 
     def __str__(self) -> str:
         return f"version {self.number} of subject {self.subject!r}"
+
+    @property
+    def size(self) -> int:
+        """About the bytes of memory that this version takes."""
+        content = self.content
+        references = sum(len(one.name) + len(one.subject) + ENTRY_SIZE // 4 for one in content.references)
+        return ENTRY_SIZE + references + sum(map(len, (self.subject, content.text, content.metadata, content.rules)))
 
     @property
     def key(self) -> Key:

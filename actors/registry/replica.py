@@ -20,6 +20,7 @@ from ..lanes.lane import LaneError, RefusedError
 from ..rules.schemas_topic import SCHEMAS_TOPIC
 from .changes import Change
 from .errors import Code, RegistryError
+from .machine import decide
 from .sessions import Follower, Route, Session, Writer, not_done
 from .store import Store
 
@@ -131,8 +132,10 @@ class Replica:
         cluster = self._cluster
         if not await cluster.confirmation.confirm(deadline.left, began=cluster.loop.time()):
             raise _no_writer("the metadata quorum has no leader")
-        if not await cluster.wait_until(lambda: self._route is None or self._session is not None, deadline.left):
-            raise _no_writer(self._trouble)
+        # A loop, because the session may have ended again before this task goes on.
+        while self._route is not None and self._session is None:
+            if not await cluster.wait_until(lambda: self._route is None or self._session is not None, deadline.left):
+                raise _no_writer(self._trouble)
         return self._session
 
     # Reading
@@ -186,6 +189,8 @@ class Replica:
         while True:
             session = await self._current(deadline)
             if session is None:
+                # A change that would be refused must not create the topic.
+                decide(Store(), change, self._cluster.config.registry.max_size)
                 await self._create_topic(deadline)
                 continue
             try:

@@ -41,8 +41,8 @@ from .store import Store
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# The bytes of the log in one answer to another registry.
-PAGE_BYTES = 262_144
+# The bytes of the log in one answer to another registry: as stored, and after which the answer is cut.
+PAGE_BYTES, DECOMPRESSED_BYTES = 262_144, 2_097_152
 # How long the writer holds a read back while there are no new records, and how long any answer of the writer may take.
 HOLD_S, ANSWER_S = 20.0, 30.0
 DIAL_S = 5.0
@@ -181,6 +181,7 @@ class Writer(Session):
         if not self.store.having(self.store.highest_id) and (records := note_highest_id(self.store)):
             # After a refusal nothing is written, and the next session tries again.
             with contextlib.suppress(RegistryError):
+                self._check_topic()
                 await self._append(records)
                 await tail.catch_up()
                 self._advance(tail.read_to)
@@ -189,8 +190,11 @@ class Writer(Session):
         if not change:
             return m.SchemasChanged(end=self.offset)
         async with self._one_change:
-            if self.lane.closed:
-                raise not_done("the writer has lost its partition")
+            try:
+                self._check_topic()
+            except RegistryError as error:
+                return self._refusal(error)
+            await self._catch_up()
             try:
                 records, result = decide(self.store, _change.decode(change), self.cluster.config.registry.max_size)
                 if records and not await self.reach(await self._append(records), ANSWER_S):
@@ -198,15 +202,31 @@ class Writer(Session):
             except msgspec.DecodeError as error:
                 raise not_done(f"the writer's release does not know this change: {error}") from error
             except RegistryError as error:
-                return m.SchemasChanged(end=self.offset, error_code=error.code.value, reason=str(error))
+                return self._refusal(error)
             except LaneError as error:
                 self.lane.close(f"an append is in doubt: {error}")
                 return _in_doubt(error)
             return m.SchemasChanged(end=self.offset, result=msgspec.json.encode(result))
 
+    def _refusal(self, error: RegistryError) -> m.SchemasChanged:
+        return m.SchemasChanged(end=self.offset, error_code=error.code.value, reason=str(error))
+
+    async def _catch_up(self) -> None:
+        """Read what a restore has written as an ordinary producer. Raises ``RefusedError``."""
+        try:
+            end = (await self._state()).high_watermark
+        except LaneError as error:
+            raise not_done(error) from error
+        if not await self.reach(end, STATE_S) or self.lane.closed:
+            raise not_done(f"the writer has not read {SCHEMAS_TOPIC} to its end")
+
+    async def _state(self) -> m.Advanced:
+        return checked(
+            await self.lane.request(m.Watch(epoch=self.route.epoch, offset=-1), timeout_s=STATE_S), m.Advanced
+        )
+
     async def _append(self, records: list[Record]) -> int:
         """The offset behind these records, once they are committed. After a ``RegistryError`` nothing is written."""
-        self._check_topic()
         now_ms, opening = self.cluster.system.now_ms(), self._opening
         batch = [
             LogRecord(offset=at, timestamp=now_ms, key=key, value=value) for at, (key, value) in enumerate(records)
@@ -241,8 +261,7 @@ class Writer(Session):
     async def page(self, offset: int) -> m.SchemasRead:
         """What ``ReadSchemas`` answers. Raises ``LaneError`` and the errors of ``LogView.slice``."""
         await self.reach(offset + 1, HOLD_S)
-        question = m.Watch(epoch=self.route.epoch, offset=-1)
-        state = checked(await self.lane.request(question, timeout_s=STATE_S), m.Advanced)
+        state = await self._state()
         if self.lane.closed:
             raise LaneClosed("the writer has lost its partition")
         offset, start = max(offset, state.log_start), state.log_start
@@ -256,10 +275,20 @@ class Writer(Session):
             data = memoryview(found.read())
         finally:
             found.release()
-        records: list[Record] = []
-        for at, header in iter_headers(data):
-            if not header.is_control:
-                stored = batch_records(data[at : at + header.size], header, max_bytes=BATCH_BYTES_MAX)
-                records += ((one.key, one.value) for one in stored if one.offset >= offset and one.key is not None)
-            offset = max(offset, header.next_offset)
-        return m.SchemasRead(records=records, next_offset=offset)
+        return _page_of(data, offset)
+
+
+def _page_of(batches: memoryview, offset: int) -> m.SchemasRead:
+    """The records from this offset on. Compressed batches may hold more than fits into one message."""
+    records: list[Record] = []
+    size = 0
+    for at, header in iter_headers(batches):
+        batch = batches[at : at + header.size]
+        for one in () if header.is_control else batch_records(batch, header, max_bytes=BATCH_BYTES_MAX):
+            if one.offset >= offset and one.key is not None:
+                if size > DECOMPRESSED_BYTES:
+                    return m.SchemasRead(records=records, next_offset=one.offset)
+                records.append((one.key, one.value))
+                size += len(one.key) + len(one.value or b"")
+        offset = max(offset, header.next_offset)
+    return m.SchemasRead(records=records, next_offset=offset)

@@ -55,7 +55,7 @@ class Store:
         # The highest id that any record has had, and the id in the record ``HIGHEST_ID``.
         self.highest_id: int = 0
         self.noted_id: int = 0
-        # The characters of all versions.
+        # The sum of the versions' sizes.
         self.size: int = 0
         # The records that could not be read, and those of other contexts.
         self.skipped: int = 0
@@ -73,7 +73,7 @@ class Store:
             if key.subject is not None and key.subject.startswith(CONTEXT):
                 raise ValueError("the record is of another context")
             self._apply(key, value)
-        except (ValueError, LookupError, TypeError, RecursionError):
+        except (msgspec.DecodeError, ValueError, LookupError, TypeError, RecursionError):
             self.skipped += 1
             return
         if key_bytes == key.encode():
@@ -137,7 +137,7 @@ class Store:
         for entry in _entries(version):
             self._index.setdefault(entry, []).append(version)
         self.highest_id = max(self.highest_id, version.id)
-        self.size += version.content.size
+        self.size += version.size
 
     def _remove(self, version: Version) -> None:
         del self.subjects[version.subject][version.number]
@@ -147,7 +147,7 @@ class Store:
             self._index[entry].remove(version)
             if not self._index[entry]:
                 del self._index[entry]
-        self.size -= version.content.size
+        self.size -= version.size
 
     def tombstones(self, key: Key) -> list[Record]:
         """The records that remove this key in all its spellings."""

@@ -246,7 +246,7 @@ class RegistrySection(Section, frozen=True, kw_only=True):
     tls: bool = True
     # Whether a client may come without a login, as User:ANONYMOUS, although a listener asks for one.
     anonymous: bool = False
-    # The characters of all versions. Each node keeps them in memory.
+    # The bytes of all versions in each node's memory: their texts, and 1,000 for each version.
     max_size: Count = 268_435_456
 
     @property

@@ -68,6 +68,11 @@ class ListenersSection(Listener, frozen=True, kw_only=True):
         """Whether any listener has TLS or SASL."""
         return any(listener.protocol != "PLAINTEXT" for listener in self.all())
 
+    @property
+    def name_users_by_certificate(self) -> bool:
+        """Whether any listener takes a client's user from its certificate."""
+        return any(listener.client_auth != "none" and not listener.uses_sasl for listener in self.all())
+
     def at(self, port: int) -> Listener:
         """The listener that has accepted a connection at this port."""
         return next((listener for listener in self.more if listener.port == port), self)

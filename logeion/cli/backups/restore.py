@@ -66,10 +66,10 @@ class Restore:
             try:
                 await self._settings(topic)
             except TopicAlreadyExistsError as error:
-                raise CliError(
-                    f"the topic {topic.name} exists, and a restore overwrites nothing",
-                    "delete the topic, restore it as TOPIC=NEW_NAME, or add --skip existing",
-                ) from error
+                hint = "delete the topic, restore it as TOPIC=NEW_NAME, or add --skip existing"
+                if topic.name == SCHEMAS_TOPIC:
+                    hint = "if the back-up is of this registry, add --skip existing; else restore into an empty cluster"
+                raise CliError(f"the topic {topic.name} exists, and a restore overwrites nothing", hint) from error
             except InvalidReplicationFactorError as error:
                 raise CliError(
                     f"{topic.name} needs {topic.replicas} nodes", "start more nodes, or add --replicas N"

@@ -52,7 +52,7 @@ def test_a_node_without_the_setting_neither_imports_nor_runs_it(logeion_broker: 
 def test_the_topic_of_another_registry_is_taken_over() -> None:
     with broker(ON) as node, logeion.connect(node.bootstrap) as client:
         rest = Rest(node.registry_url())
-        assert rest.get("/subjects") == [] and not client.admin.topics()
+        assert rest.ask("DELETE", "/subjects/a").code == 40401 and not client.admin.topics()
         node.topic(name="_schemas")
         keys = [json.dumps({"subject": name, "version": 1, "magic": 1, "keytype": "SCHEMA"}) for name in "ab"]
         spaced = json.dumps(json.loads(record()))
@@ -94,5 +94,6 @@ def test_a_back_up_has_the_schemas_and_the_highest_id(tmp_path: Path) -> None:
         assert run("backup", "restore", tmp_path / "all", "-b", new.bootstrap).startswith("restored _schemas")
         until(lambda: after.get("/schemas") == [kept], ANSWER_S)
         assert after.register("new", '"float"')["id"] == gone["id"] + 1
+        assert "an empty cluster" in run("backup", "restore", tmp_path / "all", "_schemas", "-b", new.bootstrap, code=1)
         again = run("backup", "restore", tmp_path / "all", "--skip", "existing", "-b", new.bootstrap)
         assert "mean other schemas" in again

@@ -13,8 +13,12 @@ from hypothesis import strategies as st
 from logeion.actors.registry import changes, machine
 from logeion.actors.registry.calls import topic_of
 from logeion.actors.registry.errors import Code, RegistryError
-from logeion.actors.registry.records import ID_MAX, Content, Record, Reference
+from logeion.actors.registry.records import ENTRY_SIZE, ID_MAX, Content, Record, Reference
+from logeion.actors.registry.sessions import DECOMPRESSED_BYTES, _page_of
 from logeion.actors.registry.store import LATEST, SOURCES_MAX, Store
+from logeion.wire.compression import CODECS
+from logeion.wire.records import Record as LogRecord
+from logeion.wire.records import build_batch
 
 
 def text(name: str, *references: tuple[str, int]) -> Content:
@@ -32,7 +36,7 @@ class Log:
         for record in records:
             self.store.apply(*record)
 
-    def change(self, change: changes.Change, size_max: int = 10_000) -> Any:
+    def change(self, change: changes.Change, size_max: int = 200_000) -> Any:
         """The result, or the code of the refusal."""
         try:
             records, result = machine.decide(self.store, change, size_max)
@@ -181,6 +185,7 @@ def test_only_the_mode_import_takes_an_id_and_never_one_of_another_schema() -> N
     assert log.change(changes.Import("b", text("y"), 5)) is Code.NOT_PERMITTED
     assert log.change(changes.Import("a", text("y"), 9, 1)) is Code.NOT_PERMITTED
     assert log.change(changes.Import("b", text("y"), 9, 4, text("x").guid())) is Code.BAD_SCHEMA
+    assert log.change(changes.Import("b", text("y", ("a", LATEST)), 9)) is Code.BAD_SCHEMA
     first = log.change(changes.Import("b", text("y"), ID_MAX, 4))
     assert log.change(changes.Import("b", text("y"), ID_MAX, 4)) == first and first["version"] == 4
     assert log.change(changes.DeleteMode(None)) == {"mode": "IMPORT"}
@@ -195,9 +200,19 @@ def test_readonly_refuses_all_changes_but_that_of_the_mode() -> None:
     assert log.register("a", text("y")) == (2, 2)
 
 
-def test_a_full_registry_refuses_a_new_version() -> None:
-    log = Log(foreign("a", 1, 1, "x" * 9_999))
+def test_a_full_registry_refuses_a_new_version_and_the_config_of_a_new_subject() -> None:
+    log = Log(foreign("a", 1, 1, "x" * (200_000 - 2 * ENTRY_SIZE - 3)))
     assert log.register("b", text("yy")) is Code.TOO_LARGE and log.register("b", text("y")) == (1, 2)
+    assert log.change(changes.SetConfig("c", {})) is log.change(changes.SetMode("c", "IMPORT")) is Code.TOO_LARGE
+    assert log.change(changes.SetConfig("a", {})) is log.change(changes.SetMode(None, "READONLY")) is None
+
+
+def test_a_compressed_batch_is_passed_on_in_pages_that_fit_a_message() -> None:
+    written = [LogRecord(offset=at, key=b"%d" % at, value=bytes(DECOMPRESSED_BYTES // 2)) for at in range(5)]
+    batch = memoryview(build_batch(written, base_offset=0, codec=CODECS["zstd"]))
+    pages = [_page_of(batch, offset) for offset in (0, 2, 4)]
+    assert [page.next_offset for page in pages] == [2, 4, 5]
+    assert [record for page in pages for record in page.records] == [(one.key, one.value) for one in written]
 
 
 def test_the_log_of_another_registry_is_read_without_a_check() -> None:

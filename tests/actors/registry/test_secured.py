@@ -145,6 +145,25 @@ def test_a_client_without_rights_learns_the_address_and_no_other_setting(node: N
     assert described().error_code == described("logeion.registry.url", "log.dirs").error_code == denied
 
 
+def test_a_listener_that_needs_a_certificate_and_a_password_makes_the_registry_need_both(node: Node) -> None:
+    folder = node.secrets.folder
+    settings = {
+        "registry.port": "0",
+        "listeners.protocol": "SASL_SSL",
+        "listeners.client_auth": "required",
+        "listeners.cert_file": f"{folder}/node.pem",
+        "listeners.key_file": f"{folder}/node.key",
+        "tls.ca_file": f"{folder}/ca.pem",
+        "sasl.users_file": f"{folder}/users",
+    }
+    with broker(settings) as running:
+        strict = Node(running, node.secrets)
+        assert strict.rest(basic("bob"), "alice").get("/subjects") == []
+        assert strict.rest(certificate="alice").ask("GET", "/subjects").code == 40101
+        with pytest.raises((OSError, http.client.HTTPException)):
+            strict.rest(basic("bob")).ask("GET", "/subjects")
+
+
 def test_serve_opens_the_registry_to_other_hosts_only_with_logins_or_a_secret(tmp_path: Path) -> None:
     def config(**flags: object) -> Config:
         given = {"registry.port": 8081, "registry.bind": ["0.0.0.0"], "listeners.protocol": "SASL_PLAINTEXT"}
