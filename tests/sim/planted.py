@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.sim import cluster_world, group_world, raft_world
+from tests.sim import cluster_world, group_world, queue_world, raft_world
 from tests.sim import test_bad_copies as copies
 from tests.sim import test_group_world as group
 from tests.sim import test_groups_on_cluster as members
@@ -32,7 +32,6 @@ from tests.sim import test_unclean as unclean
 from tests.sim import test_voters as quorum
 from tests.sim.cluster_world import ClusterWorld, Crashed
 from tests.sim.plants import cluster, groups, queues, transactions, voters
-from tests.sim.queue_world import QueueWorld
 from tests.sim.transaction_world import TransactionWorld
 from tests.sim.world.engine import Stuck, Violated
 from tests.sim.world.process import Process
@@ -46,7 +45,8 @@ def live(number: int, *, first: int = 0, step: int = 1, kind: type[ClusterWorld]
 
 RAFT = raft_world.run_seed
 TRANSACTIONS = partial(live, kind=TransactionWorld)
-QUEUES = partial(live, kind=QueueWorld)
+QUEUES = partial(live, kind=queue_world.QueueWorld)
+QUEUES_ON_TWO = partial(QUEUES, first=3, step=len(queue_world.SHAPES))
 MOVING = partial(live, first=3, step=cluster_world.MOVING)
 BAD_DISK = partial(live, first=6, step=cluster_world.BAD_DISK)
 UNCLEAN = partial(live, first=cluster_world.CLASS, step=cluster_world.UNCLEAN)
@@ -258,10 +258,10 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
         Plant(queues.any_member_acknowledges, "Q2: .* has acknowledged", QUEUES),
     ],
     jobs.test_a_queue_that_was_replaced_unawares_does_not_deliver_what_its_successor_has_finished: [
-        Plant(queues.lease_without_end, "Q3", QUEUES),
+        Plant(queues.lease_without_end, "Q3", QUEUES_ON_TWO),
     ],
     jobs.test_a_queue_that_was_replaced_unawares_cannot_store_its_progress: [
-        Plant(queues.old_queue_writes, "Q5: .* takes .* back", QUEUES),
+        Plant(queues.old_queue_writes, "Q5: .* takes .* back", QUEUES_ON_TWO),
     ],
     jobs.test_a_dead_letter_that_is_lost_with_its_queue_is_written_by_the_next: [
         Plant(queues.archived_before_the_letter, "Q4: .* without its dead letter", QUEUES),

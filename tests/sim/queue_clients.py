@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 DELETE_RECORDS, SHARE_FETCH, SHARE_ACKNOWLEDGE = 21, 78, 79
 # How long an idle worker's fetch waits, and how much longer the worker waits for the answer.
-IDLE_MS, ANSWER_S = 400, 1.0
+IDLE_MS, ANSWER_S = 400, 0.5
 # Each record with so many offsets between them fails in all attempts.
 POISON_EVERY = 9
 NO_LOCK = errors.InvalidRecordStateError.code
@@ -139,7 +139,9 @@ class Worker(Caller):
             kind = ACK_GAP
         elif (lock.job.offset + self.world.seed) % POISON_EVERY == 0:
             kind = ACK_RELEASE
-        takes_s = self.chance.uniform(0.5, 2.0) * self.lock_s if self.chance.random() < 0.08 else 0.0
+        # A job is often long again, so that the late answer of its earlier worker meets this lock.
+        is_long = self.chance.random() < (0.06 if lock.count == 1 else 0.3)
+        takes_s = self.chance.uniform(0.5, 2.0) * self.lock_s if is_long else 0.0
         if not self.jobs and self.version > 1:
             self._renew_at = self.engine.time + self.lock_s / 2
         self.jobs = {other: plan for other, plan in self.jobs.items() if other.job is not lock.job}

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
 # Nodes, replicas and voters by the remainder of the seed. A larger world takes several times as long.
 SHAPES = ((3, 3, 3), (2, 1, 1), *((1, 1, 1), (2, 2, 1), (1, 1, 1), (1, 1, 1)) * 3, (1, 1, 1))
-FAULTY_S = 2.0
+FAULTY_S = 2.5
 SMALL_SEGMENTS = {"segment.bytes": "1024"}
 CLEANING = {
     "compaction": {**SMALL_SEGMENTS, "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"},
@@ -196,6 +196,12 @@ class QueueWorld(TransactionWorld):
         super().committed(truth, host)
         self.queues.committed(truth)
 
+    def hire(self, queue: QueueProcess) -> Worker:
+        assert queue.spec.group is not None and queue.spec.partition is not None
+        worker = Worker(self, queue.spec.group, self.partitions(TOPIC)[queue.spec.partition])
+        worker.begin(worker.work(self.settings.session_s))
+        return worker
+
     def new_record(self, offset: int) -> Record:
         """A job that nobody else sends. Few keys make work for compaction."""
         self.values += 1
@@ -213,7 +219,7 @@ class QueueWorld(TransactionWorld):
     def _live(self) -> None:
         self.boot()
         chance, partitions = self.engine.random, self.partitions(TOPIC)
-        self.faults = faults = QueueFaults(self, self.engine.time + FAULTY_S)
+        self.faults = faults = QueueFaults(self, self.engine.time + FAULTY_S, self.hire)
         faults.begin()
         if self.plan.transactions:
             TransactionalFeeder(self, "a", 2)

@@ -10,6 +10,7 @@ from tests.sim.cluster_world import run_chunk, tell
 from tests.sim.queue_world import QueueWorld
 
 SEEDS = 120
+FAULTS = {"actor_dies", "worker_dies", "host_dies", "host_is_replaced", "lane_breaks", "queue_is_deposed"}
 REACHED = {
     *("API 78 v1", "API 78 v2", "API 79 v1", "API 79 v2", "session closed", "answer lost", "worker dies"),
     *("renewed", "released", "released with a delay", "overtaken", "acknowledgement refused"),
@@ -27,7 +28,7 @@ def test_no_seed_breaks_a_rule_of_queues() -> None:
     # Seeds in which nothing happens prove nothing.
     assert report.gateways["finished"] > 5 * SEEDS
     assert REACHED - set(report.gateways) == set()
-    assert {"actor_dies", "worker_dies", "host_dies", "host_is_replaced", "lane_breaks"} <= set(report.faults)
+    assert FAULTS - set(report.faults) == set()
 
 
 @pytest.mark.parametrize("seed", [1, 3])

@@ -37,7 +37,7 @@ class QueueStage(TransactionStage, QueueWorld):
         super().__init__(
             partitions=1, nodes=nodes, replicas=nodes, min_isr=max(nodes - 1, 1), segment_bytes=segment_bytes
         )
-        self.faults = QueueFaults(self, until=0.0)
+        self.faults = QueueFaults(self, 0.0, self.hire)
         self.feed(jobs)
 
     def _create(self, topic: m.TopicToCreate, *, internal: bool = False) -> None:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
 from tests.sim.faults.transactions import StepFaults
@@ -12,9 +13,15 @@ if TYPE_CHECKING:
     from tests.sim.world.process import Process
     from tests.sim.world.world import World
 
+# Long enough for another Queue to finish records that the deposed one still has. Its workers come back before the end.
+DEPOSED_S, ASLEEP_S = 1.9, 1.6
+
 
 class QueueFaults(StepFaults):
-    """``cuts_lanes`` is set once a lane within a host may have been cut, and its locks with it."""
+    """``cuts_lanes`` is set once a lane within a host may have been cut, and its locks with it.
+
+    ``hire`` starts a further worker for the group and the partition of a Queue.
+    """
 
     steps = (
         m.Acquire,
@@ -27,11 +34,37 @@ class QueueFaults(StepFaults):
         m.TrimLog,
     )
 
-    def __init__(self, world: World, until: float) -> None:
+    def __init__(self, world: World, until: float, hire: Callable[[Any], Process]) -> None:
         super().__init__(world, until)
+        self._hire = hire
         self.cuts_lanes = False
         self._share /= 2
         self._step_faults[self.lane_breaks] = 1
+        self._deposes = world.settings.replicas > 1 and self.engine.random.random() < 0.4
+
+    def step(self, process: Process, port: Port, message: Any, *, says: bool) -> None:
+        has_records = isinstance(message, m.Acquired) and message.ranges
+        if self._deposes and has_records and self.world.voters != (process.host,) and self.engine.time < self.until:
+            self._deposes = False
+            self.counts["queue_is_deposed"] = 1
+            self.queue_is_deposed(process)
+        else:
+            super().step(process, port, message, says=says)
+
+    def queue_is_deposed(self, queue: Process) -> None:
+        """Its host does not hear that another leads. Workers still reach the Queue, which may reach its store."""
+        assert queue.on is not None
+        self.world.note(f"{queue.name} is deposed unawares")
+        self.busy_until = self.engine.time + DEPOSED_S
+        for client in self.world.made:
+            if client.name.startswith("worker"):
+                self._freeze(client, ASLEEP_S)
+        newcomer = self._hire(queue)
+        self.world.network.block([(newcomer.host, queue.host)])
+        if self.engine.random.random() < 0.5 and "controller" in queue.on.processes:
+            self._freeze(queue.on.processes["controller"], DEPOSED_S)
+        else:
+            self.cut_off(queue.host, DEPOSED_S)
 
     def cut_gateway(self) -> None:
         self.cuts_lanes = True

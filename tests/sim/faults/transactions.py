@@ -106,14 +106,11 @@ class StepFaults(Faults):
 
     def host_is_replaced(self, process: Process, port: Port) -> None:
         """The host goes on alone until others lead. Then it must cut off what it has written meanwhile."""
-        pairs = [
-            pair
-            for other in self.world.hosts
-            if other != process.host
-            for pair in ((process.host, other), (other, process.host))
-        ]
+        session_s = self.world.settings.session_s
+        self.busy_until = max(self.busy_until, self.engine.time + 1.2 * session_s)
+        self.cut_off(process.host, self.engine.random.uniform(1.2, 2.0) * session_s)
+
+    def cut_off(self, host: int, seconds: float) -> None:
+        pairs = [pair for other in self.world.hosts if other != host for pair in ((host, other), (other, host))]
         self.world.network.block(pairs)
-        self.busy_until = self.engine.time + 1.2 * self.world.settings.session_s
-        self.engine.after(
-            self.engine.random.uniform(1.2, 2.0) * self.world.settings.session_s, self.world.network.heal, pairs
-        )
+        self.engine.after(seconds, self.world.network.heal, pairs)
