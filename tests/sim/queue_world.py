@@ -225,11 +225,11 @@ class QueueWorld(TransactionWorld):
             TransactionalFeeder(self, "a", 2)
         for truth in partitions:
             feeder = Feeder(self, f"feeder {truth.directory}")
-            feeder.begin(feeder.feed(truth, (9 if self.plan.cleaning in CLEANING else 5) // len(partitions)))
+            feeder.begin(feeder.feed(truth, (8 if self.plan.cleaning in CLEANING else 5) // len(partitions)))
         # Compaction and retention need a backlog.
         late_s = chance.choice((0.0, 0.6)) if self.plan.cleaning else 0.0
         for group in self.plan.groups:
-            for number in range(chance.choice((2, 3))):
+            for number in range(chance.choice((2, 2, 3))):
                 worker = Worker(self, group, partitions[number % len(partitions)])
                 worker.begin(worker.work(late_s + chance.uniform(0.0, 0.1)))
         self.run_until(lambda: not self.is_faulty or (not self.is_producing and self.queues.is_finished), 2 * FAULTY_S)
