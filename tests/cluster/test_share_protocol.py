@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from random import Random
+from typing import Any
 
 import pytest
 
@@ -19,6 +21,7 @@ from tests.harness.broker import Broker, running_broker
 from tests.harness.polling import until
 from tests.harness.share_member import HOUR_MS, Member, acquired, configure, new_queue
 from tests.harness.wire_client import WITHIN_S, WireClient
+from tests.wire.samples import random_message
 
 UNKNOWN_PARTITION, UNKNOWN_MEMBER, DENIED, UNSUPPORTED, BAD_CONFIG, INVALID = 3, 25, 29, 35, 40, 42
 NOT_EMPTY, NO_GROUP, UNKNOWN_ID, FENCED, WRONG_STATE, NO_SESSION, WRONG_EPOCH = 68, 69, 100, 110, 121, 122, 123
@@ -265,6 +268,32 @@ def test_only_a_group_without_members_is_reset_or_deleted(wire: WireClient, memb
     assert (forget(), offsets(wire, name), forget()) == (0, {}, UNKNOWN_PARTITION)
     assert (reset(9), delete(), offsets(wire, name)) == (0, 0, {})
     assert worker.take() == [(0, 9, 1)]
+
+
+def test_random_requests_about_a_real_queue_are_all_answered(wire: WireClient, member: Members) -> None:
+    name, topic_id = queue = new_queue(wire, [10])
+    chance, worker = Random(25), member(queue)
+    real = {"group_id": name, "topic_name": name, "topic_id": topic_id, "partition_index": 0, "max_wait_ms": 0}
+
+    def aim(value: object) -> None:
+        """Let most fields name what exists."""
+        for part in value if isinstance(value, list) else ():
+            aim(part)
+        for field in value.__struct_fields__ if isinstance(value, apis.Struct) else ():
+            if field in real and (field == "max_wait_ms" or chance.random() < 0.9):
+                setattr(value, field, real[field])
+            aim(getattr(value, field))
+
+    assert worker.take() == [(0, 9, 1)]
+    for key in [78, 79] * 150 + [90, 92, 91] * 8 + [76, 77] * 20:
+        api = apis.APIS[key]
+        request: Any = random_message(api.request, api.max_version, chance)
+        aim(request)
+        if key in (78, 79):
+            request.member_id, request.share_session_epoch = worker.name, worker.epoch
+        if not getattr(worker.ask(key, api.max_version, request), "error_code", 0) and key in (78, 79):
+            worker.epoch += 1
+    assert worker.epoch > 100
 
 
 def test_group_settings_are_checked_and_shown(wire: WireClient) -> None:
