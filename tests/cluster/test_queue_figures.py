@@ -18,7 +18,7 @@ from logeion.wire import apis
 from tests.harness.browser import address, running
 from tests.harness.in_process import run
 from tests.harness.polling import until
-from tests.harness.share_member import Member, busy_queue
+from tests.harness.share_member import Member, busy_queue, new_queue
 from tests.harness.wire_client import WITHIN_S, WireClient
 
 COUNTS = {"waiting": 4, "locked": 3, "delayed": 2, "dead": 1}
@@ -104,3 +104,21 @@ def test_a_back_up_from_before_queues_still_opens(nodes: Cluster, worker: Member
     assert manifest["topics"][0].pop("queues")
     archive.finish(tmp_path, manifest)
     assert "queue" not in run("backup", "restore", tmp_path, "mail=older", "-b", nodes.bootstrap).split()
+
+
+def test_dead_letters_that_were_not_written_become_jobs_in_a_queue_without_their_topic(tmp_path: Path) -> None:
+    key = "errors.deadletterqueue.topic.name"
+    with broker() as node, logeion.connect(node.bootstrap) as client, WireClient(node.bootstrap) as wire:
+        name, _ = queue = new_queue(wire, [3], {key: "dlq.missing"})
+        with Member(node.bootstrap, queue) as worker:
+            assert (
+                worker.take() == [(0, 2, 1)]
+                and worker.ack((0, 2, apis.ACK_ACCEPT, apis.ACK_REJECT, apis.ACK_ACCEPT)) == 0
+            )
+        restore = ("backup", "restore", tmp_path, "-b", node.bootstrap)
+        run("backup", "create", tmp_path, name, "-b", node.bootstrap)
+        assert "warning" not in run(*restore, f"{name}=held")
+        client.admin.alter_queue(name, unset=[key])
+        assert "gets 1 dead job again" in run(*restore, f"{name}=again")
+        found = {tp.topic: (one.lag, one.waiting, one.dead) for tp, one in client.admin.queue_backlog(name).items()}
+        assert (found["held"], found["again"]) == ((1, 0, 1), (1, 1, 0))

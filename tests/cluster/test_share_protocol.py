@@ -203,6 +203,25 @@ def test_the_limits_hold_for_all_partitions_together_and_the_partitions_take_tur
     assert acquired(worker.get(most=1, **EXACT)) == {1 - number: [(2, 2, 1)]}, "what did not fit cost no attempt"
 
 
+def test_the_first_fetch_of_a_new_group_fixes_its_start_in_all_partitions(wire: WireClient, member: Members) -> None:
+    name, _ = queue = new_queue(wire, [1], {"share.auto.offset.reset": "latest"}, partitions=3)
+    member(queue, [0, 1, 2]).get(most=0)
+    wanted = {(name, 0): (1, 0), (name, 1): (0, 0), (name, 2): (0, 0)}
+    until(lambda: offsets(wire, name) == wanted, WITHIN_S, lambda: offsets(wire, name))
+
+
+def test_a_silent_member_keeps_its_connection_while_it_has_locks(tmp_path: Path) -> None:
+    (tmp_path / "node.toml").write_text("[limits]\nidle_ms = 2000\n")
+    with running_broker(tmp_path, "--config", str(tmp_path / "node.toml")) as broker:
+        with WireClient(broker.bootstrap) as wire:
+            queue = new_queue(wire, [1])
+        with Member(broker.bootstrap, queue) as worker:
+            assert worker.take() == [(0, 0, 1)]
+            with Member(broker.bootstrap, queue) as idle:
+                assert acquired(idle.get()) == {} and idle.socket.recv(1) == b""
+            assert worker.ack((0, 0, ACCEPT)) == 0
+
+
 def test_a_forgotten_partition_is_not_fetched_but_keeps_its_locks(wire: WireClient, member: Members) -> None:
     queue = new_queue(wire, [1, 1])
     worker = member(queue)
@@ -256,6 +275,7 @@ def test_only_a_group_without_members_is_reset_or_deleted(wire: WireClient, memb
     assert (forget(), delete(), offsets(wire, name)) == (NO_GROUP, NO_GROUP, {})
     beyond = apis.ShareProgress(5, 0, [apis.ShareStoredRange(3, 5)])
     assert (reset(-1), reset(0, beyond), reset(0, partition=2), reset(4)) == (INVALID, INVALID, UNKNOWN_PARTITION, 0)
+    assert reset(0, apis.ShareProgress(2**62, 0, [apis.ShareStoredRange(0, 2**62 - 1, state=3)])) == INVALID
     worker = member(queue)
     worker.beat(0)
     assert (reset(0), forget(), delete()) == (NOT_EMPTY,) * 3

@@ -112,7 +112,7 @@ async def delete_groups(
     """Handler of DeleteGroups: deletes empty groups with their offsets.
 
     The group is described first, so that no Coordinator is started for a group that does not exist. A share group's
-    progress is deleted before the group, so that a new group of this name cannot find it.
+    progress is deleted last, because the group may get a member and refuse.
     """
     deadline = Deadline(TIMEOUT_S)
 
@@ -120,15 +120,15 @@ async def delete_groups(
         try:
             message = m.DescribeGroup(group=group)
             described = await groups.ask_reader(group, message, m.GroupDescribed, deadline)
-            # A client can fetch as a member of a share group that it has never joined.
-            if described.code or (described.group_type == SHARE and not described.members):
+            code = described.code
+            if not code:
+                code = (await groups.ask(group, m.DeleteGroup(group=group), m.GroupAnswered, DELETE_S)).code
+            # Progress without a group is left by a deletion that failed half-way, or by clients that never joined.
+            if code == GroupIdNotFoundError.code or (not code and described.group_type == SHARE):
                 await forget_progress(group, deadline)
-            if described.code:
-                return apis.DeletableGroupResult(group_id=group, error_code=described.code)
-            deleted = await groups.ask(group, m.DeleteGroup(group=group), m.GroupAnswered, DELETE_S)
         except KafkaError as error:
-            return apis.DeletableGroupResult(group_id=group, error_code=error.code)
-        return apis.DeletableGroupResult(group_id=group, error_code=deleted.code)
+            code = error.code
+        return apis.DeletableGroupResult(group_id=group, error_code=code)
 
     return apis.DeleteGroupsResponse(results=await each(request.groups_names, delete))
 

@@ -183,6 +183,8 @@ class Connection:
         self.closed: bool = False
         # Why the client was sent away, if its operator can mend that: another protocol, or too large a request.
         self.complaint: str = ""
+        # The loop time until which the client may be silent, because it has locks that would end with the connection.
+        self.holds_locks_until: float = 0.0
         self._opened = cluster.loop.time()
         self._on_closed = on_closed
         # Requests in their order: those whose response is not sent yet, and among them those that have not started.
@@ -222,7 +224,7 @@ class Connection:
         """
         if not self._stream.frames:
             return self._opened
-        return self.cluster.loop.time() if self._exchanges else self._stream.last_read
+        return self.cluster.loop.time() if self._exchanges else max(self._stream.last_read, self.holds_locks_until)
 
     @property
     def unanswered(self) -> int:

@@ -83,8 +83,16 @@ class ShareCall:
         except KafkaError as error:
             self._acknowledged[key] = error
             return
+        if renews:
+            self._keep_connection()
         self._unanswered += 1
         link.acknowledge(worker.session.member, ranges, renews, partial(self._on_acknowledged, key))
+
+    def _keep_connection(self) -> None:
+        """The member has new locks. Its connection does not count as idle while they may last."""
+        connection, until = self._exchange.connection, self._cluster.loop.time() + self._worker.settings.lock_ms / 1000
+        if until > connection.holds_locks_until:
+            connection.holds_locks_until = until
 
     def _on_acknowledged(self, key: Key, reply: m.AnyMessage | LaneError) -> None:
         self._acknowledged[key] = None if type(reply) is m.ProgressStored else as_kafka(reply, QUEUE)
@@ -212,7 +220,7 @@ class FetchCall(ShareCall):
         return False
 
     def disturb(self, link: QueueLink, failure: LaneError | None) -> None:
-        """The link's lane has opened or closed, or could not be dialled."""
+        """The link's Queue has started or ended, or could not start."""
         if failure is not None:
             self._failures[link.key] = errors.NotLeaderOrFollowerError(str(failure))
         self._get_up()
@@ -262,6 +270,7 @@ class FetchCall(ShareCall):
             if size <= BATCH_MAX and not self._slices:
                 link.recent = acquired.spans, records
         self._grants[key] = Grant(lane, acquired.ranges, records)
+        self._keep_connection()
         for first, last, _ in acquired.ranges:
             self._records_left -= last - first + 1
         self._bytes_left -= size

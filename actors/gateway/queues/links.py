@@ -46,7 +46,7 @@ class Waiter(Protocol):
         """The link may have records. Returns whether the fetch has asked for them."""
 
     def disturb(self, link: QueueLink, failure: LaneError | None) -> None:
-        """The link's lane has opened or closed, or could not be dialled."""
+        """The link's Queue has started or ended, or could not start."""
 
 
 class QueueLink:
@@ -67,7 +67,7 @@ class QueueLink:
         self._links = links
         self._suspicion = links.cluster.suspicion
         self._configs: dict[str, str] = {}
-        self._dialling = False
+        self._starting = False
 
     def configure(self, configs: Mapping[str, str]) -> None:
         """Take over the group's settings. The Queue learns them from the next request, and may then have records."""
@@ -75,20 +75,32 @@ class QueueLink:
             self._configs, self.dry = dict(configs), False
 
     def need(self) -> bool:
-        """Whether the lane is open. If it is not, it is dialled."""
-        if not self._dialling and (self.lane is None or self.lane.closed):
-            self._dialling = True
-            self._links.pool.use(self, self._opened, self.lost)
-        return not self._dialling
+        """Whether the Queue serves. If it does not, it is started."""
+        if not self._starting and (self.lane is None or self.lane.closed):
+            self._starting = True
+            self._links.pool.use(self, self._load, self.lost)
+        return not self._starting
 
-    def _opened(self, lane: Lane) -> None:
-        self.lane, self.dry, self._dialling = lane, False, False
-        for waiter in list(self.waiters):
-            waiter.disturb(self, None)
+    def _load(self, lane: Lane) -> None:
+        """A Queue loads its progress at its first Acquire, and a new group then fixes its start.
+
+        So every Queue gets an Acquire of no records at once, and the Queues of a session load at the same time.
+        """
+
+        def loaded(reply: m.AnyMessage | LaneError) -> None:
+            if isinstance(reply, LaneError):
+                self.lost(None if isinstance(reply, LaneClosed) else reply)
+                return
+            self.lane, self.dry, self._starting = lane, False, False
+            for waiter in list(self.waiters):
+                waiter.disturb(self, None)
+
+        message = m.Acquire(member="", max_records=0, max_bytes=0, configs=self._configs)
+        self._suspicion.call(lane, message, on_reply=loaded, timeout_s=ANSWER_S, probe=_PROBE)
 
     def lost(self, failure: LaneError | None = None) -> None:
-        """The lane has closed, or its dial has failed."""
-        self.lane, self.recent, self._dialling = None, None, False
+        """The lane has closed, or the Queue could not start."""
+        self.lane, self.recent, self._starting = None, None, False
         for waiter in list(self.waiters):
             waiter.disturb(self, failure)
 

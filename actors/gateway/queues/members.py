@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from logeion.wire import apis
-from logeion.wire.errors import InvalidRequestError, KafkaError
+from logeion.wire.errors import KafkaError
 
 from ... import messages as m
 from ..core.cluster_view import ClusterView
@@ -15,7 +15,7 @@ from ..groups.membership import ANSWER_S, check_subscription, host_of, told_assi
 from ..groups.routing import Groups
 from ..port.connection import Exchange
 from .routing import Queues
-from .sessions import GROUP_ID_MAX, MEMBER_ID_MAX
+from .sessions import check_ids
 
 
 async def share_group_heartbeat(
@@ -33,10 +33,7 @@ async def share_group_heartbeat(
     )
     try:
         queues.check_enabled()
-        if not 0 < len(request.group_id) <= GROUP_ID_MAX:
-            raise InvalidRequestError(f"a group's id must have 1 to {GROUP_ID_MAX} characters")
-        if max(len(request.member_id), len(request.rack_id or "")) > MEMBER_ID_MAX:
-            raise InvalidRequestError(f"the ids of a member and of its rack may have {MEMBER_ID_MAX} characters")
+        check_ids(request.group_id, request.member_id)
         await check_subscription(cluster, request.subscribed_topic_names or [])
         queues.expect_fetches()
         answer = await groups.ask(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)

@@ -19,19 +19,20 @@ from ..groups.admin import SHARE, TIMEOUT_S, description
 from ..groups.routing import Groups
 from ..port.connection import Exchange
 from .routing import Queues
-from .sessions import GROUP_ID_MAX
 
 Described = apis.DescribeShareGroupOffsetsResponsePartition
 
 # The most unfinished ranges that one request may restore.
 RANGES_MAX = 50_000
+# More records than these cannot wait for their dead letters in one partition.
+ARCHIVING_MAX = 200_000
 OFFSET_MAX, DELIVERIES_MAX = 2**62, 32
 
 
 def _check(queues: Queues, group: str) -> None:
     queues.check_enabled()
-    if not 0 < len(group) <= GROUP_ID_MAX:
-        raise errors.InvalidGroupIdError(f"a group's id must have 1 to {GROUP_ID_MAX} characters")
+    if not group:
+        raise errors.InvalidGroupIdError("a group's id is empty")
 
 
 def _topic(cluster: ClusterView, name: str) -> Topic:
@@ -98,7 +99,7 @@ async def describe_share_group_offsets(
             result.error_code, result.error_message = error.code, error_text(error)
             return result
         # A request may name one partition many times.
-        rows: dict[Key, Described] = {}
+        named: set[tuple[str, int]] = set()
         async for wanted in paced(await _all_topics(cluster, group, entries) if asked.topics is None else asked.topics):
             topic = cluster.image.topic(wanted.topic_name)
             answer = apis.DescribeShareGroupOffsetsResponseTopic(
@@ -106,9 +107,10 @@ async def describe_share_group_offsets(
             )
             result.topics.append(answer)
             async for number in paced(wanted.partitions):
-                if (key := (answer.topic_id, number)) not in rows:
-                    rows[key] = await _described(number, entries.get(key), request.include_counts)
-                    answer.partitions.append(rows[key])
+                if (wanted.topic_name, number) not in named:
+                    named.add((wanted.topic_name, number))
+                    entry = entries.get((answer.topic_id, number))
+                    answer.partitions.append(await _described(number, entry, request.include_counts))
         return result
 
     return apis.DescribeShareGroupOffsetsResponse(groups=await each_once(request.groups, describe))
@@ -119,9 +121,12 @@ async def _progress(asked: apis.AlterShareGroupOffsetsRequestPartition) -> m.Pro
     given = asked.progress or apis.ShareProgress(end=asked.start_offset)
     if not 0 <= given.end <= OFFSET_MAX or not 0 <= given.dead <= OFFSET_MAX:
         raise errors.InvalidRequestError(f"offsets and counts must be between 0 and {OFFSET_MAX}")
-    ranges, behind = [], 0
+    ranges, behind, archiving = [], 0, 0
     async for one in paced(given.ranges):
+        archiving += one.last_offset - one.first_offset + 1 if one.state == m.ARCHIVING else 0
         known = one.state in (m.AVAILABLE, m.ARCHIVING) and 0 <= one.delivery_count <= DELIVERIES_MAX
+        if archiving > ARCHIVING_MAX:
+            raise errors.InvalidRequestError(f"more than {ARCHIVING_MAX} records wait for their dead letters")
         if not (known and behind <= one.first_offset <= one.last_offset < given.end and 0 <= one.due_ms <= OFFSET_MAX):
             raise errors.InvalidRequestError(f"the range from offset {one.first_offset} on is not valid")
         ranges.append(m.StoredRange(*astuple(one)))

@@ -20,8 +20,16 @@ Served = TypeVar("Served")
 PARTITIONS_MAX = 4_096
 # The partitions of all sessions together.
 ALL_PARTITIONS_MAX = 1_000_000
-GROUP_ID_MAX, MEMBER_ID_MAX = 32_767, 255
+MEMBER_ID_MAX = 255
 LAST_EPOCH = 2**31 - 1
+
+
+def check_ids(group: str, member: str) -> None:
+    """Raises ``InvalidRequestError`` unless a member of a share group can have these ids."""
+    if not group:
+        raise errors.InvalidRequestError("a group's id is empty")
+    if not 0 < len(member) <= MEMBER_ID_MAX:
+        raise errors.InvalidRequestError(f"a member's id must have 1 to {MEMBER_ID_MAX} characters")
 
 
 class Session(Generic[Served]):
@@ -94,10 +102,7 @@ class Sessions(Generic[Served]):
         return session, new
 
     def _check_new(self, group: str, member: str) -> None:
-        if not 0 < len(group) <= GROUP_ID_MAX:
-            raise errors.InvalidRequestError(f"a group's id must have 1 to {GROUP_ID_MAX} characters")
-        if not 0 < len(member) <= MEMBER_ID_MAX:
-            raise errors.InvalidRequestError(f"a member's id must have 1 to {MEMBER_ID_MAX} characters")
+        check_ids(group, member)
         if len(self._sessions) >= self._most:
             raise errors.ShareSessionLimitReachedError(
                 f"this gateway has {self._most} share sessions, and may not have more (groups.share_max_sessions)"

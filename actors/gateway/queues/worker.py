@@ -52,6 +52,7 @@ class Worker:
         for key in partitions:
             try:
                 self.served[key] = self.link(key)
+                self.served[key].need()
             except KafkaError as error:
                 self.objections[key] = error.with_traceback(None)
                 self.has_news |= key not in told

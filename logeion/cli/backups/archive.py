@@ -51,10 +51,10 @@ class SavedRange(msgspec.Struct, frozen=True, array_like=True):
 
     first: int
     last: int
-    state: int
-    deliveries: int
-    due_ms: int
-    rejected: bool
+    state: int = 0
+    deliveries: int = 0
+    due_ms: int = 0
+    rejected: bool = False
 
 
 class SavedProgress(msgspec.Struct, frozen=True):

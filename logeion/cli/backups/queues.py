@@ -5,19 +5,25 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
-from logeion.cli.kit.common import CliError
+from logeion.cli.kit.common import CliError, count
+from logeion.cli.kit.terminal import note
+from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
+from logeion.client.admin.queues import ALTER_OFFSETS, DEAD_LETTER_TOPIC, DESCRIBE_OFFSETS, SHARE
 from logeion.client.consumer.scan import for_each
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.coordinators import GROUP, Coordinator
 from logeion.wire import apis
 
+from . import shared
 from .archive import SavedProgress, SavedRange
 
-DESCRIBE_OFFSETS, ALTER_OFFSETS = 90, 91
-SHARE = "share"
+# The state of records that wait for their dead letters.
+ARCHIVING = 3
+# The partitions and ranges that share one request.
+REQUEST_RANGES = 20_000
 
 
 async def read(cluster: Cluster, groups: Collection[str]) -> dict[str, list[SavedProgress]]:
@@ -63,29 +69,44 @@ def marks(saved: SavedProgress) -> list[int]:
     return [saved.end, *(offset for unfinished in saved.ranges for offset in (unfinished.first, unfinished.last + 1))]
 
 
-def _renumbered(saved: SavedProgress, moved: Callable[[int], int]) -> apis.ShareProgress:
+def _renumbered(saved: SavedProgress, moved: Callable[[int], int]) -> apis.AlterShareGroupOffsetsRequestPartition:
     ranges = [
         apis.ShareStoredRange(moved(one.first), moved(one.last + 1) - 1, *astuple(one)[2:]) for one in saved.ranges
     ]
-    return apis.ShareProgress(
-        moved(saved.end), saved.dead, [one for one in ranges if one.first_offset <= one.last_offset]
-    )
+    ranges = [one for one in ranges if one.first_offset <= one.last_offset]
+    progress = apis.ShareProgress(moved(saved.end), saved.dead, ranges)
+    start = ranges[0].first_offset if ranges else progress.end
+    return apis.AlterShareGroupOffsetsRequestPartition(saved.partition, start, progress)
+
+
+async def _keep_letters(cluster: Cluster, saved: SavedProgress) -> SavedProgress:
+    """A queue without a dead-letter topic would drop the letters that were not written yet. They become jobs again."""
+    held = sum(one.last - one.first + 1 for one in saved.ranges if one.state == ARCHIVING)
+    if not held or (await shared.own_settings(Admin(cluster), shared.GROUP, saved.group)).values.get(DEAD_LETTER_TOPIC):
+        return saved
+    note(f"warning: the queue {saved.group} has no dead-letter topic here, so it gets {count(held, 'dead job')} again")
+    ranges = [SavedRange(one.first, one.last) if one.state == ARCHIVING else one for one in saved.ranges]
+    return replace(saved, dead=max(0, saved.dead - held), ranges=ranges)
 
 
 async def write(cluster: Cluster, topic: str, saved: list[SavedProgress], moved: list[Callable[[int], int]]) -> None:
     """Sets the queues' progress in a restored topic. ``moved`` gives the new offset of an old one, by partition."""
+    requests: list[apis.AlterShareGroupOffsetsRequest] = []
+    size = 0
+    for one in sorted(saved, key=lambda one: one.group):
+        size += 1 + len(one.ranges)
+        if not requests or requests[-1].group_id != one.group or size > REQUEST_RANGES:
+            size = 1 + len(one.ranges)
+            requests.append(
+                apis.AlterShareGroupOffsetsRequest(one.group, [apis.AlterShareGroupOffsetsRequestTopic(topic)])
+            )
+        requests[-1].topics[0].partitions.append(_renumbered(await _keep_letters(cluster, one), moved[one.partition]))
 
     def codes(answer: apis.AlterShareGroupOffsetsResponse) -> Iterator[tuple[int, str]]:
         yield answer.error_code, f"a queue of {topic}"
         yield from ((row.error_code, topic) for result in answer.responses for row in result.partitions)
 
-    async def write_one(one: SavedProgress) -> None:
-        progress = _renumbered(one, moved[one.partition])
-        start = progress.ranges[0].first_offset if progress.ranges else progress.end
-        partition = apis.AlterShareGroupOffsetsRequestPartition(one.partition, start, progress)
-        request = apis.AlterShareGroupOffsetsRequest(
-            one.group, [apis.AlterShareGroupOffsetsRequestTopic(topic, [partition])]
-        )
-        await Coordinator(cluster, GROUP, one.group).ask(ALTER_OFFSETS, request, codes)
+    async def send(request: apis.AlterShareGroupOffsetsRequest) -> None:
+        await Coordinator(cluster, GROUP, request.group_id).ask(ALTER_OFFSETS, request, codes)
 
-    await for_each(saved, write_one)
+    await for_each(requests, send)

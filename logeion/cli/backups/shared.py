@@ -36,7 +36,7 @@ async def read(cluster: Cluster) -> Shared:
     """Raises the broker's error if the user may not read a part."""
     admin = Admin(cluster)
     resources = [(BROKER_RESOURCE, ""), *await _if_offered(_resources(admin, CLIENT_METRICS, GROUP))]
-    settings = [await _settings(admin, *resource) for resource in resources]
+    settings = [await own_settings(admin, *resource) for resource in resources]
     return Shared(
         [setting for setting in settings if setting.values],
         await _if_offered(admin.acls()),
@@ -70,7 +70,8 @@ async def _resources(admin: Admin, *kinds: int) -> list[tuple[int, str]]:
     return [(resource.resource_type, resource.resource_name) for resource in answer.config_resources]
 
 
-async def _settings(admin: Admin, kind: int, name: str) -> SavedSettings:
+async def own_settings(admin: Admin, kind: int, name: str) -> SavedSettings:
+    """What is set on this resource itself."""
     resource = apis.DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
     answer = await admin.call(DESCRIBE_CONFIGS, apis.DescribeConfigsRequest(resources=[resource]))
     assert isinstance(answer, apis.DescribeConfigsResponse)
@@ -96,7 +97,7 @@ async def _check_defaults(admin: Admin, saved: Shared) -> None:
     """A default such as log.retention.ms could delete records of the topics that the cluster has already."""
     wanted = next((setting.values for setting in saved.settings if setting.kind == BROKER_RESOURCE), {})
     if wanted and any(not topic.internal for topic in await admin.topics()):
-        now = (await _settings(admin, BROKER_RESOURCE, "")).values
+        now = (await own_settings(admin, BROKER_RESOURCE, "")).values
         for key in wanted.keys() & BROKER_NAMES.keys():
             if wanted[key] != now.get(key):
                 raise CliError(f"the saved {key}={wanted[key]} would change existing topics", "add --skip settings")
