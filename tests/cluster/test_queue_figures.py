@@ -111,6 +111,7 @@ def test_dead_letters_that_were_not_written_become_jobs_in_a_queue_without_their
     with broker() as node, logeion.connect(node.bootstrap) as client, WireClient(node.bootstrap) as wire:
         name, _ = queue = new_queue(wire, [3], {key: "dlq.missing"})
         with Member(node.bootstrap, queue) as worker:
+            assert worker.beat(0).error_code == worker.beat(-1).error_code == 0
             assert (
                 worker.take() == [(0, 2, 1)]
                 and worker.ack((0, 2, apis.ACK_ACCEPT, apis.ACK_REJECT, apis.ACK_ACCEPT)) == 0
