@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 from collections import Counter
 
@@ -11,7 +10,7 @@ import pytest
 from logeion.schemas import incompatibilities, parse
 from tests.harness.peers import AVRO_LIBS, KAFKA_LIBS, QUICK_JVM, java_program
 from tests.harness.tools import require_file, require_tool
-from tests.schemas.avro_pairs import pair, places
+from tests.schemas.avro_pairs import pair
 
 PAIRS = 2_000
 RULES = [
@@ -23,10 +22,6 @@ RULES = [
     "MISSING_UNION_BRANCH",
     "AMBIGUOUS_ALIAS",
 ]
-
-
-def has_union(text: str) -> bool:
-    return any(isinstance(holder[key], list) for holder, key in places([json.loads(text)]))
 
 
 @pytest.mark.oracle
@@ -46,7 +41,9 @@ def test_the_verdicts_and_the_printed_schemas_equal_those_of_java() -> None:
         ours = {reason.rule for reason in incompatibilities("BACKWARD", reader, [(1, writer)])}
         assert bool(ours) == bool(javas), texts
         # Java blames the union where we name the field within its branch, and looks into a type of the wrong name.
-        assert ours <= set(javas.split()) or "ALIAS" in javas or any(map(has_union, texts)), texts
+        # It calls a missing field a TYPE_MISMATCH if the field is an enum with a default.
+        allowed = set(javas.replace("TYPE_MISMATCH", "TYPE_MISMATCH READER_FIELD_MISSING_DEFAULT_VALUE").split())
+        assert ours <= allowed or "UNION" in javas or "ALIAS" in javas, texts
         # Java drops the dot of an alias without a namespace, which changes the alias.
         assert reader.text.replace('".T', '"T') == printed
         seen.update(set(javas.split()) or {"compatible"})
