@@ -130,9 +130,9 @@ def pair(seed: int) -> tuple[str, str]:
         maker = Maker(chance)
         old = [maker.record(3) if chance.random() < 0.8 else maker.type(2)]
         new = copy.deepcopy(old)
-        for _ in range(chance.choice([1, 1, 2, 3])):
+        for _ in range(chance.choice([1, 1, 1, 1, 2, 3])):
             maker.change(new)
-        first, second = chance.sample([json.dumps(old[0]), json.dumps(new[0])], 2)
+        first, second = [json.dumps(new[0]), json.dumps(old[0])][:: chance.choice([1, 1, 1, -1])]
         try:
             if parse("AVRO", first).text != parse("AVRO", second).text:
                 return first, second

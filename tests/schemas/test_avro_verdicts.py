@@ -44,8 +44,7 @@ def test_the_verdicts_and_the_printed_schemas_equal_those_of_java() -> None:
         # It calls a missing field a TYPE_MISMATCH if the field is an enum with a default.
         allowed = set(javas.replace("TYPE_MISMATCH", "TYPE_MISMATCH READER_FIELD_MISSING_DEFAULT_VALUE").split())
         assert ours <= allowed or "UNION" in javas or "ALIAS" in javas, texts
-        # Java drops the dot of an alias without a namespace, which changes the alias.
-        assert reader.text.replace('".T', '"T') == printed
+        assert reader.text == printed
         seen.update(set(javas.split()) or {"compatible"})
     print(dict(seen))
     assert 0.35 * PAIRS < seen["compatible"] < 0.65 * PAIRS

@@ -133,9 +133,10 @@ class _Builder:
             self._check_name(part, path)
         if built.name in PRIMITIVES or built.name in self.defined:
             raise _invalid(path, f"the name {shown(built.name)} is taken; choose another name")
+        # As in Java, a dot in front of an alias means nothing.
+        aliases = [alias.removeprefix(".") for alias in _aliases(node, path)]
         built.aliases = [
-            (alias if "." in alias else f"{built.namespace}.{alias}").removeprefix(".")
-            for alias in _aliases(node, path)
+            alias if "." in alias or not built.namespace else f"{built.namespace}.{alias}" for alias in aliases
         ]
         self.defined[built.name] = built
 

@@ -63,4 +63,4 @@ def _pick(properties: dict[str, Any], *keys: str) -> dict[str, Any]:
 
 def _relative(alias: str, namespace: str) -> str:
     space, _, name = alias.rpartition(".")
-    return name if space == namespace else f"{space}.{name}"
+    return name if space == namespace else alias
