@@ -16,6 +16,7 @@ from .logical import Convert, from_plain
 from .shapes import Array, Branch, Choice, Enum, Map, Record, Scalar, Shape
 
 Read = Callable[[bytes, int], tuple[Any, int]]
+_IN_ONE_BYTE = [(byte >> 1) ^ -(byte & 1) for byte in range(0x80)]
 _unpack_float, _unpack_double = struct.Struct("<f").unpack_from, struct.Struct("<d").unpack_from
 
 
@@ -41,6 +42,8 @@ def decoder(written: Type, shape: Shape) -> Callable[[bytes], Any]:
 
 def _long(data: bytes, at: int) -> tuple[int, int]:
     byte = data[at]
+    if byte < 0x80:
+        return _IN_ONE_BYTE[byte], at + 1
     zigzag, shift = byte & 0x7F, 7
     while byte > 0x7F:
         if shift > 63:
@@ -147,13 +150,47 @@ def _numbered(readers: list[Read], lacks: str) -> Read:
     return read
 
 
+def _doubles(data: bytes, at: int, count: int, items: list[Any]) -> int:
+    if 8 * count > len(data) - at:
+        raise IndexError
+    items += struct.unpack_from(f"<{count}d", data, at)
+    return at + 8 * count
+
+
+def _longs(data: bytes, at: int, count: int, items: list[Any]) -> int:
+    zigzag = shift = 0
+    for byte in data[at : at + 10 * count]:
+        if byte > 0x7F:
+            zigzag += (byte - 0x80) << shift
+            shift += 7
+            if shift > 63:
+                raise ValueError("a number has more than 64 bits")
+            continue
+        zigzag += byte << shift
+        items.append(~(zigzag >> 1) if zigzag & 1 else zigzag >> 1)
+        at += shift // 7 + 1
+        count -= 1
+        if not count:
+            return at
+        zigzag = shift = 0
+    raise IndexError
+
+
 def _blocks(read_item: Read) -> Read:
+    # A call for each number would take most of the time. These add a block's items, and return the next position.
+    at_once = _doubles if read_item is _PLAIN["double"] else _longs if read_item is _long else None
+
     def read(data: bytes, at: int) -> tuple[list[Any], int]:
         items: list[Any] = []
         while data[at]:
             count, at = _long(data, at)
             if count < 0:  # the block's size in bytes follows
                 count, at = -count, _long(data, at)[1]
+            if not count:
+                raise ValueError("the end of an array has more than one byte")
+            if at_once is not None:
+                at = at_once(data, at, count, items)
+                continue
             for _ in range(count):
                 item, end = read_item(data, at)
                 if end == at:  # a few bytes could claim any number of such items

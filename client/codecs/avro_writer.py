@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import functools
 import operator
 import struct
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from datetime import date, datetime
 from numbers import Real
 from typing import Any
+
+from logeion.wire.varints import uvarint
 
 from .logical import to_plain
 from .shapes import Array, Choice, Enum, Map, Record, Scalar, Shape
@@ -51,6 +54,9 @@ def _long(out: bytearray, value: Any) -> None:
         if isinstance(value, bool) or not hasattr(value, "__index__"):
             raise _wrong("int", value)
         value = operator.index(value)
+    if 0 <= value < 64:
+        out.append(value << 1)
+        return
     if not -0x8000000000000000 <= value <= 0x7FFFFFFFFFFFFFFF:
         raise ValueError("the number does not fit into 64 bits")
     zigzag = (value << 1) ^ (value >> 63)
@@ -148,14 +154,45 @@ def _enum(shape: Enum) -> Write:
     return write
 
 
+def _doubles(out: bytearray, items: Collection[Any]) -> bool:
+    if set(map(type, items)) != {float}:
+        return False
+    out += struct.pack(f"<{len(items)}d", *items)
+    return True
+
+
+def _longs(out: bytearray, items: Collection[Any]) -> bool:
+    if set(map(type, items)) != {int} or min(items) < -(2**63) or max(items) >= 2**63:
+        return False
+    continued, last = _pairs()
+    for value in items:
+        zigzag = value << 1 if value >= 0 else ~value << 1 | 1
+        while zigzag > 0x3FFF:
+            out += continued[zigzag & 0x3FFF]
+            zigzag >>= 14
+        out += last[zigzag]
+    return True
+
+
+@functools.cache
+def _pairs() -> tuple[list[bytes], list[bytes]]:
+    """The bytes for each 14 bits of a number: if more bits follow, and if none do."""
+    continued = [bytes((bits & 0x7F | 0x80, bits >> 7 | 0x80)) for bits in range(1 << 14)]
+    return continued, [uvarint(bits) for bits in range(1 << 14)]
+
+
 def _array(write_item: Write) -> Write:
+    # A call for each number would take most of the time. These return False for items that need a closer look.
+    at_once = _doubles if write_item is _double else _longs if write_item is _long else None
+
     def write(out: bytearray, items: Any) -> None:
         if not isinstance(items, (list, tuple, set, frozenset)):
             raise _wrong("a list", items)
         if items:
             _long(out, len(items))
-            for item in items:
-                write_item(out, item)
+            if at_once is None or not at_once(out, items):
+                for item in items:
+                    write_item(out, item)
         out.append(0)
 
     return write

@@ -55,6 +55,8 @@ class Order(msgspec.Struct, rename="camel"):
     gift: bool = False
     blob: bytes = b"\xff"
     counts: dict[str, int] = {}
+    times: list[int] = []
+    weights: list[float] = []
     parts: list[Order] = []
     before: Order | None = None
 
@@ -74,6 +76,8 @@ FIELDS = {
     "state": st.sampled_from(State),
     "gift": st.booleans(),
     "blob": st.binary(),
+    "times": st.lists(LONGS, max_size=4),
+    "weights": st.lists(st.floats(allow_nan=False) | st.just(1), max_size=3),
     "counts": st.dictionaries(st.text(), LONGS, max_size=3),
 }
 LEAVES = st.builds(Order, **FIELDS)
@@ -114,7 +118,7 @@ def test_fastavro_reads_what_we_write_and_we_read_what_it_writes(order: Order) -
 @settings(max_examples=200)
 @given(st.integers(0, 200), st.integers(0, 3), st.binary(max_size=12))
 def test_damaged_bytes_give_an_object_or_a_value_error(at: int, lost: int, added: bytes) -> None:
-    payload = CODEC.encode(msgspec.structs.replace(SOME, parts=[SOME], counts={"a": 1}))
+    payload = CODEC.encode(msgspec.structs.replace(SOME, parts=[SOME], counts={"a": 1}, times=[2**40], weights=[0.5]))
     try:
         assert isinstance(CODEC.decode(payload[:at] + added + payload[at + lost :]), Order)
     except ValueError as error:
@@ -122,7 +126,7 @@ def test_damaged_bytes_give_an_object_or_a_value_error(at: int, lost: int, added
 
 
 def test_each_cut_of_a_payload_is_an_error() -> None:
-    payload = CODEC.encode(SOME)
+    payload = CODEC.encode(msgspec.structs.replace(SOME, times=[-1, 2**40], weights=[0.5]))
     for size in range(len(payload)):
         with pytest.raises(ValueError, match="ends before"):
             CODEC.decode(payload[:size])
@@ -227,6 +231,17 @@ def test_the_types_of_other_writers_are_read(kind: Any, schema: Any, value: obje
     assert (found, type(found)) == (expected, type(expected))
 
 
+def test_numbers_of_each_length_have_fastavros_bytes() -> None:
+    numbers = [number for bits in range(64) for number in (2**bits - 1, -(2**bits))]
+    codec, payload = schema_codec(list[int], "avro"), written({"type": "array", "items": "long"}, numbers)
+    assert (codec.encode(numbers), codec.decode(payload)) == (payload, numbers)
+    for kind in (list[int], list[float]):
+        with pytest.raises(ValueError, match="ends before"):
+            schema_codec(kind, "avro").decode(written("long", 2**62) + bytes(9))
+    with pytest.raises(ValueError, match="64 bits"):
+        codec.decode(b"\4" + 20 * b"\xff")
+
+
 def test_a_block_with_its_size_is_read() -> None:
     assert schema_codec(list[int], "avro").decode(b"\x03\x04\x02\x04\x02\x06\0") == [1, 2, 3]
 
@@ -263,6 +278,8 @@ def test_what_does_not_resolve_is_named(kind: Any, schema: Any, value: object, r
         ({"size": "M"}, ValueError, "not one of"),
         ({"state": "gone"}, ValueError, "not a valid State"),
         ({"counts": {1: 1}}, TypeError, "expected str, not int"),
+        ({"times": [1, True]}, TypeError, "expected int, not bool"),
+        ({"times": [1, -(2**63) - 1]}, ValueError, "64 bits"),
         ({"parts": "ab"}, TypeError, "expected a list"),
     ],
 )
