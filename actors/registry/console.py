@@ -36,10 +36,11 @@ def subjects(store: Store, question: m.ListSubjects) -> object:
 async def subject(store: Store, checkers: Checkers, question: m.ShowSubject) -> object:
     """One version in lines, and its difference from another version: by default the one before it."""
     name = question.subject
-    version = store.version(name, question.version or LATEST)
-    numbers = [each.number for each in store.versions(name)]
+    # A record may name a version that is soft-deleted.
+    version = store.version(name, question.version or LATEST, deleted=bool(question.version))
+    numbers = sorted({version.number, *(each.number for each in store.versions(name))})
     against = question.against or max((number for number in numbers if number < version.number), default=0)
-    old = store.version(name, against).content if against else None
+    old = store.version(name, against, deleted=True).content if against else None
     content = version.content
     lines, difference = await checkers.run(Lay((content.type, content.text), (old.type, old.text) if old else None))
     return {

@@ -166,27 +166,27 @@ class Consumer(Generic[K, V]):
             while True:
                 yield Batch(self._background.run(self._core.batch(max_records, max_wait)), self)
 
-    def poll(self, timeout: float = 0.0) -> Record[K, V] | None:
+    def poll(self, timeout: float | None = 0.0) -> Record[K, V] | None:
         """The next record, or None if none arrives within ``timeout`` seconds or before the consumer is closed.
 
-        Raises ClosedError after ``close``.
+        A ``timeout`` of None is no limit. Raises ClosedError after ``close``.
         """
         self._core.closing.check()
         with self._core.closing:
             self._start()
         record = self._core.take()
-        until = clock.now() + timeout
+        until = None if timeout is None else clock.now() + timeout
         while record is None:
             with contextlib.suppress(TimeoutError), self._core.closing:
-                self._background.run(self._fill(until - clock.now()))
+                self._background.run(self._fill(until))
             # What has arrived may not be a record to hand out yet: its schema may have to be fetched first.
             record = self._core.take()
-            if clock.now() >= until or self._core.closing.begun:
+            if (until is not None and clock.now() >= until) or self._core.closing.begun:
                 break
         return record
 
-    async def _fill(self, timeout: float) -> None:
-        async with clock.timeout(timeout):
+    async def _fill(self, until: float | None) -> None:
+        async with clock.timeout_at(until):
             await self._core.fill()
 
     @property

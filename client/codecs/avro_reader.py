@@ -16,6 +16,8 @@ from .logical import Convert, from_plain
 from .shapes import Array, Branch, Choice, Enum, Map, Record, Scalar, Shape
 
 Read = Callable[[bytes, int], tuple[Any, int]]
+# Records that take no bytes may be nested so that a small schema stands for billions of values.
+VALUES_WITHOUT_BYTES_MAX = 100
 _IN_ONE_BYTE = [(byte >> 1) ^ -(byte & 1) for byte in range(0x80)]
 _unpack_float, _unpack_double = struct.Struct("<f").unpack_from, struct.Struct("<d").unpack_from
 
@@ -253,6 +255,17 @@ class _Readers:
 
     def __init__(self) -> None:
         self._records: dict[tuple[str, Record | None], Read] = {}
+        self._counted: dict[Type, int] = {}
+
+    def _values_without_bytes(self, written: Type) -> int:
+        """How many values make up a type that takes no bytes; 0 for any other type."""
+        if written.kind != "record":
+            return int(written.kind == "null" or (written.kind == "fixed" and not written.size))
+        if written not in self._counted:
+            self._counted[written] = 0  # for a record that contains itself
+            counts = [self._values_without_bytes(field.type) for field in written.fields.values()]
+            self._counted[written] = 1 + sum(counts) if all(counts) else 0
+        return self._counted[written]
 
     def of(self, written: Type, shape: Shape | None) -> Read:
         if written.kind == "union":
@@ -299,6 +312,8 @@ class _Readers:
     def _record(self, written: Type, shape: Record | None) -> Read:
         if (known := self._records.get((written.name, shape))) is not None:
             return known
+        if self._values_without_bytes(written) > VALUES_WITHOUT_BYTES_MAX and shape is not None:
+            return _refusing(f"the writer's {written.name} has too many values that hold no data")
         wanted = {}
         for field in shape.fields if shape is not None else ():
             name = next((name for name in (field.name, *field.aliases) if name in written.fields), None)
@@ -308,7 +323,6 @@ class _Readers:
                 return _refusing(f"the writer's {written.name} has no {field.name}: give that field a default")
         make = dict if shape is None else shape.make
         fields: list[tuple[str, Read]] = []
-        passes_some = len(wanted) < len(written.fields)
 
         def read(data: bytes, at: int) -> tuple[Any, int]:
             values = {}
@@ -317,12 +331,14 @@ class _Readers:
                     values[attribute], at = read_field(data, at)
                 except ValueError as cause:
                     raise ValueError(f"{written.name}.{attribute or '…'}: {cause}") from None
-            if passes_some:
-                del values[""]
+            values.pop("", None)
             return make(**values), at
 
         self._records[written.name, shape] = read
         for name, inner in written.fields.items():
             found = wanted.get(name)
-            fields.append((found.attribute if found else "", self.of(inner.type, found.shape if found else None)))
+            if found is not None:
+                fields.append((found.attribute, self.of(inner.type, found.shape)))
+            elif not self._values_without_bytes(inner.type):
+                fields.append(("", self.of(inner.type, None)))
         return read

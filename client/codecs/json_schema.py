@@ -14,6 +14,7 @@ from logeion.wire.errors import ConfigError
 from . import SchemaCodec, Source
 
 DIALECT = "https://json-schema.org/draft/2020-12/schema"
+_MARKS_OF_CLASSES = ("__struct_fields__", "__dataclass_fields__", "model_validate_json")
 
 
 class JsonSchemaCodec(SchemaCodec):
@@ -26,11 +27,12 @@ class JsonSchemaCodec(SchemaCodec):
         self._decode: Callable[[bytes], Any]
         dump: Callable[[Any], bytes]
         try:
-            if _has_model(kind):
+            if has_model := _has_model(kind):
                 import pydantic
 
                 adapter = pydantic.TypeAdapter(kind)
                 schema, self._decode = adapter.json_schema(mode="serialization"), adapter.validate_json
+                _check_aliases(schema, adapter.json_schema())
                 dump = partial(adapter.dump_json, by_alias=True, warnings=False)
             else:
                 schema, self._decode = msgspec.json.schema(kind), msgspec.json.Decoder(kind).decode
@@ -39,13 +41,18 @@ class JsonSchemaCodec(SchemaCodec):
             raise ConfigError(f"{kind!r} has no JSON Schema: {cause}") from cause
         self.source = Source("JSON", json.dumps(_for_registry(schema), separators=(",", ":")))
 
+        is_class = isinstance(kind, type) and any(hasattr(kind, mark) for mark in _MARKS_OF_CLASSES)
+
         def encode(value: Any) -> bytes:
+            if is_class and not isinstance(value, kind):
+                raise TypeError(f"the topic's type is {kind.__name__}, not {type(value).__name__}")
             payload = dump(value)
             try:
-                self._decode(payload)  # neither library checks an object's fields when it writes them
+                decoded = self._decode(payload)  # neither library checks an object's fields when it writes them
             except ValueError as cause:
                 raise TypeError(f"the {type(value).__name__} does not fit the topic's type: {cause}") from None
-            return payload
+            # msgspec also writes the fields of a subclass, which the schema does not have.
+            return payload if has_model or decoded == value else dump(decoded)
 
         self.encode = encode
 
@@ -61,6 +68,18 @@ class JsonSchemaCodec(SchemaCodec):
 
 def _has_model(kind: Any) -> bool:
     return hasattr(kind, "model_validate_json") or any(map(_has_model, get_args(kind)))
+
+
+def _check_aliases(written: dict[str, Any], read: dict[str, Any]) -> None:
+    """Raises TypeError for a pydantic model that writes a field under a name which it does not read."""
+    pairs = [
+        (written, read),
+        *((each, read.get("$defs", {}).get(name, {})) for name, each in written.get("$defs", {}).items()),
+    ]
+    for ours, theirs in pairs:
+        for name, field in ours.get("properties", {}).items():
+            if name not in theirs.get("properties", ours["properties"]) and not field.get("readOnly"):
+                raise TypeError(f"{ours.get('title')} writes {name!r}, but does not read it; use one alias for both")
 
 
 def _for_registry(schema: dict[str, Any]) -> dict[str, Any]:

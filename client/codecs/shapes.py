@@ -211,7 +211,7 @@ class _Shapes:
         return shape
 
     def _record(self, kind: type, where: str, namespace: str) -> Record:
-        make = partial(_validated, kind) if _is_model(kind) else kind
+        make = _maker(kind)
         self._named[kind] = shape = Record(kind, self._name(kind, where, namespace), make, [])
         try:
             declared = list(_declared(kind))
@@ -237,6 +237,23 @@ def _is_model(kind: type) -> bool:
     return hasattr(kind, "model_validate_json") and not getattr(kind, "__pydantic_root_model__", False)
 
 
+def _maker(kind: Any) -> Callable[..., Any]:
+    if _is_model(kind):
+        return partial(_validated, kind)
+    late = (
+        [field.name for field in dataclasses.fields(kind) if not field.init] if dataclasses.is_dataclass(kind) else []
+    )
+    return partial(_with_late_fields, kind, late) if late else kind
+
+
+def _with_late_fields(kind: Any, late: list[str], /, **values: Any) -> Any:
+    """A dataclass with fields that its ``__init__`` does not take."""
+    made = kind(**{name: value for name, value in values.items() if name not in late})
+    for name in values.keys() & late:
+        object.__setattr__(made, name, values[name])
+    return made
+
+
 def _validated(kind: Any, /, **values: Any) -> Any:
     return kind.__pydantic_validator__.validate_python(values, by_alias=False, by_name=True)
 
@@ -248,18 +265,23 @@ def _declared(kind: Any) -> Iterator[_Declared]:
     elif _is_model(kind):
         kind.model_rebuild()  # resolves the names of classes that were defined later
         for name, info in kind.model_fields.items():
+            if info.exclude:
+                if info.is_required():
+                    raise _refused(
+                        f"{kind.__name__}.{name}", "it is excluded, but a reader needs it", "give it a default"
+                    )
+                continue
             default = NO_DEFAULT if info.is_required() or info.default_factory else info.default
             noted = Annotated[info.annotation, *info.metadata] if info.metadata else info.annotation
             yield _Declared(name, info.serialization_alias or name, noted, default, info.default_factory or NO_DEFAULT)
     else:
         hints = typing.get_type_hints(kind, include_extras=True)
         for member in dataclasses.fields(kind):
-            if member.init:  # the class computes the other fields itself
-                default, factory = (
-                    NO_DEFAULT if given is dataclasses.MISSING else given
-                    for given in (member.default, member.default_factory)
-                )
-                yield _Declared(member.name, member.name, hints[member.name], default, factory)
+            default, factory = (
+                NO_DEFAULT if given is dataclasses.MISSING else given
+                for given in (member.default, member.default_factory)
+            )
+            yield _Declared(member.name, member.name, hints[member.name], default, factory)
 
 
 def _noted(notes: Sequence[Any], *names: str) -> Any:

@@ -124,7 +124,7 @@ class Access:
         if not user_info and not token and (login := security.login) is not None:
             # Unasked, the brokers' login goes only to their own registry, and never less protected than to them.
             in_clear = security.tls is None and not login.mechanism.startswith("SCRAM")
-            to_own = not self._given and (url.scheme == "https" or in_clear)
+            to_own = not self._given and (in_clear or (url.scheme == "https" and security.tls is not None))
             if to_own or settings.get("basic_auth_credentials_source", "").upper() == "SASL_INHERIT":
                 user_info, token = f"{login.user}:{login.password}", login.tokens
         if token:

@@ -144,6 +144,8 @@ def test_what_is_no_schema_is_named(shell: Shell) -> None:
     ):
         Path("file").write_bytes(text)
         shell.fails("schema check NAME file", code, said)
+    assert shell.run("schema register --compatibility NONE", "", "order.avsc").code == 2
+    assert shell.rest.get("/config")["compatibilityLevel"] == "BACKWARD"
     shell.fails("schema check NAME missing.avsc", 2, "cannot read missing.avsc")
 
 
@@ -216,6 +218,15 @@ def test_other_bytes_stay_as_they_are(shell: Shell, logeion_registry: Registry, 
     assert (done.code, done.out, done.err.count("note:")) == (0, raw + '"a"\n', 1)
     assert shell.run(f"consume NAME -b {logeion_broker.bootstrap}") == (0, raw + "\2a\n", "")
     shell.fails(f"schema ls -b {logeion_broker.bootstrap}", 2, "--registry URL")
+
+
+def test_numbers_as_keys_cost_few_requests(shell: Shell, logeion_registry: Registry) -> None:
+    with logeion.connect(shell.bootstrap) as client, client.producer() as producer:
+        for number in range(400):
+            producer.send(shell.name, b"v", (10**6 + number // 2 << 24).to_bytes(8))
+    with front_of(logeion_registry.url) as front:
+        done = shell.run(f"consume NAME --registry {front.url}")
+        assert (done.out, len(front.asked)) == (400 * "v\n", 100) and "as with --raw" in done.err
 
 
 def test_the_registry_of_an_option_or_a_profile(shell: Shell, logeion_registry: Registry) -> None:

@@ -142,6 +142,31 @@ def test_a_few_bytes_cannot_claim_much_memory_or_the_whole_stack() -> None:
     with pytest.raises(ValueError, match="too deeply"):
         decode(b"\0\0\2" * 100_000)
 
+    doubling = record("n0.Card")
+    for level in range(1, 25):
+        doubling = record(f"n{level}.Card", x=doubling, y=f"n{level - 1}.Card")
+    source = Source("AVRO", json.dumps(record("Card", number="string", x=doubling)))
+    assert schema_codec(Card, "avro").decoder(source)(b"\0") == Card("")
+    with pytest.raises(ValueError, match="too many values"):
+        schema_codec(Tree, "avro").decoder(source)(b"\0")
+
+
+class Tree(msgspec.Struct):
+    __avro_name__ = "Card"
+    x: Tree | None = None
+    y: Tree | None = None
+
+
+def test_a_late_field_is_kept_and_an_excluded_field_is_not_written() -> None:
+    stamped = dataclasses.make_dataclass("Stamped", [("at", int, dataclasses.field(init=False, default=0))])
+    value, codec = stamped(), schema_codec(stamped, "avro")
+    value.at = 7
+    assert codec.decode(codec.encode(value)).at == 7
+    user = pydantic.create_model("User", name=(str, ...), password=(str, pydantic.Field("", exclude=True)))
+    assert schema_codec(user, "avro").encode(user(name="a", password="secret")) == b"\2a"
+    with pytest.raises(logeion.ConfigError, match="excluded"):
+        schema_codec(pydantic.create_model("User", password=(str, pydantic.Field(exclude=True))), "avro")
+
 
 def test_the_schema_has_the_names_and_defaults_of_the_class() -> None:
     schema = json.loads(parse("AVRO", CODEC.source.text).text)

@@ -112,6 +112,16 @@ def test_json_schema_lets_a_class_gain_a_field(client: logeion.Client, name: str
         publish(client, topics[0], Order("1"))  # type: ignore[arg-type]
 
 
+def test_json_schema_writes_only_what_its_schema_has() -> None:
+    topic = Topic("t", value=Order, codec="json-schema")
+    assert topic.encode(msgspec.defstruct("More", [("secret", str)], bases=(Order,))(1, "s"), None)[0] == b'{"id":1}'
+    with pytest.raises(TypeError, match="not dict"):
+        topic.encode({"id": 1}, None)  # type: ignore[arg-type]
+    lossy = pydantic.create_model("Lossy", n=(int, pydantic.Field(0, serialization_alias="N")))
+    with pytest.raises(logeion.ConfigError, match="writes 'N', but does not read it"):
+        Topic("t", value=list[lossy], codec="json-schema")
+
+
 def test_protobuf_registers_its_imports_and_tells_messages_apart(client: logeion.Client, name: str) -> None:
     def files(more: str) -> dict[str, str]:
         return {
@@ -241,7 +251,7 @@ def test_a_consumer_waits_for_a_registry_and_takes_the_next_url(
             until(lambda: closed.poll(0.01) is None and len(second.asked) > 1, WAIT_S, "a second round")
             closed.close()
             second.answer = None
-            assert consumer.poll(WAIT_S).value == Order(1)
+            assert consumer.poll(None).value == Order(1)
 
 
 def test_a_queue_keeps_its_job_while_the_registry_fails(logeion_registry: Registry, front: Front, name: str) -> None:

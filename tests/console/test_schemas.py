@@ -82,7 +82,7 @@ def test_a_part_past_the_limit_and_a_registry_that_hangs_leave_the_bytes(nodes: 
     until(lambda: "rows" in get("api/subjects"), 60, "the registry answers again")
 
 
-def test_from_a_record_to_the_changes_of_its_schema(page: Page) -> None:  # noqa: F811
+def test_from_a_record_to_the_changes_of_its_schema(page: Page, nodes: Cluster) -> None:  # noqa: F811
     page.set_viewport_size(PHONE)
     page.goto("/#/records?topic=orders")
     expect(row(page, "not decoded")).to_be_visible()
@@ -98,5 +98,10 @@ def test_from_a_record_to_the_changes_of_its_schema(page: Page) -> None:  # noqa
     assert page.evaluate("document.documentElement.scrollWidth") <= PHONE["width"]
     click(page, "Schemas")
     expect(row(page, "orders-value")).to_contain_text("Avro")
+    rest = Rest(nodes.registry_url(1))
+    rest.register("gone", '"int"')
+    rest.ok("DELETE", "/subjects/gone")
+    page.goto("/#/subject?name=gone&version=1")
+    expect(page.locator(".lines")).to_contain_text('"int"')
     page.goto("/#/subject?name=nothing")
     expect(page.locator("#trouble")).to_contain_text("no subject 'nothing'")

@@ -106,6 +106,8 @@ async def existing_version(
     from logeion.client.errors import RegistryError
     from logeion.client.registry.api import NO_SUBJECT, NO_VERSION
 
+    if not subject:
+        raise click.UsageError("the subject is empty; name one, such as orders-value")
     try:
         return await registry.version(subject, version or "latest", serialized=serialized)
     except RegistryError as error:

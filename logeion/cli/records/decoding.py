@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Sequence
 
 from logeion.cli.kit.common import CliError, as_cli_error
@@ -20,6 +21,10 @@ from logeion.schemas import PayloadError, Schema, SchemaError
 from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, unframe
 from logeion.wire.records import Record
 
+# For how long an id that the registry has refused is not asked for again.
+UNKNOWN_S = 10.0
+# After so many refusals without one schema, the topic is taken to have other bytes, such as big-endian numbers.
+MISSES_MAX = 100
 _as_json = json.JSONEncoder(ensure_ascii=False).encode
 
 
@@ -29,13 +34,14 @@ class Decoding:
     def __init__(self, cluster: Cluster) -> None:
         self._registry: Registry | None = registry_of(cluster)
         self._schemas: dict[int | str, Schema] = {}
+        self._asked: dict[int | str, float] = {}
+        self._misses = 0
         self._noted = False
 
     async def decoded(self, tp: TopicPartition, records: Sequence[Record]) -> Sequence[Record | Decoded]:
         """The same records, of which some are decoded. Raises CliError while the registry is away."""
         if self._registry is None:
             return records
-        unknown: set[int | str] = set()
         shown: list[Record | Decoded] = []
         for record in records:
             parts = {}
@@ -43,14 +49,14 @@ class Decoding:
             for part, data, header in (("key", record.key, KEY_HEADER), ("value", record.value, VALUE_HEADER)):
                 if data is not None and (data[:1] == b"\0" or header in named):
                     try:
-                        if found := await self._part(data, named.get(header), unknown):
+                        if found := await self._part(data, named.get(header)):
                             parts[part] = found
                     except (SchemaError, RegistryError) as error:
                         self._note(f"the {part} of {tp.topic}[{tp.partition}] at offset {record.offset}", error)
             shown.append(Decoded(record, parts) if parts else record)
         return shown
 
-    async def _part(self, data: bytes, header: bytes | None, unknown: set[int | str]) -> tuple[int | str, str] | None:
+    async def _part(self, data: bytes, header: bytes | None) -> tuple[int | str, str] | None:
         """The schema's id and the JSON text; None for bytes that name no known schema."""
         try:
             framed = unframe(data, header)
@@ -58,9 +64,11 @@ class Decoding:
             return None
         schema_id = framed.schema_id
         if schema_id not in self._schemas:
-            if self._registry is None or schema_id in unknown or (isinstance(schema_id, int) and schema_id <= 0):
+            if self._registry is None or (isinstance(schema_id, int) and schema_id <= 0):
                 return None
-            unknown.add(schema_id)
+            if time.monotonic() < self._asked.get(schema_id, -UNKNOWN_S) + UNKNOWN_S:
+                return None
+            keep(self._asked, schema_id, time.monotonic())
             try:
                 source = await self._registry.source(await self._registry.schema(schema_id))
             except NoRegistryError:
@@ -71,8 +79,15 @@ class Decoding:
             except RegistryUnavailableError as error:
                 failed = as_cli_error(error)
                 raise CliError(failed.message, "--raw prints records without the registry", failed.exit_code) from error
+            except RegistryError as error:
+                self._misses += 1
+                if error.status == 401 or (self._misses >= MISSES_MAX and not self._schemas):
+                    self._registry = None
+                    note(f"note: all further records are printed as with --raw: {error.message}")
+                    return None
+                raise
             keep(self._schemas, schema_id, parsed(source))
-            unknown.discard(schema_id)
+            del self._asked[schema_id]
         schema = self._schemas[schema_id]
         return schema_id, _as_json(schema.decode(*framed.payload(schema.format)))
 

@@ -87,23 +87,26 @@ def read_line(text: bytes, encode_key: Encode | None = None, encode_value: Encod
         headers = [(name.decode("utf-8", "surrogateescape"), content) for name, content in line.headers_base64]
     elif line.headers:
         headers = [(name, None if content is None else content.encode()) for name, content in line.headers]
-    # A header that names the old schema would count before the id of the new one.
-    stale = {name for name, encode in (("__key_schema_id", encode_key), ("__value_schema_id", encode_value)) if encode}
-    if stale and headers:
-        headers = [header for header in headers if header[0] not in stale]
+    # A part that has only its exact bytes stays as it is.
+    encode_key = encode_key if line.key_base64 is None or line.key_schema_id is not None else None
+    encode_value = encode_value if line.value_base64 is None or line.value_schema_id is not None else None
+    if headers and (encode_key or encode_value):
+        # A header that names the old schema would count before the id of the new one.
+        anew = {"__key_schema_id": encode_key, "__value_schema_id": encode_value}
+        headers = [header for header in headers if anew.get(header[0]) is None]
     if line.timestamp is not None and abs(line.timestamp) > TIMESTAMP_MAX:
         raise ValueError(f"the timestamp {line.timestamp} is out of range: write milliseconds since 1970")
     return Item(
-        _part("value", line.value, line.value_base64, line.value_schema_id, encode_value),
-        _part("key", line.key, line.key_base64, line.key_schema_id, encode_key),
+        _part("value", line.value, line.value_base64, encode_value),
+        _part("key", line.key, line.key_base64, encode_key),
         headers,
         line.partition,
         line.timestamp,
     )
 
 
-def _part(name: str, given: msgspec.Raw, exact: bytes | None, schema_id: object, encode: Encode | None) -> bytes | None:
-    if encode is not None and (exact is None or schema_id is not None):
+def _part(name: str, given: msgspec.Raw, exact: bytes | None, encode: Encode | None) -> bytes | None:
+    if encode is not None:
         return encode(bytes(given))
     if exact is not None:
         return exact

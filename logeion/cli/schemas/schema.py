@@ -42,6 +42,12 @@ ASKED_AT_ONCE = 8
 _DELETED_SOFTLY = (40404, 40406)
 
 
+def _named(context: click.Context, argument: click.Parameter, subject: str | None) -> str | None:
+    if subject == "" and not context.resilient_parsing:  # in a path, that would stand for all subjects
+        raise click.BadParameter("it is empty; name a subject, such as orders-value")
+    return subject
+
+
 def _shared_options(command: F) -> F:
     return output_option(registry_option(connection_options(command)))
 
@@ -58,7 +64,7 @@ def _source_options(command: F) -> F:
         "--reference", "references", multiple=True, metavar="NAME=SUBJECT[:VERSION]",
         help="A registered schema that the file knows by NAME; may be repeated.",
     )(_type_option(command))  # fmt: skip
-    return click.argument("subject")(click.argument("source", metavar="FILE|MODULE:CLASS")(command))
+    return click.argument("subject", callback=_named)(click.argument("source", metavar="FILE|MODULE:CLASS")(command))
 
 
 def _version_option(text: str) -> Callable[[F], F]:
@@ -115,7 +121,7 @@ async def _latest(registry: Registry, pattern: str) -> list[Stored]:
 
 
 @schema.command()
-@click.argument("subject", required=False)
+@click.argument("subject", callback=_named, required=False)
 @_version_option("This version.  [default: the latest]")
 @click.option(
     "--id", "schema_id", type=click.IntRange(1, 2**31 - 1), help="The schema of this id, as a record names it."
@@ -293,7 +299,7 @@ async def _verdict(registry: Registry, subject: str, body: dict[str, Any]) -> tu
 
 
 @schema.command()
-@click.argument("subject")
+@click.argument("subject", callback=_named)
 @click.argument("sides", nargs=-1, metavar="[[OLD] NEW]")
 @_type_option
 @click.option("--exit-code", is_flag=True, help="Exit with 10 if the schemas differ.")
@@ -379,7 +385,7 @@ async def _sides(
 
 
 @schema.command()
-@click.argument("subject")
+@click.argument("subject", callback=_named)
 @_version_option("Only this version.")
 @click.option("--permanent", is_flag=True, help="Also drop the schemas: records that name them become unreadable.")
 @yes_option
