@@ -236,8 +236,8 @@ class WorkerMachine:
             elif error.retriable or len(sent) > 1:
                 lock.alone |= not error.retriable
                 session.unsent.setdefault(lock, kind)
-            elif kind == apis.ACK_RENEW and error.name != "INVALID_RECORD_STATE":
-                # The group may forbid renewals. The job can still end in time.
+            elif kind == apis.ACK_RENEW:
+                # A group that forbids renewals has the same error as a lost lock. So the job may still end in time.
                 lock.renewable, lock.alone = False, True
                 self._news.warnings.append(f"{lock}: the job's lock cannot be renewed: {said(error)}")
             else:

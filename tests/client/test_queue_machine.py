@@ -127,6 +127,15 @@ def test_one_lost_lock_does_not_take_its_neighbours_along() -> None:
     assert "may not be accepted" in warning and "jobs[0] offset 1" in warning
 
 
+def test_a_job_whose_renewal_is_refused_can_still_be_accepted() -> None:
+    machine, (lock,) = running(1)
+    answer(machine, only(machine, 10), 10, refused=errors.InvalidRecordStateError.code)
+    assert "cannot be renewed" in machine.news().warnings[0] and machine.requests(20) == []
+    machine.end(lock, ACK_ACCEPT, 21)
+    answer(machine, only(machine, 21), 21)
+    assert lock.settled and lock.error is None
+
+
 def test_an_acknowledgement_is_repeated_after_a_passing_error() -> None:
     machine, (lock,) = running(1)
     machine.end(lock, ACK_ACCEPT, 1)
