@@ -1,13 +1,17 @@
 """Compares the queues of Logeion and Apache Kafka in one run. `python -m bench.queues` has three parts.
 
 rates: the jobs a second that 1, 16 and 100 workers accept from one partition, whose batches hold 100 jobs of 100 bytes.
-A worker takes 1 job at a time, as our client does, or 500, as Kafka's clients do. Both brokers run throughout, are
-warmed by the same load, and take turns. The workers are those of bench/loads/queue_go. With `os` neither broker syncs,
+A worker takes 1 job at a time, as our client does, or 500, as Kafka's clients do. Both brokers run throughout and take
+turns. The same load warms them first: Kafka for --warm-seconds, Logeion for one second. The workers are those of
+bench/loads/queue_go; a last case has one worker of our blocking client.
+With `os` neither broker syncs,
 which is Kafka's default. With `ack` both sync each acknowledgement, which is Logeion's default.
 
 kills: the time from the `kill -9` of a worker until a waiting worker has its job. Both use our client.
 
-memory: Logeion's processes together, after 16 workers have run on a backlog of one million jobs, and of ten million.
+memory: Logeion's processes together, after 16 workers have worked through 90 % of one million jobs, and of ten million.
+
+The run fails below 0.8 of Kafka's rate with the same durability, above 1 s for a kill, and if memory grows by a tenth.
 """
 
 from __future__ import annotations
@@ -38,6 +42,8 @@ TOPIC, BATCH_JOBS, JOB_BYTES = "jobs", 100, 100
 WORKERS_SOURCE = Path(__file__).with_name("loads") / "queue_go"
 PARTS = ("rates", "kills", "memory")
 PATIENCE_S = 60.0
+OUR_CLIENT = "our client, once"
+RATIO_MIN, HANDOVER_MAX_MS, GROWTH_MAX = 0.8, 1000.0, 1.1
 # A worker that takes one job, and never ends it.
 HOLDER = """
 import sys, logeion
@@ -81,12 +87,27 @@ def rates(brokers: dict[str, Peer], options: argparse.Namespace) -> Iterator[tup
         # Only a JVM gets faster with time.
         warm_s = options.warm_seconds if peer.name == "Apache Kafka" else min(options.warm_seconds, 1.0)
         for take in sorted(options.take, reverse=True):
-            rate(peer, 16, take, options.backlog, warm_s)
+            until = time.monotonic() + warm_s
+            while (left_s := until - time.monotonic()) > 0:
+                rate(peer, 16, take, options.backlog, left_s)
     for _, take, workers in itertools.product(range(options.rounds), options.take, options.workers):
         for system, peer in brokers.items():
             found = rate(peer, workers, take, options.backlog, options.seconds)
             print(f"{system}, {workers} workers take {take}: {found:.0f} jobs a second", file=sys.stderr, flush=True)
             yield f"{workers} workers take {take}", system, found
+    for system, peer in brokers.items():
+        yield OUR_CLIENT, system, rate_of_our_client(peer, options.seconds)
+
+
+def rate_of_our_client(peer: Peer, seconds: float) -> float:
+    with logeion.connect(peer.bootstrap) as client:
+        began = 0.0
+        for done, job in enumerate(client.queue(TOPIC, group="ours")):
+            with job:
+                began = began or time.monotonic()
+            if (spent_s := time.monotonic() - began) >= seconds:
+                return done / spent_s
+    raise RuntimeError("the queue has stopped")
 
 
 def handovers_ms(peer: Peer, kills: int) -> Iterator[float]:
@@ -111,12 +132,12 @@ def handovers_ms(peer: Peer, kills: int) -> Iterator[float]:
             job.accept().result(PATIENCE_S)
 
 
-def memory_mib(backlogs: list[int], seconds: float) -> dict[int, float]:
+def memory_mib(backlogs: list[int]) -> dict[int, float]:
     found = {}
     with started("logeion-os") as peer, logeion.connect(peer.bootstrap) as client:
         for before, backlog in itertools.pairwise([0, *backlogs]):
             fill(peer, backlog - before)
-            rate(peer, 16, 1, backlog, seconds)
+            rate(peer, 16, 500, backlog, 10 * PATIENCE_S)
             # A worker holds a job, so that the queue's actor runs.
             with client.queue(TOPIC, group="memory") as queue:
                 if queue.poll(PATIENCE_S) is None:
@@ -137,6 +158,17 @@ def print_rates(found: dict[str, dict[str, list[float]]], flushes: list[str]) ->
     print(report.table(["jobs a second", *systems, *map(" / ".join, pairs)], rows), end="\n\n")
 
 
+def misses(result: dict[str, Any]) -> Iterator[str]:
+    for (case, measured), (ours, theirs) in itertools.product(result["rates"].items(), PAIRS.values()):
+        found = report.ratio(report.median(measured[ours]), report.median(measured[theirs]))
+        if case != OUR_CLIENT and found is not None and found < RATIO_MIN:
+            yield f"{case}: {ours} has {found:.2f} of the rate of {theirs}"
+    if (longest := max(result["kills"].get("logeion-ack", [0.0]))) > HANDOVER_MAX_MS:
+        yield f"a killed worker's job took {longest:.0f} ms"
+    if (sizes := list(result["memory"].values())) and sizes[-1] > GROWTH_MAX * sizes[0]:
+        yield f"memory grew from {sizes[0]:.0f} to {sizes[-1]:.0f} MiB"
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
@@ -145,7 +177,7 @@ def main() -> None:
     parser.add_argument("--workers", nargs="+", type=int, default=[1, 16, 100])
     parser.add_argument("--take", nargs="+", type=int, default=[1, 500], help="the most jobs in one fetch")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=1.0, help="for each case, or until the backlog ends")
+    parser.add_argument("--seconds", type=float, default=2.0, help="for each case, or until the backlog ends")
     parser.add_argument("--warm-seconds", type=float, default=20.0, help="for Kafka, for each --take (default 20)")
     parser.add_argument("--backlog", type=int, default=2_000_000, help="the jobs for the rates")
     parser.add_argument("--kills", type=int, default=7)
@@ -165,7 +197,7 @@ def main() -> None:
                 if "kills" in options.parts and system in ("logeion-ack", "kafka"):
                     result["kills"][system] = list(handovers_ms(peer, options.kills))
     if "memory" in options.parts:
-        result["memory"] = memory_mib(options.backlogs, options.seconds)
+        result["memory"] = memory_mib(options.backlogs)
     about = {"kafka": peers.QUEUES_VERSION, "kafka_jvm": peers.KAFKA_JVM, "kafka_sync": SYNC_EACH}
     report.append("queues", vars(options) | about, result)
     print(report.heading("Queues"))
@@ -175,6 +207,8 @@ def main() -> None:
         print(report.table(["a killed worker's job", "median ms", "longest ms"], rows), end="\n\n")
     if result["memory"]:
         print(report.table(["backlog", "MiB"], list(result["memory"].items())))
+    if missed := list(misses(result)):
+        sys.exit(f"missed: {'; '.join(missed)}")
 
 
 if __name__ == "__main__":

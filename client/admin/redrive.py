@@ -6,21 +6,21 @@ acknowledged them. So an interrupted redrive may send a letter twice, but leaves
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
+import shlex
 from collections import Counter, deque
 from collections.abc import Collection, Sequence
-from typing import NamedTuple
+from dataclasses import dataclass
 
 import msgspec
 
-from logeion.wire.errors import OffsetOutOfRangeError, TopicAuthorizationFailedError
+from logeion.wire.errors import LogeionError, OffsetOutOfRangeError, TopicAuthorizationFailedError
 from logeion.wire.records import Record, batch_records
 
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
 from ..consumer.group_offsets import GroupOffsets
 from ..consumer.scan import Scan
-from ..errors import ClientError
+from ..errors import ClientError, said
 from ..net.cluster import Cluster
 from ..positions import RECORDS_BYTES_MAX, TopicPartition
 from ..producer.producer import Producer
@@ -44,9 +44,11 @@ class Redriven(msgspec.Struct, frozen=True):
     empty: int
 
 
-class Letter(NamedTuple):
-    """A dead letter: the place of its job, and the job as far as the letter has it."""
+@dataclass(frozen=True, eq=False)
+class Letter:
+    """A dead letter: its own offset (``at``), the place and offset of its job, and the job as far as it is copied."""
 
+    at: int
     place: TopicPartition
     offset: int
     job: Record
@@ -67,7 +69,7 @@ def letter_of(record: Record, queue: str) -> Letter | None:
     except (KeyError, ValueError):
         return None
     own = [header for header in record.headers if not _is_note(header[0])]
-    return Letter(place, offset, Record(key=record.key, value=record.value, headers=own))
+    return Letter(record.offset, place, offset, Record(key=record.key, value=record.value, headers=own))
 
 
 def job_of(letter: Letter, original: Record | None) -> Record | None:
@@ -76,6 +78,14 @@ def job_of(letter: Letter, original: Record | None) -> Record | None:
     if job.key is None and job.value is None and not job.headers:
         return original
     return original if original is not None and (original.key, original.value) == (job.key, job.value) else job
+
+
+def _stuck(error: LogeionError, group: str, where: TopicPartition, offset: int) -> ClientError:
+    skip = f"logeion group reset {shlex.quote(group)} -t {where.topic}:{where.partition} --to-offset {offset + 1}"
+    return ClientError(
+        f"the dead letter {where.topic}[{where.partition}] offset {offset} cannot be sent: {said(error)}",
+        f"the letters before it are sent; remove the cause, or pass this letter with `{skip}`",
+    )
 
 
 def _is_note(header: str) -> bool:
@@ -95,6 +105,7 @@ class Redrive:
         """Sends at most ``limit`` letters; a ``dry_run`` only counts them. Raises LogeionError."""
         groups, group = GroupOffsets(self._cluster), progress_group(self._queue)
         done = await groups.offsets(group)
+        size = 1  # the first letter goes alone, because an earlier redrive may have stopped at it
         async with (
             Consumer(self._cluster, auto_offset_reset="earliest") as reader,
             Producer(self._cluster, max_request_size=REQUEST_BYTES_MAX) as producer,
@@ -110,18 +121,25 @@ class Redrive:
                 if not read and not reader.finished:
                     raise ClientError(f"topic {self._letters_topic!r} cannot be read", "try again: nothing is lost")
                 for where, records in read.items():
-                    letters = [(one.offset, letter) for one in records if (letter := letter_of(one, self._queue))]
+                    letters = [letter for record in records if (letter := letter_of(record, self._queue))]
                     while letters:
                         left = TOGETHER if limit is None else limit - self._sent.total() - self._empty
                         if left <= 0:
                             return Redriven(dict(self._sent), self._empty)
-                        some, letters = letters[: min(left, TOGETHER)], letters[min(left, TOGETHER) :]
-                        await self._send([letter for _, letter in some], None if dry_run else producer)
+                        some, letters = letters[: min(left, size)], letters[min(left, size) :]
+                        refused = await self._send(some, None if dry_run else producer)
+                        # A broker refuses a whole batch for one record. So each refused job gets a try of its own.
+                        for letter in refused:
+                            if error := (await self._send([letter], producer)).get(letter):
+                                await groups.commit(group, {where: letter.at})
+                                raise _stuck(error, group, where, letter.at) from error
                         if not dry_run:
-                            await groups.commit(group, {where: some[-1][0] + 1})
+                            await groups.commit(group, {where: some[-1].at + 1})
+                        size = min(2 * size, TOGETHER)
         return Redriven(dict(self._sent), self._empty)
 
-    async def _send(self, letters: Sequence[Letter], producer: Producer | None) -> None:
+    async def _send(self, letters: Sequence[Letter], producer: Producer | None) -> dict[Letter, LogeionError]:
+        """Returns the letters that were not acknowledged, in order. Without a producer the letters are only counted."""
         # A letter's headers are not trusted to choose just any topic.
         if self._to is None and (strange := {letter.place.topic for letter in letters}.difference(self._topics)):
             raise ClientError(
@@ -129,7 +147,7 @@ class Redrive:
                 "name the topic that shall get the letters (--to TOPIC)",
             )
         originals = await self._originals(letters)
-        deliveries = []
+        deliveries = {}
         for letter in letters:
             job = job_of(letter, originals.get((letter.place, letter.offset)))
             if job is None:
@@ -144,8 +162,17 @@ class Redrive:
                 headers.append((REDRIVE_HEADER, self._queue.encode()))
                 parts = [job.key, job.value, *(part for header in headers for part in header)]
                 await producer.room(sum(len(part or b"") + RECORD_OVERHEAD for part in parts))
-                deliveries.append(producer.send_nowait(topic, job.value, job.key, headers=headers, partition=partition))
-        await asyncio.gather(*deliveries)
+                deliveries[letter] = producer.send_nowait(
+                    topic, job.value, job.key, headers=headers, partition=partition
+                )
+        refused = {}
+        for letter, delivery in deliveries.items():
+            try:
+                await delivery
+            except LogeionError as error:
+                refused[letter] = error
+                self._sent[self._to or letter.place.topic] -= 1
+        return refused
 
     async def _originals(self, letters: Sequence[Letter]) -> dict[tuple[TopicPartition, int], Record]:
         """The jobs of the letters without headers of their own, as far as their topics still have them."""

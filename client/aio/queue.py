@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, Generic, TypeVar
@@ -128,10 +127,7 @@ class Queue(Generic[K, V]):
         if not self._warned and machine.running >= machine.max_jobs:
             timer = clock.call_later(FULL_S, self._warn_if_full)
         try:
-            with contextlib.suppress(TimeoutError):
-                async with clock.timeout_at(until):
-                    return await self._worker.take()
-            return machine.take(clock.now())
+            return await self._worker.take(until)
         finally:
             if timer is not None:
                 timer.cancel()

@@ -30,7 +30,10 @@ BUSY_WAIT_MS = 100
 OVERDUE_S = 1.0 + ROUND_MS / 1000
 # After a final error a broker is asked again, and its error raised again, only after this time.
 QUIET_S = 1.0
-RENEWALS_PER_LOCK = 3
+# Brokers and firewalls close idle connections, so even a long lock is renewed often.
+RENEWALS_PER_LOCK, RENEWAL_MAX_S = 3, 60.0
+# A program that has not asked for a job for this long has left its loop. It must not keep the jobs fetched ahead.
+LEFT_S = 300.0
 DONE = {apis.ACK_ACCEPT: "accepted", apis.ACK_RELEASE: "released", apis.ACK_REJECT: "rejected"}
 
 
@@ -55,11 +58,12 @@ class WorkerMachine:
         self._troubles = Troubles()
         self._waiting: deque[Lock] = deque()
         self._empty_fetches = 0
-        self._active_at = 0.0  # when the program last took or ended a job
+        self._active_at = 0.0  # when the program last asked for a job, or ended one
         self._closing = False
         self._news = News()
         self.running: int = 0
         self.askers: int = 0
+        self._asked_until = math.inf
         self.error: LogeionError | None = None  # to be raised to the program, once
 
     def news(self) -> News:
@@ -77,6 +81,23 @@ class WorkerMachine:
             self._sessions[node].wanted.add(source)
 
     # The program's side
+
+    def ask(self, until: float) -> None:
+        """Notes that the program waits for a job until this time, or until ``stop_asking``."""
+        self._asked_until = max(self._asked_until, until) if self.askers else until
+        self.askers += 1
+
+    def stop_asking(self, now: float) -> None:
+        """Notes the end of one ``ask``."""
+        self.askers -= 1
+        self._active_at = now
+
+    def fetching(self, now: float) -> bool:
+        """Whether the answer to a fetch is expected soon."""
+        flights = (session.flight for session in self._sessions.values())
+        return any(
+            one and isinstance(one.request, apis.ShareFetchRequest) and now < one.sent_at + OVERDUE_S for one in flights
+        )
 
     def take(self, now: float) -> Lock | None:
         """The lock of the next job, if a job is there and the program may have it."""
@@ -142,7 +163,7 @@ class WorkerMachine:
         times = [math.inf]
         for session in self._sessions.values():
             times += session.renew_at, session.fetch_from, session.acknowledge_from
-            if session.flight is not None and len(self._sessions) > 1:
+            if session.flight is not None:
                 times.append(session.flight.sent_at + OVERDUE_S)
         return min(time for time in times if time > now)
 
@@ -182,13 +203,9 @@ class WorkerMachine:
 
     def _fetch(self, now: float) -> Flight | None:
         room = self.max_jobs - self.running
-        if self._closing or not self.askers or self._waiting or room <= 0:
+        if self._closing or not self.askers or self._waiting or room <= 0 or self.fetching(now):
             return None
         leading = [session for session in self._sessions.values() if session.wanted]
-        for session in self._sessions.values():
-            flight = session.flight
-            if flight and isinstance(flight.request, apis.ShareFetchRequest) and now < flight.sent_at + OVERDUE_S:
-                return None
         for session in leading:
             if session.flight is not None and now < session.flight.sent_at + OVERDUE_S:
                 return None  # the broker keeps its turn while it confirms acknowledgements
@@ -197,9 +214,9 @@ class WorkerMachine:
                 if len(leading) > 1 and self._empty_fetches < len(leading):
                     wait_ms = 0  # another broker may have jobs
                 self._sessions[session.node] = self._sessions.pop(session.node)
-                return session.fetch(
-                    room, self._max_bytes, min(wait_ms, BUSY_WAIT_MS) if self.running else wait_ms, now
-                )
+                left_ms = max(self._asked_until - now, 0.0) * 1000
+                wait_ms = math.ceil(min(wait_ms, BUSY_WAIT_MS if self.running else ROUND_MS, left_ms))
+                return session.fetch(room, self._max_bytes, wait_ms, now)
         return None
 
     def _fetched(self, session: Session, source: Source, entry: apis.ShareFetchPartitionData, now: float) -> None:
@@ -245,14 +262,14 @@ class WorkerMachine:
 
     def _renew(self, session: Session, now: float) -> None:
         session.renew_at = _next_renewal(session, now)
-        # A program that has left its loop must not keep the jobs that were fetched ahead.
-        left = not self.running and not self.askers and now - self._active_at >= session.lock_s
+        left = not self.running and not self.askers and now - self._active_at >= LEFT_S
         for lock in session.locks.values():
             if lock.outcome is not None:
                 continue
             if lock.running_since is None and left and not self._closing:
                 self._waiting.remove(lock)
                 lock.outcome = session.unsent[lock] = apis.ACK_RELEASE
+                self._news.warnings.append(f"{lock}: released, because no job was asked for in {LEFT_S:g} s")
             elif lock.running_since is not None and now - lock.running_since >= self._job_timeout_s:
                 reason = f"the job ran longer than job_timeout_ms ({self._job_timeout_s:g} s), and was released"
                 lock.error = LockLostError(f"{lock}: {reason}")
@@ -290,4 +307,4 @@ class WorkerMachine:
 
 
 def _next_renewal(session: Session, now: float) -> float:
-    return now + max(session.lock_s / RENEWALS_PER_LOCK, WAIT_MIN_MS / 1000)
+    return now + min(max(session.lock_s / RENEWALS_PER_LOCK, WAIT_MIN_MS / 1000), RENEWAL_MAX_S)

@@ -71,28 +71,35 @@ class Worker:
         if self._heartbeats is None:
             self._heartbeats = self._spawn(self._keep_membership())
 
-    async def take(self) -> Lock | None:
-        """Waits for the lock of the next job; None after ``stop``. Raises LogeionError."""
+    async def take(self, until: float | None) -> Lock | None:
+        """Waits for the lock of the next job; None at the time ``until``, and after ``stop``. Raises LogeionError."""
         machine = self.machine
-        machine.askers += 1
+        machine.ask(math.inf if until is None else until)
         try:
             self._step_soon()
             # Acknowledgements and renewals leave even if the program's loop never has to wait.
             await asyncio.sleep(0)
-            while not self.stopped:
-                if self._crash is not None:
-                    raise ClosedError(f"the queue has stopped: {self._crash!r}") from self._crash
-                if machine.error is not None:
-                    error, machine.error = machine.error, None
-                    raise error
-                if (lock := machine.take(clock.now())) is not None:
-                    return lock
-                await self._changed.wait()
-            return None
+            with contextlib.suppress(TimeoutError):
+                async with clock.timeout_at(until):
+                    return await self._next(lambda: True)
         finally:
-            machine.askers -= 1
+            machine.stop_asking(clock.now())
             if machine.askers:
                 self._step_soon()
+        # The fetch waits no longer than the program. A job in its answer must not stay here unseen.
+        return await self._next(lambda: not machine.askers and machine.fetching(clock.now()))
+
+    async def _next(self, may_come: Callable[[], bool]) -> Lock | None:
+        while not self.stopped:
+            if self._crash is not None:
+                raise ClosedError(f"the queue has stopped: {self._crash!r}") from self._crash
+            if self.machine.error is not None:
+                error, self.machine.error = self.machine.error, None
+                raise error
+            if (lock := self.machine.take(clock.now())) is not None or not may_come():
+                return lock
+            await self._changed.wait()
+        return None
 
     def end(self, lock: Lock, outcome: int) -> None:
         """Acknowledges a running job in the background."""
@@ -164,7 +171,7 @@ class Worker:
         if news.refresh:
             self._find_leaders()
         wake_at = self.machine.wake_at(now)
-        if self._timer is None or self._timer.when != wake_at:
+        if self._timer is None or wake_at < self._timer.when or wake_at == math.inf:
             if self._timer is not None:
                 self._timer.cancel()
             self._timer = None if wake_at == math.inf else clock.Timer(wake_at, self._timer_over)

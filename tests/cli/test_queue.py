@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from logeion import Client, TopicPartition, connect
+from logeion import Client, ClientError, TopicPartition, connect
 from tests.cli.commands import as_json, logeion
 from tests.client.brokers import some_broker
 from tests.client.queues import PATIENCE_S, jobs, keep_dead_letters, lags, next_job, records, wait_until_finished
@@ -111,3 +111,16 @@ def test_redrive_warns_of_other_groups_and_of_letters_without_a_job(bootstrap: s
     sent = logeion(bootstrap, "queue", "redrive", name, "--to", retries, "--yes")
     assert sent.returncode == 1 and "1 dead letter cannot be sent" in sent.stderr
     assert records(client, retries, 1)[0].value == b"kept"
+
+
+def test_redrive_names_a_refused_letter_and_the_way_past_it(bootstrap: str, client: Client) -> None:
+    name, small = jobs(client, [b"a", b"b", b"x" * 1000, b"c"]), jobs(client, [], configs={"max.message.bytes": "500"})
+    letters = keep_dead_letters(client, name, copies=True)
+    reject(client, name, name, 4)
+    records(client, letters, 4)
+    for _ in range(2):
+        with pytest.raises(ClientError, match=rf"offset 2 cannot be sent.*-t {letters}:0 --to-offset 3"):
+            client.admin.redrive_queue(name, to=small)
+    client.admin.commit_group_offsets(f"logeion-redrive-{name}", {TopicPartition(letters, 0): 3})
+    assert client.admin.redrive_queue(name, to=small).sent == {small: 1}
+    assert [record.value for record in records(client, small, 3)] == [b"a", b"b", b"c"]

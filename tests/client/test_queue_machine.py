@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from logeion.client.admin.redrive import job_of, letter_of
 from logeion.client.errors import ConnectionLostError
 from logeion.client.queues.locks import Lock, LockReader, Source
-from logeion.client.queues.machine import OVERDUE_S, WorkerMachine
+from logeion.client.queues.machine import LEFT_S, OVERDUE_S, WorkerMachine
 from logeion.client.queues.session import Flight
 from logeion.wire import apis, errors
 from logeion.wire.apis import ACK_ACCEPT, ACK_GAP, ACK_REJECT, ACK_RELEASE, ACK_RENEW
@@ -112,7 +112,20 @@ def test_running_and_waiting_jobs_are_renewed_until_the_program_has_left() -> No
         answer(machine, flight, now)
     machine.end(lock, ACK_ACCEPT, 40)
     answer(machine, only(machine, 40), 40)
-    assert acks(only(machine, 40 + LOCK_S)) == [(1, 1, ACK_RELEASE)] and machine.take(70) is None
+    machine.ask(200)
+    machine.stop_asking(200)
+    flight = only(machine, 199 + LEFT_S)
+    assert acks(flight) == [(1, 1, ACK_RENEW)]
+    answer(machine, flight, 199 + LEFT_S)
+    assert acks(only(machine, 210 + LEFT_S)) == [(1, 1, ACK_RELEASE)] and machine.take(600) is None
+    assert "released" in machine.news().warnings[0]
+
+
+def test_a_fetch_waits_no_longer_than_the_program() -> None:
+    machine = worker(1, A)
+    machine.stop_asking(0)
+    machine.ask(0.125)
+    assert only(machine, 0).request.max_wait_ms == 125
 
 
 def test_one_lost_lock_does_not_take_its_neighbours_along() -> None:

@@ -53,6 +53,14 @@ def test_a_first_worker_gets_the_typed_jobs_that_were_sent_before_it(client: log
     assert client.admin.queue(name).members == []
 
 
+def test_one_short_poll_gets_a_job_that_is_there(client: logeion.Client) -> None:
+    name = jobs(client, [b"a", b"b"])
+    with client.queue(name, group=name) as queue:
+        next_job(queue).accept().result(PATIENCE_S)
+        job = queue.poll()
+        assert job is not None and job.value == b"b"
+
+
 def test_a_group_keeps_its_own_start(client: logeion.Client) -> None:
     name = jobs(client, [b"old"], {"share.auto.offset.reset": "latest"})
     with client.queue(name, group=name) as queue, client.producer() as producer:

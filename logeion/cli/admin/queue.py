@@ -197,7 +197,13 @@ def reset(
         offsets = {where: new for where, (_, new) in moves.items()}
         run_admin(bootstrap, timeout_s, lambda admin: admin.reset_queue(name, offsets))
     if output == "json":
-        print_json({"queue": name, "done": yes, "partitions": [dict(zip(columns, row, strict=True)) for row in rows]})
+        print_json(
+            {
+                "queue": name,
+                "done": yes and bool(rows),
+                "partitions": [dict(zip(columns, row, strict=True)) for row in rows],
+            }
+        )
 
 
 def _agreed(yes: bool, output: str, question: str, action: str) -> bool:
@@ -247,12 +253,12 @@ def redrive(
     bootstrap: str,
     timeout_s: float,
 ) -> None:
-    """Send the dead letters of queue NAME back as new records. The letters stay, and are not sent again."""
+    """Send the dead letters of queue NAME back as new records. The letters stay, and a group marks the sent ones."""
 
     async def plan(admin: Admin) -> tuple[Redriven, list[str]]:
         await _existing(admin, name)
         found = await admin.redrive_queue(name, to=topic, limit=limit, dry_run=True)
-        return found, [] if force or topic else await _harms(admin, name, found.sent)
+        return found, [] if force else await _harms(admin, name, found.sent)
 
     result, harms = run_admin(bootstrap, timeout_s, plan)
     if harms:
@@ -268,7 +274,7 @@ def redrive(
         planned = sum(result.sent.values()) + result.empty
         result = run_admin(bootstrap, timeout_s, lambda admin: admin.redrive_queue(name, to=topic, limit=planned))
     if output == "json":
-        print_json({"queue": name, "done": yes, "sent": result.sent, "empty": result.empty})
+        print_json({"queue": name, "done": yes and bool(result.sent), "sent": result.sent, "empty": result.empty})
     elif yes and result.sent:
         say(f"sent {count(sum(result.sent.values()), 'job')}")
     if result.empty:
