@@ -53,7 +53,8 @@ def test_a_first_worker_gets_the_typed_jobs_that_were_sent_before_it(client: log
     assert client.admin.queue(name).members == []
 
 
-def test_one_short_poll_gets_a_job_that_is_there(client: logeion.Client) -> None:
+def test_one_short_poll_gets_a_job_that_is_there(client: logeion.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("logeion.client.queues.machine.OVERDUE_S", 3600.0)
     name = jobs(client, [b"a", b"b"])
     with client.queue(name, group=name) as queue:
         next_job(queue).accept().result(PATIENCE_S)
