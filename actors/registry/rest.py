@@ -49,7 +49,7 @@ class Rest:
         self._registry, self._logins = registry, logins
         # A page in a browser on this host could reach a registry without logins, under the page's own DNS name.
         local = all(map(is_loopback, config.registry_bind())) and not config.registry_needs_login()
-        advertised = [section.advertise for section in (*config.listeners.all(), config.registry)]
+        advertised = [config.registry.advertise, *(listener.advertise for listener in config.listeners.all())]
         self._guard = (
             Guard(hosts=frozenset(map(host_in, filter(None, advertised + config.http.hosts)))) if local else None
         )
