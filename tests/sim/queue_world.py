@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from tests.sim.world.process import Process
 
 # Nodes, replicas and voters by the remainder of the seed. A larger world takes several times as long.
-SHAPES = ((3, 3, 3), (2, 1, 1), *((1, 1, 1), (2, 2, 1), (1, 1, 1), (1, 1, 1)) * 3, (1, 1, 1))
+SHAPES = ((3, 3, 3), (2, 1, 1), *((1, 1, 1), (2, 2, 1), (1, 1, 1), (1, 1, 1)) * 3, *((1, 1, 1),) * 4)
 FAULTY_S = 2.5
 SMALL_SEGMENTS = {"segment.bytes": "1024"}
 CLEANING = {
