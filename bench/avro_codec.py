@@ -17,6 +17,7 @@ import timeit
 from collections.abc import Callable
 from datetime import UTC, datetime
 from decimal import Decimal
+from time import thread_time
 from typing import Any
 from uuid import UUID
 
@@ -90,8 +91,11 @@ SAMPLES: dict[str, Any] = {
 
 
 def compared(ours: Callable[[], object], theirs: Callable[[], object], turns: int) -> dict[str, float]:
-    """The median µs of a call on each side, and the median of the turns' ratios."""
-    pairs = [[timeit.timeit(call, number=CALLS) / CALLS * 1e6 for call in (ours, theirs)] for _ in range(turns)]
+    """The median µs of CPU for a call on each side, and the median of the turns' ratios."""
+    pairs = [
+        [timeit.timeit(call, timer=thread_time, number=CALLS) / CALLS * 1e6 for call in (ours, theirs)]
+        for _ in range(turns)
+    ]
     ours_us, theirs_us = (statistics.median(side) for side in zip(*pairs, strict=True))
     return {"ours_us": ours_us, "confluent_us": theirs_us, "ratio": statistics.median(b / a for a, b in pairs)}
 
