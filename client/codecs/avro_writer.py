@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import operator
 import struct
+from array import array
 from collections.abc import Callable, Collection, Mapping
 from datetime import date, datetime
 from numbers import Real
@@ -162,15 +163,25 @@ def _doubles(out: bytearray, items: Collection[Any]) -> bool:
 
 
 def _longs(out: bytearray, items: Collection[Any]) -> bool:
-    if set(map(type, items)) != {int} or min(items) < -(2**63) or max(items) >= 2**63:
+    if set(map(type, items)) != {int}:
+        return False
+    try:
+        array("q", items)
+    except OverflowError:
         return False
     continued, last = _pairs()
+    parts = []
     for value in items:
-        zigzag = value << 1 if value >= 0 else ~value << 1 | 1
-        while zigzag > 0x3FFF:
-            out += continued[zigzag & 0x3FFF]
-            zigzag >>= 14
-        out += last[zigzag]
+        if value > 0x1FFF:  # the same as below, with one large number less
+            parts.append(continued[2 * (value & 0x1FFF)])
+            rest = value >> 13
+        else:
+            rest = 2 * value if value >= 0 else -2 * value - 1
+        while rest > 0x3FFF:
+            parts.append(continued[rest & 0x3FFF])
+            rest >>= 14
+        parts.append(last[rest])
+    out += b"".join(parts)
     return True
 
 
