@@ -35,6 +35,8 @@ MARKDOWN_LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
 HEADING = re.compile(r"^#+\s+(.*)$", re.MULTILINE)
 FENCE = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
 SOURCE_PATH = re.compile(r"(?<![\w/.*-])\w[\w/]*\.py\b|(?<=`)(?:actors|bench|client|docs|logeion|tests)/[\w/]+(?=`)")
+# A file that the page itself shows, with its name in the first line.
+SHOWN_FILE = re.compile(r"^```python\n# (\w+\.py)$", re.MULTILINE)
 RUN_MODULE = re.compile(r"-m ((?:bench|logeion|tests)(?:\.\w+)+)")
 
 
@@ -90,7 +92,8 @@ def name_faults(files: list[Path]) -> Iterator[str]:
     for name in files:
         if name.suffix == ".md":
             text = (ROOT / name).read_text(encoding="utf-8")
-            yield from (f"{name}: no file {path}" for path in SOURCE_PATH.findall(text) if Path(path) not in ends)
+            known = ends | set(map(Path, SHOWN_FILE.findall(text)))
+            yield from (f"{name}: no file {path}" for path in SOURCE_PATH.findall(text) if Path(path) not in known)
             for module in RUN_MODULE.findall(text):
                 if not ends & {Path(*module.split(".")), Path(*module.split(".")).with_suffix(".py")}:
                     yield f"{name}: no module {module}"
