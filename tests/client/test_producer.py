@@ -44,6 +44,7 @@ class FakeBroker:
 
     def __init__(self, partitions: int = 1) -> None:
         self.metadata = Metadata()
+        self.settings: dict[str, Any] = {}
         self.partitions = partitions
         self.metadata.apply(heard(partitions), everything=True)
         self.batches: list[tuple[int, list[Any]]] = []  # partition, its records

@@ -163,7 +163,8 @@ def test_a_topic_that_is_made_again_is_read_from_its_start(reset: str) -> None:
     async def work() -> None:
         cluster = cluster_of([b"old 0", b"old 1"])
         async with Subscriber(cluster, [], auto_offset_reset=reset) as records:
-            records._topics = reader(cluster)._topics
+            named = reader(cluster)
+            records._topics, records._reads = named._topics, named._reads
             records._raw = {"a"}
             records.assign({A0: 0}, {})
             assert await take(records, 2) == [b"old 0", b"old 1"]

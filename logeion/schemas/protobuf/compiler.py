@@ -32,7 +32,7 @@ from grpc_tools._protoc_compiler import run_main
 sys.exit(run_main([argument.encode() for argument in sys.argv[2:]]))
 """
 _TOKEN = re.compile(
-    r"""//[^\n]*|/\*.*?(?:\*/|\Z)|(?P<string>"(?:[^"\\\n]|\\.)*+"?|'(?:[^'\\\n]|\\.)*+'?)"""
+    r"""//[^\n]*|/\*.*?(?:\*/|\Z)|(?P<string>"(?:[^"\\\n]|\\.)*"?|'(?:[^'\\\n]|\\.)*'?)"""
     r"|(?P<open>[{<])|(?P<close>[}>])|(?P<entry>\boption\s++map_entry\s*+=\s*+true\s*+;)",
     re.DOTALL,
 )
