@@ -52,7 +52,13 @@ class JsonSchemaCodec(SchemaCodec):
             except ValueError as cause:
                 raise TypeError(f"the {type(value).__name__} does not fit the topic's type: {cause}") from None
             # msgspec also writes the fields of a subclass, which the schema does not have.
-            return payload if has_model or decoded == value else dump(decoded)
+            # Only the names are compared, because decoding has run ``__post_init__`` again.
+            if not has_model and decoded != value and (extra := _fields(payload) - _fields(dump(decoded))):
+                raise TypeError(
+                    f"the {type(value).__name__} has the field {min(extra)}, which the topic's type lacks; "
+                    "send the declared class, not a subclass"
+                )
+            return payload
 
         self.encode = encode
 
@@ -64,6 +70,21 @@ class JsonSchemaCodec(SchemaCodec):
 
     def decoder(self, writer: Source) -> Callable[[bytes], Any]:
         return self.decode
+
+
+def _fields(payload: bytes) -> set[str]:
+    """The paths of the JSON's keys, at any depth. All items of an array have one path."""
+    found: set[str] = set()
+    waiting = [("$", json.loads(payload))]
+    while waiting:
+        path, value = waiting.pop()
+        if isinstance(value, dict):
+            fields = {f"{path}.{key}": inner for key, inner in value.items()}
+            found.update(fields)
+            waiting += fields.items()
+        elif isinstance(value, list):
+            waiting += [(f"{path}[]", inner) for inner in value]
+    return found
 
 
 def _has_model(kind: Any) -> bool:

@@ -114,12 +114,26 @@ def test_json_schema_lets_a_class_gain_a_field(client: logeion.Client, name: str
 
 def test_json_schema_writes_only_what_its_schema_has() -> None:
     topic = Topic("t", value=Order, codec="json-schema")
-    assert topic.encode(msgspec.defstruct("More", [("secret", str)], bases=(Order,))(1, "s"), None)[0] == b'{"id":1}'
+    more = msgspec.defstruct("More", [("secret", str)], bases=(Order,))(1, "s")
+    with pytest.raises(TypeError, match=r"has the field \$\.secret"):
+        topic.encode(more, None)
+    with pytest.raises(TypeError, match=r"has the field \$\.a\[\]\.secret"):
+        Topic("t", value=dict[str, list[Order]], codec="json-schema").encode({"a": [Order(2), more]}, None)
     with pytest.raises(TypeError, match="not dict"):
         topic.encode({"id": 1}, None)  # type: ignore[arg-type]
     lossy = pydantic.create_model("Lossy", n=(int, pydantic.Field(0, serialization_alias="N")))
     with pytest.raises(logeion.ConfigError, match="writes 'N', but does not read it"):
         Topic("t", value=list[lossy], codec="json-schema")
+
+
+def test_the_json_of_a_class_that_changes_itself_has_the_values_that_were_sent() -> None:
+    class Price(msgspec.Struct):
+        cents: int
+
+        def __post_init__(self) -> None:
+            self.cents *= 100
+
+    assert Topic("t", value=Price, codec="json-schema").encode(Price(1), None)[0] == b'{"cents":100}'
 
 
 def test_protobuf_registers_its_imports_and_tells_messages_apart(client: logeion.Client, name: str) -> None:
