@@ -264,6 +264,19 @@ def test_what_other_validators_take_in_patterns_and_references_works() -> None:
         boxed.check(b'"a,b"')
 
 
+@pytest.mark.parametrize("name", ["default", "enum", "const", "examples", "properties"])
+def test_a_keyword_as_a_name_hides_no_pattern_and_data_stays_as_it_is(name: str) -> None:
+    word = {"pattern": r"^[\w-.]+$"}
+    referring = [
+        opened(**{name: {"$ref": f"#/{key}/{name}"}}) | {key: {name: word}} for key in ("definitions", "$defs")
+    ]
+    for named in map(schema, (opened(**{name: word}), *referring)):
+        named.check(json.dumps({name: "a-b.c"}).encode())
+        with pytest.raises(PayloadError, match="does not match"):
+            named.check(json.dumps({name: "a,b"}).encode())
+    schema(opened(**{name: {"const": word}})).check(json.dumps({name: word}).encode())
+
+
 def test_a_damaged_schema_is_refused_or_can_be_compared() -> None:
     junk = [None, True, -1, 1.5, 10**30, "", "#", "#/x", "http://[", [], [[]], [1], {}, {"a": 1}, {"a": [{}]}]
     keywords = "$ref $id type enum const items required properties patternProperties anyOf dependencies multipleOf "

@@ -41,6 +41,8 @@ _LIST = {"allOf", "anyOf", "oneOf", "prefixItems"}
 _BY_NAME = {"properties", "patternProperties", "dependentSchemas"}
 _IN_PLACE = {"allOf", "anyOf", "oneOf", "not", "if", "then", "else", "dependentSchemas"}
 _DATA = {"enum", "const", "default", "examples"}
+# The keys below these keywords are names, even if they are spelled like a keyword.
+_NAMING = _BY_NAME | {"definitions", "$defs", "dependencies"}
 
 
 @dataclass(eq=False, repr=False, slots=True)
@@ -79,7 +81,12 @@ def strictly_spelled(value: Any) -> Any:
         return [strictly_spelled(inner) for inner in value]
     if not isinstance(value, dict):
         return value
-    copy = {key: inner if key in _DATA else strictly_spelled(inner) for key, inner in value.items()}
+    copy = dict(value)
+    for key, inner in value.items():
+        if key in _NAMING and isinstance(inner, dict):
+            copy[key] = {name: strictly_spelled(named) for name, named in inner.items()}
+        elif key not in _DATA:
+            copy[key] = strictly_spelled(inner)
     if isinstance(copy.get("$ref"), str):
         address, mark, fragment = copy["$ref"].partition("#")
         copy["$ref"] = address + mark + quote(fragment, safe="/%$")
