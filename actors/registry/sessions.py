@@ -181,7 +181,6 @@ class Writer(Session):
         if not self.store.having(self.store.highest_id) and (records := note_highest_id(self.store)):
             # After a refusal nothing is written, and the next session tries again.
             with contextlib.suppress(RegistryError):
-                self._check_topic()
                 await self._append(records)
                 await tail.catch_up()
                 self._advance(tail.read_to)
@@ -227,6 +226,7 @@ class Writer(Session):
 
     async def _append(self, records: list[Record]) -> int:
         """The offset behind these records, once they are committed. After a ``RegistryError`` nothing is written."""
+        self._check_topic()  # the topic may have changed while the caller waited
         now_ms, opening = self.cluster.system.now_ms(), self._opening
         batch = [
             LogRecord(offset=at, timestamp=now_ms, key=key, value=value) for at, (key, value) in enumerate(records)
