@@ -49,7 +49,7 @@ class JsonSchemaCodec(SchemaCodec):
             payload = dump(value)
             try:
                 decoded = self._decode(payload)  # neither library checks an object's fields when it writes them
-            except ValueError as cause:
+            except (ValueError, msgspec.DecodeError) as cause:
                 raise TypeError(f"the {type(value).__name__} does not fit the topic's type: {cause}") from None
             # msgspec also writes the fields of a subclass, which the schema does not have.
             # Only the names are compared, because decoding has run ``__post_init__`` again.

@@ -119,6 +119,8 @@ def test_json_schema_writes_only_what_its_schema_has() -> None:
         topic.encode(more, None)
     with pytest.raises(TypeError, match=r"has the field \$\.a\[\]\.secret"):
         Topic("t", value=dict[str, list[Order]], codec="json-schema").encode({"a": [Order(2), more]}, None)
+    with pytest.raises(TypeError, match="does not fit"):
+        topic.encode(Order("1"), None)  # type: ignore[arg-type]
     with pytest.raises(TypeError, match="not dict"):
         topic.encode({"id": 1}, None)  # type: ignore[arg-type]
     lossy = pydantic.create_model("Lossy", n=(int, pydantic.Field(0, serialization_alias="N")))
