@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.metadata.features import SUPPORTED
+from logeion.actors.metadata.features import SETTINGS, SUPPORTED
 from logeion.actors.metadata.image import ClusterCreated, FeatureLevelSet, MetadataImage
 from tests.actors.controller.controller_world import World, refused
 
@@ -154,3 +155,14 @@ def test_internal_topics_can_be_throttled_and_nothing_else() -> None:
     assert alter(world, "__consumer_offsets", throttle, resource="topic") == 0
     assert alter(world, "__consumer_offsets", throttle, ("retention.ms", "set", "1"), resource="topic") == 17
     assert alter(world, "__consumer_offsets", throttle, resource="topic", replace=True) == 17
+
+
+@pytest.mark.parametrize(
+    ("resource", "name", "key"), [("group", "g", "share.record.lock.duration.ms"), ("broker", "", "log.retention.ms")]
+)
+def test_the_level_that_a_first_setting_finalises_can_be_read_back(resource: str, name: str, key: str) -> None:
+    """A level of ``True`` equals 1, but the Controller cannot decode that record."""
+    world = World(1)
+    assert alter(world, name, (key, "set", "30000"), resource=resource) == 0
+    [written] = [record for record in world.log if isinstance(record, FeatureLevelSet) and record.name == SETTINGS]
+    assert msgspec.msgpack.decode(msgspec.msgpack.encode(written), type=FeatureLevelSet).level == 1
