@@ -17,7 +17,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import combinations
 from math import inf
 from operator import itemgetter
@@ -47,11 +47,17 @@ class Lock:
 
 @dataclass
 class Job:
-    """``sent`` counts the acknowledgements that were not refused, by type."""
+    """``sent`` counts the acknowledgements that were not refused, by type.
+
+    ``accepting`` has each process's lock as it was when its acceptance left. ``accepted`` has those locks whose time
+    was not over at the confirmation; their ``told_at`` is the time of that confirmation.
+    """
 
     locks: list[Lock] = field(default_factory=list)
     sent: Counter[int] = field(default_factory=Counter)
     confirmed_at: float = inf
+    accepting: dict[int, Lock] = field(default_factory=dict)
+    accepted: list[Lock] = field(default_factory=list)
     content: Any = None
     letters: list[Op] = field(default_factory=list)
 
@@ -70,7 +76,7 @@ class QueueHistory:
         for op in sorted(ops, key=itemgetter("t_ret")):
             getattr(self, f"_on_{op['f']}")(op)
         for (partition, offset), job in sorted(self._jobs.items()):
-            broken = (*self._judge_end(job), *self._judge_locks(job, partition))
+            broken = (*self._judge_end(job, partition), *self._judge_locks(job, partition))
             self.anomalies += (f"{rule}: partition {partition}, offset {offset}: {job}" for rule in broken)
 
     def _on_acquired(self, op: Op) -> None:
@@ -85,11 +91,17 @@ class QueueHistory:
             job.sent[kind] += 1
             for lock in job.locks:
                 if lock.proc == op["proc"] and kind != RENEW:
+                    if kind == ACCEPT and not lock.is_ended:
+                        job.accepting[lock.proc] = replace(lock)
+                        self._locks_of[lock.proc].append(job.accepting[lock.proc])
                     lock.end(op["t_inv"])
 
     def _on_acknowledged(self, op: Op) -> None:
         for partition, offset, kind in op["value"]:
             job = self._jobs[partition, offset]
+            held = job.accepting.pop(op["proc"], None) if kind == ACCEPT else None
+            if held and op["type"] == "ok" and op["t_ret"] < held.until:
+                job.accepted.append(replace(held, told_at=op["t_ret"]))
             if op["type"] == "fail":
                 job.sent[kind] -= 1
             elif op["type"] == "ok" and kind in (ACCEPT, REJECT):
@@ -118,7 +130,7 @@ class QueueHistory:
     def _on_letter(self, op: Op) -> None:
         self._jobs[op["value"][0], op["value"][1]].letters.append(op)
 
-    def _judge_end(self, job: Job) -> Iterable[str]:
+    def _judge_end(self, job: Job, partition: int) -> Iterable[str]:
         if job.content is None:
             yield "Q6, the log lacks this record"
         if any(lock.asked_at > job.confirmed_at for lock in job.locks):
@@ -128,6 +140,15 @@ class QueueHistory:
                 yield "Q4, a dead letter without cause"
             if letter["value"][2] != job.content:
                 yield "Q4, the dead letter differs from its record"
+        # A Queue also confirms a late acceptance of a job that is finished already. So only a live lock proves a fault.
+        if job.letters and any(not self._may_be_lost(lock, lock, partition) for lock in job.accepted):
+            yield "Q4, a dead letter after a confirmed acceptance"
+        if any(not letter["rejected"] for letter in job.letters):
+            if not job.locks:
+                yield "Q4, exhausted though no worker ever got the job"
+            elif len(job.locks) < self._limit:
+                # A kill may swallow the answer of an attempt.
+                self.counts["exhausted with unseen attempts"] += 1
         if job.letters:
             self.counts["rejected" if job.letters[0]["rejected"] else "exhausted"] += 1
         elif job.sent[ACCEPT] > 0:

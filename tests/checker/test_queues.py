@@ -25,6 +25,9 @@ def letter(content: str = "job", *, rejected: bool = True, count: int = 1) -> Op
     return op("letter", 9, [0, 0, content], rejected=rejected, count=count)
 
 
+EXHAUSTED = letter(rejected=False, count=3)
+
+
 @pytest.mark.parametrize(
     ("ops", "rules"),
     [
@@ -35,8 +38,13 @@ def letter(content: str = "job", *, rejected: bool = True, count: int = 1) -> Op
         ([*sends(2, REJECT), letter()], ""),
         ([*sends(2, REJECT), letter("other")], "Q4"),
         ([letter()], "Q4"),
-        ([letter(rejected=False, count=3)], ""),
+        ([EXHAUSTED], ""),
         ([letter(rejected=False, count=2)], "Q4"),
+        ([*sends(1.5, ACCEPT), EXHAUSTED], "Q4"),
+        ([*sends(1.5, ACCEPT, "info"), EXHAUSTED], ""),
+        ([*sends(2.5, ACCEPT), EXHAUSTED], ""),
+        ([op("disconnect", 1.2), *sends(1.5, ACCEPT), EXHAUSTED], ""),
+        ([op("locks_dropped", 1.2, node=1), *sends(1.5, ACCEPT), EXHAUSTED], ""),
         ([*sends(2, ACCEPT), gets(3, 2)], "Q3"),
         ([*sends(2, ACCEPT), op("acquired", 1, [[0, 1, 1]], node=1)], "Q6 Q1"),
         ([gets(1.5, 2), *sends(3, ACCEPT)], "Q2"),
@@ -53,3 +61,11 @@ def test_a_history_breaks_these_rules(ops: list[Op], rules: str) -> None:
     around = [op("epochs", 0, [[0, 0]]), gets(1), op("epochs", 8, [[0, 0]]), op("record", 9, [0, 0, "job"])]
     history = QueueHistory(around + ops, lock_s=1.0, delivery_limit=3)
     assert [anomaly[:2] for anomaly in history.anomalies] == rules.split()
+
+
+@pytest.mark.parametrize(("locks", "rules", "unseen"), [(0, "Q4", 0), (2, "", 1), (3, "", 0)])
+def test_the_count_of_a_dead_letter_is_compared_with_the_locks(locks: int, rules: str, unseen: int) -> None:
+    ops = [*(gets(2 * attempt) for attempt in range(locks)), op("record", 9, [0, 0, "job"]), EXHAUSTED]
+    history = QueueHistory(ops, lock_s=1.0, delivery_limit=3)
+    assert [anomaly[:2] for anomaly in history.anomalies] == rules.split()
+    assert history.counts["exhausted with unseen attempts"] == unseen

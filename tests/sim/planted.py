@@ -272,6 +272,12 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     jobs.test_a_new_store_finds_all_progress_in_a_state_log_that_was_cut: [
         Plant(queues.cut_without_snapshots, "Q5: from offset", QUEUES),
     ],
+    jobs.test_a_record_that_is_returned_unsent_loses_no_attempt: [
+        Plant(queues.unsent_attempt_counts, "Q7: .* has count 2 in attempt 1", QUEUES),
+    ],
+    jobs.test_a_fetch_without_room_for_records_fixes_the_start_of_a_new_group: [
+        Plant(queues.start_fixed_late, "Q1: .* after 0 attempts", QUEUES),
+    ],
     jobs.test_read_committed_skips_an_aborted_transaction: [
         Plant(queues.aborted_delivered, "T1: a reader", QUEUES),
     ],

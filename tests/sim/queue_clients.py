@@ -165,6 +165,8 @@ class Worker(Caller):
         is_alone = not any(port.peer.open for port in self._ports if not port.open)
         results = await self._exchange(SHARE_FETCH, request, kinds)
         for result in results:
+            if not result.error_code:
+                self.world.queues.joined(self.group, self.world.partitions(TOPIC)[result.partition_index])
             locks += self._locks(result)
         for lock in () if is_alone else locks:
             lock.until = 0.0

@@ -139,7 +139,7 @@ class QueueJudge:
         # By partition: each offset's batch and record. A marker has no record.
         self._records: dict[str, dict[int, tuple[Batch, Record | None]]] = defaultdict(dict)
         self._state_log: list[Record] = []
-        # Where each partition ended when a group's first fetch was answered there.
+        # Where each partition ended when a Queue or a gateway first answered a group's fetch there.
         self._joined_at: dict[tuple[str, int], int] = {}
 
     def job(self, group: str, truth: Truth, offset: int) -> Job:
@@ -261,12 +261,16 @@ class QueueJudge:
 
     # Deliveries
 
+    def joined(self, group: str, truth: Truth) -> None:
+        """A fetch of this partition is answered without an error. The group may skip no later record."""
+        self._joined_at.setdefault((group, truth.key[1]), truth.end)
+
     def handed_out(self, hand_out: HandOut, member: str, ranges: list[tuple[int, int, int]]) -> None:
         """A Queue answers a gateway."""
         spec = hand_out.queue.spec
         assert spec.group is not None and spec.partition is not None
         truth = self.world.partitions(TOPIC)[spec.partition]
-        self._joined_at.setdefault((spec.group, spec.partition), truth.end)
+        self.joined(spec.group, truth)
         for first, last, count in ranges:
             for job in (self.job(spec.group, truth, offset) for offset in range(first, last + 1)):
                 job.attempts += 1
@@ -277,6 +281,13 @@ class QueueJudge:
                     raise Violated(f"Q7: {job} has count {count} in attempt {job.attempts}, {job.released} released")
                 if hand_out.at < job.due_at:
                     raise Violated(f"Q7: {job} is delivered {job.due_at - hand_out.at:.3f} s before its delay is over")
+
+    def returned(self, hand_out: HandOut, offset: int) -> None:
+        """A gateway gives this offset back unsent. The attempt does not count, unless its lock's time may be over."""
+        spec = hand_out.queue.spec
+        assert spec.group is not None and spec.partition is not None
+        if self.engine.time < hand_out.at + self.settings.lock_ms / 1000 - CLOCKS_S:
+            self.job(spec.group, self.world.partitions(TOPIC)[spec.partition], offset).attempts -= 1
 
     def delivered(self, job: Job, record: Record | None, member: str, count: int, connection: Port) -> Lock:
         """A worker has acquired this offset, and has found this record for it."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 import random
 import sys
 from functools import cached_property
+from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -87,6 +88,10 @@ def drawn(seed: int) -> Settings:
     return msgspec.structs.replace(cluster, partitions=partitions, gateways=chance.choice((1, 1, 1, 2)))
 
 
+def _attempts(member: str, ranges: list[tuple[int, int, int]]) -> list[tuple[str, int, int]]:
+    return [(member, offset, count) for first, last, count in ranges for offset in range(first, last + 1)]
+
+
 class QueueProcess(Faulty):
     """The judge sees which records it sends to gateways."""
 
@@ -97,12 +102,22 @@ class QueueProcess(Faulty):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._asked: dict[tuple[SimLane, int], tuple[str, float]] = {}
+        # By member, offset and delivery count: the hand-outs that the member has not acknowledged or released.
+        self._returnable: dict[tuple[str, int, int], HandOut] = {}
 
     def hears(self, lane: SimLane, request: int, message: Any, payload: bytes) -> None:
         if isinstance(message, m.Acquire):
             self._asked[lane, request] = message.member, self.engine.time
         elif isinstance(message, m.ReturnUnsent):
             self.world.count("returned unsent")
+            for key in _attempts(message.member, message.ranges):
+                if hand_out := self._returnable.pop(key, None):
+                    self.world.queues.returned(hand_out, key[1])
+        elif isinstance(message, m.Acknowledge | m.ReleaseLocks):
+            ranges = message.ranges if isinstance(message, m.Acknowledge) else [(0, inf, b"")]
+            for member, offset, count in list(self._returnable):
+                if member == message.member and any(first <= offset <= last for first, last, _ in ranges):
+                    del self._returnable[member, offset, count]
         super().hears(lane, request, message, payload)
 
     def says(self, lane: SimLane, request: int, message: Any) -> None:
@@ -110,9 +125,9 @@ class QueueProcess(Faulty):
             member, asked_at = self._asked.pop((lane, request))
             # An empty answer with ``more`` tells the gateway only to ask again.
             if message.ranges or not message.more:
-                self.world.queues.handed_out(
-                    HandOut(self, lane.port, asked_at, self.engine.time), member, message.ranges
-                )
+                hand_out = HandOut(self, lane.port, asked_at, self.engine.time)
+                self._returnable |= dict.fromkeys(_attempts(member, message.ranges), hand_out)
+                self.world.queues.handed_out(hand_out, member, message.ranges)
         super().says(lane, request, message)
 
     def die(self, status: int, *, power: bool = False) -> None:

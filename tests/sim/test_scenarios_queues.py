@@ -10,6 +10,7 @@ from unittest import mock
 from msgspec.structs import replace
 
 from logeion.actors import messages as m
+from logeion.actors.gateway.queues.fetch import FetchCall
 from logeion.actors.queues import store
 from logeion.actors.rules.queue_settings import QueueSettings
 from logeion.actors.rules.queues_topic import QUEUES_TOPIC
@@ -208,4 +209,22 @@ def test_a_group_that_begins_at_the_end_gets_all_records_after_its_first_answer(
     stage.pause(0.1)
     stage.feed(1)
     queue.kill()
+    stage.finish()
+
+
+def test_a_fetch_without_room_for_records_fixes_the_start_of_a_new_group() -> None:
+    stage = QueueStage(jobs=1, offset_reset="latest")
+    worker = stage.worker()
+    assert stage.request(worker, worker.fetch({}, records=0)) == []
+    stage.pause(1.0)
+    stage.feed(1)
+    stage.finish()
+
+
+def test_a_record_that_is_returned_unsent_loses_no_attempt() -> None:
+    stage = QueueStage(jobs=1)
+    # The gateway's first read finds nothing, as after a compaction has replaced the file.
+    read, misses = FetchCall._read, [[]]
+    with mock.patch.object(FetchCall, "_read", lambda *arguments: misses.pop() if misses else read(*arguments)):
+        assert stage.take(stage.worker()).count == 1 and not misses
     stage.finish()

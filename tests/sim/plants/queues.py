@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from logeion.actors import messages as m
+from logeion.actors.gateway.queues.links import QueueLink
 from logeion.actors.queues import progress_writer
 from logeion.actors.queues.actor import QueueShell
 from logeion.actors.queues.batches import Batches
@@ -81,6 +82,32 @@ def delay_not_stored(patch: pytest.MonkeyPatch) -> None:
 def aborted_delivered(patch: pytest.MonkeyPatch) -> None:
     """With read_committed the index of aborted transactions is not read."""
     patch.setattr(Batches, "_aborted", lambda self, piece: {})
+
+
+def unsent_attempt_counts(patch: pytest.MonkeyPatch) -> None:
+    """A record that the gateway gives back unsent keeps its delivery count."""
+
+    def return_unsent(self: QueueMachine, member: str, ranges: list[tuple[int, int, int]]) -> None:
+        for first, last, count in ranges:
+            for run in list(self.locked.within(first, last)):
+                if (run.member, run.count) == (member, count):
+                    self._release(self.locked.take(run.first, run.last), 0)
+
+    patch.setattr(QueueMachine, "return_unsent", return_unsent)
+
+
+# The gateway
+
+
+def start_fixed_late(patch: pytest.MonkeyPatch) -> None:
+    """A Queue loads, and fixes a new group's start, only when a fetch asks that Queue for records."""
+
+    def load(self: QueueLink, lane: Any) -> None:
+        self.lane, self.dry, self._starting = lane, False, False
+        for waiter in list(self.waiters):
+            waiter.disturb(self, None)
+
+    patch.setattr(QueueLink, "_load", load)
 
 
 # The QueueStore
