@@ -83,6 +83,7 @@ cluster/test_lifecycle.py
 cluster/test_many_partitions.py
 cluster/test_moves.py::test_a_leader_stays
 cluster/test_operations.py
+cluster/test_hangs.py::test_an_actor_that_cannot_be_forked
 cluster/test_queue_actors.py
 cluster/test_queue_figures.py
 cluster/test_serve.py

@@ -77,15 +77,17 @@ def test_topics_are_created_again_soon_when_the_leading_controller_hangs(cluster
     cluster.wait_healthy()
 
 
-def test_an_actor_that_cannot_be_forked_is_started_once_there_are_open_files_again(cluster: Cluster) -> None:
-    cluster.wait_healthy()
-    supervisor = cluster.actor("supervisor", node=cluster.nodes[0]).pid
-    limits = resource.prlimit(supervisor, resource.RLIMIT_NOFILE)
-    # The gateway's end frees a few descriptors.
-    fewer = len(list(Path(f"/proc/{supervisor}/fd").iterdir())) - 4
-    gateway = cluster.actor("gateway", node=cluster.nodes[0])
-    resource.prlimit(supervisor, resource.RLIMIT_NOFILE, (fewer, limits[1]))
-    cluster.kill(gateway)
-    until(lambda: "cannot start actor=gateway" in cluster.tail(5_000), 30, "the Supervisor reports the failed fork")
-    resource.prlimit(supervisor, resource.RLIMIT_NOFILE, limits)
-    cluster.wait_healthy()
+def test_an_actor_that_cannot_be_forked_is_started_once_there_are_open_files_again(tmp_path: Path) -> None:
+    """The cluster is new: the limit is on a descriptor's number, and restarts leave gaps in those numbers."""
+    with running_cluster(tmp_path) as cluster:
+        cluster.wait_healthy()
+        supervisor = cluster.actor("supervisor", node=cluster.nodes[0]).pid
+        limits = resource.prlimit(supervisor, resource.RLIMIT_NOFILE)
+        # The gateway's end frees a few descriptors.
+        fewer = len(list(Path(f"/proc/{supervisor}/fd").iterdir())) - 4
+        gateway = cluster.actor("gateway", node=cluster.nodes[0])
+        resource.prlimit(supervisor, resource.RLIMIT_NOFILE, (fewer, limits[1]))
+        cluster.kill(gateway)
+        until(lambda: "cannot start actor=gateway" in cluster.tail(5_000), 30, "the Supervisor reports the failed fork")
+        resource.prlimit(supervisor, resource.RLIMIT_NOFILE, limits)
+        cluster.wait_healthy()
