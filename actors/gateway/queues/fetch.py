@@ -176,18 +176,20 @@ class FetchCall(ShareCall):
         """Whether this fetch has asked a Queue, or waits for one."""
         worker = self._worker
         worker.follow(self._exchange.connection.rights)
-        idle, starting = [], False
+        idle, starting = [], set()
         for key, link in worker.served.items():
             if key in self._grants or key in self._failures:
                 continue
             if not link.need():
-                starting = True
+                starting.add(key)
             elif not link.dry:
                 self._acquire(link)
                 return True
             idle.append(link)
         until = self._give_up_at if starting else self._wait_until
-        if self._grants or worker.has_news or not worker.served or self._cluster.loop.time() >= until:
+        # A new partition's Queue fixes its start before the first answer, or "latest" would skip what is sent after it.
+        may_answer = (self._grants or worker.has_news) and starting.isdisjoint(self._new)
+        if may_answer or not worker.served or self._cluster.loop.time() >= until:
             return False
         self._lie_down(idle, until)
         return True
@@ -219,7 +221,7 @@ class FetchCall(ShareCall):
         self._cluster.loop.call_soon(self.proceed)
         return False
 
-    def disturb(self, link: QueueLink, failure: LaneError | None) -> None:
+    def link_changed(self, link: QueueLink, failure: LaneError | None) -> None:
         """The link's Queue has started or ended, or could not start."""
         if failure is not None:
             self._failures[link.key] = errors.NotLeaderOrFollowerError(str(failure))

@@ -45,7 +45,7 @@ class Waiter(Protocol):
     def offer(self, link: QueueLink) -> bool:
         """The link may have records. Returns whether the fetch has asked for them."""
 
-    def disturb(self, link: QueueLink, failure: LaneError | None) -> None:
+    def link_changed(self, link: QueueLink, failure: LaneError | None) -> None:
         """The link's Queue has started or ended, or could not start."""
 
 
@@ -93,7 +93,7 @@ class QueueLink:
                 return
             self.lane, self.dry, self._starting = lane, False, False
             for waiter in list(self.waiters):
-                waiter.disturb(self, None)
+                waiter.link_changed(self, None)
 
         message = m.Acquire(member="", max_records=0, max_bytes=0, configs=self._configs)
         self._suspicion.call(lane, message, on_reply=loaded, timeout_s=ANSWER_S, probe=_PROBE)
@@ -102,7 +102,7 @@ class QueueLink:
         """The lane has closed, or the Queue could not start."""
         self.lane, self.recent, self._starting = None, None, False
         for waiter in list(self.waiters):
-            waiter.disturb(self, failure)
+            waiter.link_changed(self, failure)
 
     def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         """Take the Queue's word that it has records again."""

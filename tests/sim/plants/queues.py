@@ -105,7 +105,7 @@ def start_fixed_late(patch: pytest.MonkeyPatch) -> None:
     def load(self: QueueLink, lane: Any) -> None:
         self.lane, self.dry, self._starting = lane, False, False
         for waiter in list(self.waiters):
-            waiter.disturb(self, None)
+            waiter.link_changed(self, None)
 
     patch.setattr(QueueLink, "_load", load)
 
