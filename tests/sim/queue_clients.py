@@ -88,6 +88,8 @@ class Worker(Caller):
         self._epoch = apis.OPEN_SHARE_SESSION
         self._ports: list[Port] = []
         self._foreign: list[int] = []
+        # The locks that a close of the session ends. They include those of jobs that this worker has given up.
+        self._acquired: list[Lock] = []
         self._renew_at = inf
 
     # What a worker does by chance
@@ -131,6 +133,7 @@ class Worker(Caller):
         self.jobs.clear()
         await asyncio.sleep(self.chance.choice((0.0, 1.5 * self.lock_s)))
         self.member += "'"
+        self._acquired.clear()
         self._give_up()
 
     def _take(self, lock: Lock, record: Record | None) -> None:
@@ -168,6 +171,7 @@ class Worker(Caller):
             if not result.error_code:
                 self.world.queues.joined(self.group, self.world.partitions(TOPIC)[result.partition_index])
             locks += self._locks(result)
+        self._acquired += locks
         for lock in () if is_alone else locks:
             lock.until = 0.0
         self._foreign = [result.partition_index for result in results if self._failed(result.error_code)]
@@ -180,8 +184,8 @@ class Worker(Caller):
         if close:
             self.world.count("session closed")
             self._epoch = apis.CLOSE_SHARE_SESSION
-            for lock in self.jobs:
-                lock.until = 0.0
+            while self._acquired:
+                self._acquired.pop().until = 0.0
         results = await self._exchange(SHARE_ACKNOWLEDGE, apis.ShareAcknowledgeRequest(), kinds)
         return [result.error_code for result in results]
 
@@ -215,7 +219,7 @@ class Worker(Caller):
         results = [result for topic in answer.responses for result in topic.partitions]
         for result in results:
             code = result.acknowledge_error_code if key == SHARE_FETCH else result.error_code
-            self._answered([one for one in sent if one.lock.job.truth.key[1] == result.partition_index], code)
+            self._answered([each for each in sent if each.lock.job.truth.key[1] == result.partition_index], code)
         return results
 
     def _batches(self, partition: int, kinds: dict[Lock, int]) -> list[apis.AcknowledgementBatch]:
@@ -232,14 +236,14 @@ class Worker(Caller):
         return batches
 
     def _answered(self, sent: list[Acknowledgement], code: int) -> None:
-        for one in sent:
+        for acknowledgement in sent:
             if code == NO_LOCK:
-                self.world.queues.refused(one)
+                self.world.queues.refused(acknowledgement)
             elif not self._failed(code):
-                self.world.queues.confirmed(one)
+                self.world.queues.confirmed(acknowledgement)
             if code:
                 # The other locks of a refused request are not renewed either.
-                self.jobs.pop(one.lock, None)
+                self.jobs.pop(acknowledgement.lock, None)
 
     def _locks(self, result: Any) -> list[Lock]:
         truth, judge, locks = self.world.partitions(TOPIC)[result.partition_index], self.world.queues, []
