@@ -38,7 +38,7 @@ class RestConnection(HttpConnection):
 
     def connection_made(self, transport: Any) -> None:
         tls: ssl.SSLObject | None = transport.get_extra_info("ssl_object")
-        self.app_state = {"certificate": tls and tls.getpeercert(binary_form=True)}
+        self.app_state: dict[str, Any] = {"certificate": tls and tls.getpeercert(binary_form=True)}
         super().connection_made(transport)
 
 

@@ -107,7 +107,7 @@ class Follower(Session):
             raise LaneClosed(f"{SCHEMAS_TOPIC} has no leader")
         try:
             async with asyncio.timeout(DIAL_S):
-                self.lane = await cluster.system.dial_host(broker.cluster_host, broker.cluster_port, m.REGISTRY)
+                self.lane: Lane = await cluster.system.dial_host(broker.cluster_host, broker.cluster_port, m.REGISTRY)
         except (OSError, LaneError) as error:
             raise LaneClosed(
                 f"node {route.leader} leads {SCHEMAS_TOPIC}, but its registry does not answer ({error}); "
@@ -159,7 +159,8 @@ class Writer(Session):
         cluster, epoch = self.cluster, self.route.epoch
         path = socket_path(cluster.data_dir / "run", m.leader_socket(self.route.topic_id, 0))
         async with asyncio.timeout(DIAL_S):
-            lane = self.lane = await cluster.system.dial(path)
+            lane = await cluster.system.dial(path)
+            self.lane: Lane = lane
         line = Line(cluster.system.pacer, cluster.loop)
         tail = Tail(
             lane, epoch=epoch, view=self._view, line=line, on_record=self.store.apply, suspicion=cluster.suspicion

@@ -26,8 +26,8 @@ class AvroCodec(SchemaCodec):
         schema = schema_of(self._shape)
         if schema == "bytes":  # Confluent's serializers write this one schema in another way than Avro does
             raise ConfigError("bytes need no schema: declare the key or value as plain bytes")
-        self.source = Source("AVRO", json.dumps(schema, separators=(",", ":")))
-        self.encode = encoder(self._shape)
+        self.source: Source = Source("AVRO", json.dumps(schema, separators=(",", ":")))
+        self.encode: Callable[[Any], bytes] = encoder(self._shape)
 
     @cached_property
     def _own_decoder(self) -> Callable[[bytes], Any]:

@@ -39,7 +39,7 @@ class JsonSchemaCodec(SchemaCodec):
                 dump = msgspec.json.Encoder().encode
         except (TypeError, NameError, RuntimeError) as cause:
             raise ConfigError(f"{kind!r} has no JSON Schema: {cause}") from cause
-        self.source = Source("JSON", json.dumps(_for_registry(schema), separators=(",", ":")))
+        self.source: Source = Source("JSON", json.dumps(_for_registry(schema), separators=(",", ":")))
 
         is_class = isinstance(kind, type) and any(hasattr(kind, mark) for mark in _MARKS_OF_CLASSES)
 
@@ -60,7 +60,7 @@ class JsonSchemaCodec(SchemaCodec):
                 )
             return payload
 
-        self.encode = encode
+        self.encode: Callable[[Any], bytes] = encode
 
     def decode(self, payload: bytes) -> Any:
         try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from base64 import b64decode, b64encode
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from google.protobuf import descriptor_pb2, message
@@ -29,10 +29,10 @@ class ProtobufCodec(SchemaCodec):
             )
         self._name: str = self._kind.DESCRIPTOR.full_name
         file = self._kind.DESCRIPTOR.file
-        self.source = _source(file, {})
+        self.source: Source = _source(file, {})
         paths = _paths(descriptor_pb2.FileDescriptorProto.FromString(file.serialized_pb))
-        self.indexes = next(path for path, name in paths.items() if name == self._name)
-        self.encode = self._encode
+        self.indexes: Sequence[int] | None = next(path for path, name in paths.items() if name == self._name)
+        self.encode: Callable[[Any], bytes] = self._encode
 
     def _encode(self, value: Any) -> bytes:
         if not isinstance(value, self._kind):

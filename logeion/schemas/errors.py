@@ -26,7 +26,8 @@ class MissingExtraError(SchemaError):
 
     def __init__(self, what: str, extra: str) -> None:
         super().__init__(what, extra)
-        self.what, self.extra = what, extra
+        self.what: str = what
+        self.extra: str = extra
 
     def __str__(self) -> str:
         return f"{self.what} needs the extra '{self.extra}': pip install 'logeion[{self.extra}]'"
@@ -37,7 +38,8 @@ class PayloadError(SchemaError):
 
     def __init__(self, reason: str, field: str = "") -> None:
         super().__init__(reason, field)
-        self.reason, self.field = reason, field
+        self.reason: str = reason
+        self.field: str = field
 
     def within(self, step: str | int) -> PayloadError:
         """Puts a field's name, or an item's index, in front of the path."""

@@ -57,7 +57,7 @@ class Schema(ABC):
     text: str  # as printed: two spellings of one schema have the same text
 
     def __init__(self, references: Mapping[str, Schema]) -> None:
-        self.references = dict(references)
+        self.references: dict[str, Schema] = dict(references)
 
     @abstractmethod
     def normalized(self) -> str:

@@ -38,8 +38,8 @@ class Session(Generic[Served]):
     __slots__ = ("connection", "epoch", "group", "member", "partitions", "served")
 
     def __init__(self, group: str, member: str, serve: Callable[[Session[Served]], Served]) -> None:
-        self.group = group
-        self.member = member
+        self.group: str = group
+        self.member: str = member
         self.epoch: int = OPEN_SHARE_SESSION
         self.connection: Hashable = None
         # A change replaces this dictionary, so its identity shows whether the partitions have changed.

@@ -27,11 +27,12 @@ class AvroSchema(Schema):
         for _, reference in with_theirs(references):
             assert isinstance(reference, AvroSchema)
             self._referenced |= reference._defined
-        self.root, defined = parse_types(load_json(text), self._referenced, stored)
+        root, defined = parse_types(load_json(text), self._referenced, stored)
+        self.root: Type = root
         self._defined: dict[str, Type] = defined
         if not stored:
             self._check_defaults()
-        self.text = self._printed(normalize=False)
+        self.text: str = self._printed(normalize=False)
 
     def normalized(self) -> str:
         return self._printed(normalize=True)

@@ -34,7 +34,7 @@ class JsonSchema(Schema):
         self.document: Any = load_json(text)
         if not isinstance(self.document, dict | bool):
             raise InvalidSchemaError(f"{shown(self.document)} is no JSON Schema: write an object, true or false")
-        self.text = dump_json(self.document)
+        self.text: str = dump_json(self.document)
         self._plain: Any = with_known_draft(strictly_spelled(self.document), stored)
         referenced: dict[str, Any] = {}
         self._collect(BASE, referenced)

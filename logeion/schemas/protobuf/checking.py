@@ -27,7 +27,7 @@ class Checker:
         self._payload = payload
         self._at = 0
         # The fields of all messages in the payload, set or not. The library takes memory for each.
-        self.slots = 0
+        self.slots: int = 0
 
     def check(self, name: str) -> None:
         self._message(self._messages[name], len(self._payload), 0, 1)

@@ -80,7 +80,7 @@ class ProtobufSchema(Schema):
                 self._pool.AddSerializedFile(each.SerializeToString())
             # The library takes an option that it does not know yet for unknown bytes.
             message_factory.GetMessageClassesForFiles([each.name for each in self._files if each.extension], self._pool)
-            self.text = Printer(file, self._pool).text()
+            self.text: str = Printer(file, self._pool).text()
         except MissingExtraError:
             raise
         except _REFUSED as error:
