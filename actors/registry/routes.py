@@ -320,8 +320,10 @@ def find_route(method: str, raw_path: str, call: Call) -> Route:
     """The route, and its variable segments in ``call.names``. A subject may hold a slash as %2F."""
     segments, others = raw_path.removeprefix("/").removesuffix("/").split("/"), []
     for route, pattern in _PATTERNS:
-        pairs = list(zip(pattern, segments, strict=False))
-        if len(pattern) != len(segments) or any(part != given and part[:1] != "{" for part, given in pairs):
+        if len(pattern) != len(segments):
+            continue
+        pairs = list(zip(pattern, segments, strict=True))
+        if any(part != given and part[:1] != "{" for part, given in pairs):
             continue
         if route.method == method:
             call.names = {part[1:-1]: unquote(given) for part, given in pairs if part[:1] == "{"}

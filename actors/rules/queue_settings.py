@@ -62,10 +62,9 @@ class QueueSettings(msgspec.Struct, frozen=True, kw_only=True, rename=KEYS):
     def of(cls, configs: Mapping[str, str]) -> QueueSettings:
         """The settings of a group on which these keys were set. The Controller has checked the values."""
         values: dict[str, str | int | bool] = {}
-        for field in msgspec.structs.fields(cls):
-            if (text := configs.get(field.encode_name)) is not None:
-                kind = type(field.default)
-                values[field.encode_name] = text.strip().lower() == "true" if kind is bool else kind(text.strip())
+        for key, kind in _TYPES.items():
+            if (text := configs.get(key)) is not None:
+                values[key] = text.strip().lower() == "true" if kind is bool else kind(text.strip())
         return msgspec.convert(values, cls)
 
     @property
@@ -81,3 +80,6 @@ class QueueSettings(msgspec.Struct, frozen=True, kw_only=True, rename=KEYS):
     def delay_ms(self, deliveries: int) -> int:
         """How long a record waits after so many failed deliveries. The delay doubles each time."""
         return min(self.retry_delay_ms << deliveries - 1, max(self.retry_delay_max_ms, self.retry_delay_ms))
+
+
+_TYPES = {field.encode_name: type(field.default) for field in msgspec.structs.fields(QueueSettings)}

@@ -373,7 +373,9 @@ async def _sides(
     shown = []
     for side in sides:
         if isinstance(side, int):
-            stored = await existing_version(registry, subject, side, serialized=True)
+            stored = (
+                latest if side == latest.version else await existing_version(registry, subject, side, serialized=True)
+            )
             name, source = f"{subject} version {side}", await registry.source(stored)
         else:
             name, source = side
