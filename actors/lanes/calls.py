@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 import msgspec
 
@@ -16,6 +16,8 @@ from .alarm import Alarm
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
 from .frames import HEADER_MAX, LANE_SHIFT, OWN_REQUEST_MAX, pack, too_large
 from .multiplexer import Multiplexer
+
+Result = TypeVar("Result")
 
 REQUESTS_MAX = 1024
 BYTES_MAX = 32 * 1024 * 1024
@@ -172,3 +174,8 @@ class Calls:
         if self._calls:
             earliest = min(call.deadline for call in self._calls.values())
             self._alarm.set(max(earliest, now + (len(self._calls) - 1) * LOOK_EACH_S))
+
+
+def setter(future: asyncio.Future[Result]) -> Callable[[Result], None]:
+    """A callback that gives the future its result, unless the waiting task was cancelled."""
+    return lambda result: None if future.done() else future.set_result(result)

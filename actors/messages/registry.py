@@ -11,14 +11,10 @@ REGISTRY = "registry"
 
 
 class SchemaSource(msgspec.Struct, frozen=True, kw_only=True):
-    """A schema's text. Each reference is the name that the text uses, and the place of an earlier source in the list.
-
-    ``name`` is that of the first reference to this source.
-    """
+    """A schema's text. Each reference is the name that the text uses, and the place of an earlier source."""
 
     type: str
     text: str
-    name: str = ""
     references: list[tuple[str, int]] = []
 
 

@@ -23,6 +23,7 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
+from ..lanes.calls import setter
 from ..lanes.lane import LaneError
 from ..rules.queue_settings import DEAD_LETTER_PREFIX, TAKES_DEAD_LETTERS
 from ..runtime.companion import CompanionShell
@@ -84,7 +85,7 @@ class DeadLetters:
 
     async def _stored(self) -> bool:
         stored: asyncio.Future[bool] = self._shell.loop.create_future()
-        self._writer.when_stored(lambda durable: None if stored.done() else stored.set_result(durable))
+        self._writer.when_stored(setter(stored))
         self._writer.flush()
         return await stored
 

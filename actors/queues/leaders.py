@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from logeion.wire.buffers import Buffer
 
 from ..lanes.alarm import Alarm
+from ..lanes.calls import setter
 from ..lanes.lane import Lane, LaneClosed, LaneError, OnMessage, OnReply, socket_path
 from ..messages import AnyMessage, FindLeader, LeaderFound, Message, Ping
 from ..runtime.companion import CompanionShell
@@ -74,7 +75,7 @@ class LeaderLane:
     async def request(self, message: Message, payload: Sequence[Buffer] = ()) -> AnyMessage:
         """See ``Lane.request``."""
         answered: asyncio.Future[AnyMessage | LaneError] = self._shell.loop.create_future()
-        self.call(message, lambda reply: None if answered.done() else answered.set_result(reply), payload)
+        self.call(message, setter(answered), payload)
         if isinstance(reply := await answered, LaneError):
             raise reply
         return reply

@@ -210,15 +210,15 @@ class Store:
         places: dict[Version, int] = {}
         size = 0
         # The way from the content to the source in work. Each step has the references that are done.
-        path: list[tuple[Version | None, str, Content, list[tuple[str, int]]]] = [(None, "", content, [])]
+        path: list[tuple[Version | None, Content, list[tuple[str, int]]]] = [(None, content, [])]
         entered: set[Version] = set()
         while path:
-            version, name, current, done = path[-1]
+            version, current, done = path[-1]
             if len(done) == len(current.references):
                 path.pop()
                 if version is not None:
                     places[version] = len(sources)
-                sources.append(SchemaSource(type=current.type, text=current.text, name=name, references=done))
+                sources.append(SchemaSource(type=current.type, text=current.text, references=done))
                 continue
             reference = current.references[len(done)]
             target = self.referred(reference)
@@ -234,7 +234,7 @@ class Store:
                     Code.TOO_LARGE,
                     f"a schema may refer to {SOURCES_MAX} schemas with {SOURCES_SIZE_MAX} characters in all",
                 )
-            path.append((target, reference.name, target.content, []))
+            path.append((target, target.content, []))
         return sources
 
 

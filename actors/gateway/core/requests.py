@@ -208,8 +208,3 @@ async def each_once(items: Sequence[Item], work: Callable[[Item], Awaitable[Resu
     results = await each(list(distinct.values()), work)
     found = {key: result async for key, result in paced(zip(distinct, results, strict=True))}
     return [found[key] async for key in paced(keys)]
-
-
-def setter(future: asyncio.Future[Result]) -> Callable[[Result], None]:
-    """A callback that gives the future its result, unless the waiting task was cancelled."""
-    return lambda result: None if future.done() else future.set_result(result)

@@ -9,6 +9,7 @@ from typing import TypeVar
 from logeion.wire import errors
 
 from ... import messages as m
+from ...lanes.calls import setter
 from ...lanes.lane import LaneClosed, LaneError
 from ...metadata.features import DEAD_LETTERS, SHARE_VERSION
 from ...rules.offsets_topic import partition_of
@@ -17,7 +18,7 @@ from ...runtime.leader_lanes import LeaderLanes
 from ..core.cluster_view import ClusterView
 from ..core.coordinator_topic import CoordinatorTopic
 from ..core.lane_errors import COORDINATOR, as_kafka, checked
-from ..core.requests import Deadline, setter
+from ..core.requests import Deadline
 from ..port.connection import Connection
 from .links import QueueLinks
 from .sessions import Session, Sessions

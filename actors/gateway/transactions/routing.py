@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, TypeVar
 from logeion.wire import errors
 
 from ... import messages as m
+from ...lanes.calls import setter
 from ...lanes.lane import LaneClosed, LaneError, OnReply
 from ...metadata.features import EPOCH_PER_TRANSACTION, TRANSACTION_VERSION
 from ...rules.offsets_topic import partition_of
@@ -21,7 +22,7 @@ from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
 from ...runtime.leader_lanes import LeaderLanes
 from ..core.coordinator_topic import CoordinatorTopic
 from ..core.lane_errors import COORDINATOR, as_kafka, checked
-from ..core.requests import Deadline, setter
+from ..core.requests import Deadline
 
 if TYPE_CHECKING:
     from ..core.cluster_view import ClusterView

@@ -11,7 +11,7 @@ from .types import Field, Type
 class Printer:
     """Prints one schema. A type in ``elsewhere`` is only named; ``normalize`` sorts properties and aliases."""
 
-    def __init__(self, elsewhere: Iterable[Type] = (), normalize: bool = False) -> None:
+    def __init__(self, elsewhere: Iterable[Type], normalize: bool) -> None:
         self._printed = {named.name for named in elsewhere}
         self._normalize = normalize
 

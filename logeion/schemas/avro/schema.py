@@ -37,10 +37,6 @@ class AvroSchema(Schema):
     def normalized(self) -> str:
         return self._printed(normalize=True)
 
-    def standalone(self) -> Any:
-        """The schema's JSON document with the types of its references written into it."""
-        return Printer().document(self.root)
-
     def record_name(self, indexes: Sequence[int] = (0,)) -> str | None:
         return self.root.name or None
 
