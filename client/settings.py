@@ -16,6 +16,7 @@ from typing import Any, ForwardRef, Literal, TypedDict, Union, get_args, get_ori
 
 from logeion.wire.errors import ConfigError
 
+from . import instance
 from .kafka_names import translated
 from .partitioner import Partitioner
 from .security import SecuritySettings, TokenProvider, security_of
@@ -244,7 +245,7 @@ def _read(name: str, text: str, declared: str) -> Any:
 
 def cluster_settings(settings: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
     """(bootstrap addresses, other arguments of ``Cluster``) from settings that are already ``checked``."""
-    bootstrap = settings.get("bootstrap_servers", "localhost:9092")
+    bootstrap = settings.get("bootstrap_servers", instance.bootstrap())
     if not isinstance(bootstrap, str):
         parts = list(bootstrap) if isinstance(bootstrap, Iterable) else [bootstrap]
         if isinstance(bootstrap, bytes) or not all(isinstance(part, str) for part in parts):

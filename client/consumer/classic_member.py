@@ -115,7 +115,7 @@ class ClassicMember(Member):
         return False
 
     async def _leave(self) -> None:
-        request = self._membership.leave()
+        request = self._membership.leave(for_good=self._leaves)
         if request is not None:
             # On the shared connection: on the member's own, it might wait behind a join that is not answered yet.
             node = self._coordinator

@@ -170,15 +170,17 @@ class ClassicMembership:
             group_instance_id=self.instance_id,
         )
 
-    def leave(self) -> apis.LeaveGroupRequest | None:
-        """The request to leave; None for a static member, which may come back, and for one that never joined."""
-        if self.instance_id is not None or not self.member_id:
+    def leave(self, *, for_good: bool = False) -> apis.LeaveGroupRequest | None:
+        """The request to leave; None for a member that never joined, and for a static one that may come back."""
+        if (self.instance_id is not None and not for_good) or not self.member_id:
             return None
         return apis.LeaveGroupRequest(
             group_id=self.group,
             member_id=self.member_id,
             members=[
-                apis.MemberIdentity(member_id=self.member_id, group_instance_id=None, reason="the consumer was closed")
+                apis.MemberIdentity(
+                    member_id=self.member_id, group_instance_id=self.instance_id, reason="the consumer was closed"
+                )
             ],
         )
 

@@ -53,7 +53,7 @@ class ConsumerMember(Member):
         self._membership.answered(cast(ConsumerGroupHeartbeatResponse, answer))
 
     async def _leave(self) -> None:
-        request = self._membership.leave()
+        request = self._membership.leave(for_good=self._leaves)
         if request is not None and self._coordinator is not None:
             await self._cluster.call(CONSUMER_GROUP_HEARTBEAT, request, node=self._coordinator)
 

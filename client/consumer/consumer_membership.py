@@ -75,7 +75,7 @@ class ConsumerMembership:
         """Notes that the last heartbeat may not have arrived: the next one reports the owned partitions again."""
         self._reported = None
 
-    def leave(self) -> apis.ConsumerGroupHeartbeatRequest | None:
+    def leave(self, *, for_good: bool = False) -> apis.ConsumerGroupHeartbeatRequest | None:
         """The heartbeat that leaves the group; None for a member that never joined."""
         if not self.stable:
             return None
@@ -83,7 +83,7 @@ class ConsumerMembership:
             group_id=self.group,
             member_id=self.member_id,
             instance_id=self.instance_id,
-            member_epoch=LEAVE if self.instance_id is None else LEAVE_STATIC,
+            member_epoch=LEAVE if self.instance_id is None or for_good else LEAVE_STATIC,
         )
 
     def answered(self, answer: apis.ConsumerGroupHeartbeatResponse) -> None:

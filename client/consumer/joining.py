@@ -8,6 +8,7 @@ from typing import Any
 
 from logeion.wire.errors import ConfigError
 
+from .. import instance
 from ..net.cluster import Cluster
 from .classic_member import ClassicMember
 from .classic_membership import ClassicMembership
@@ -30,14 +31,19 @@ def member_of(
 ) -> Member:
     """A member for the protocol in ``group_protocol``; ``taken`` are checked settings. Raises ConfigError."""
     protocol = taken.get("group_protocol", "classic")
+    instance_id, poll_ms = taken.get("group_instance_id"), taken.get("max_poll_interval_ms", 300_000)
+    seat, heartbeat_ms = None, 3000
+    if (running := instance.name()) is not None:
+        seat = instance.Seat(running, group, instance_id, poll_ms / 1000)
+        instance_id, heartbeat_ms = seat.instance_id, instance.HEARTBEAT_MS
     options: dict[str, Any] = {
-        "heartbeat_s": taken.get("heartbeat_interval_ms", 3000) / 1000,
+        "heartbeat_s": taken.get("heartbeat_interval_ms", heartbeat_ms) / 1000,
         "commit_s": taken.get("auto_commit_interval_ms", 5000) / 1000,
         "auto_commit": taken.get("enable_auto_commit", True),
         "reset": taken.get("auto_offset_reset", "latest"),
         "callbacks": callbacks,
+        "seat": seat,
     }
-    instance_id, poll_ms = taken.get("group_instance_id"), taken.get("max_poll_interval_ms", 300_000)
     if protocol == "consumer":
         for name in CLASSIC_ONLY:
             if name in taken:

@@ -30,6 +30,7 @@ from logeion.wire.fields import ZERO_UUID, Struct
 
 from .. import clock
 from ..errors import ClientError
+from ..instance import REPORT_S, Progress, Seat
 from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
 from ..net.retries import advise, backoff_s
@@ -66,8 +67,12 @@ class Member(abc.ABC):
         auto_commit: bool,
         reset: str,
         callbacks: tuple[Callback | None, Callback | None, Callback | None],
+        seat: Seat | None = None,
     ) -> None:
         self._cluster = cluster
+        self._seat = seat
+        self._reporting: asyncio.Task[None] | None = None
+        self._leaves = seat is not None and seat.leaves
         self._purpose = cluster.own_purpose("member")
         self._offsets = GroupOffsets(cluster)
         self._membership: ClassicMembership | ConsumerMembership = membership
@@ -99,6 +104,19 @@ class Member(abc.ABC):
         _members[id(self)] = self
         self._task = asyncio.create_task(self._live())
         self._task.add_done_callback(self._ended)
+        if self._seat is not None:
+            self._reporting = asyncio.create_task(self._report(self._seat.progress))
+
+    async def _report(self, progress: Progress) -> None:
+        """From the first join on, tells the runner of the job whenever the program's loop has asked for records."""
+        while not self._membership.stable:
+            await clock.sleep(REPORT_S / 5)
+        seen = None
+        while True:
+            if self.back.is_set() or self.last_back != seen:
+                seen = self.last_back
+                progress.alive()
+            await clock.sleep(REPORT_S)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (cause := task.exception()) is not None:
@@ -249,6 +267,15 @@ class Member(abc.ABC):
 
     async def close(self) -> None:
         """Commits the finished records and leaves the group."""
+        if self._reporting is not None:
+            self._reporting.cancel()
+        try:
+            await self._close()
+        finally:
+            if self._seat is not None:
+                self._seat.close()
+
+    async def _close(self) -> None:
         if self._task is None:
             return
         self._task.cancel()

@@ -14,6 +14,7 @@ from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartiti
 
 from .. import clock
 from ..errors import BufferFullError, ClosedError, TransactionStateError
+from ..instance import own_id
 from ..net.cluster import Cluster
 from ..partitioner import Partitioner
 from ..registry.registered import Registered, UnregisteredError
@@ -106,7 +107,7 @@ class Producer:
             )
         else:
             check_settings(transactional_id, transaction_timeout_ms, max_transaction_version, buffer["idempotent"])
-            self.transaction_state = TransactionState(transactional_id)
+            self.transaction_state = TransactionState(own_id(transactional_id))
             self._accumulator = batches = TransactionAccumulator(self.transaction_state, **buffer)
             requests = TransactionRequests(
                 cluster,
