@@ -11,7 +11,8 @@ import pytest
 from hypothesis import given, seed, settings
 
 from logeion.cli.kit.terminal import ACTING, harmless_json
-from logeion.cli.records.record_json import TIMESTAMP_MAX, Item, iso, read_line, write_line
+from logeion.cli.records.record_json import TIMESTAMP_MAX, Item, read_line
+from logeion.client.record_lines import iso, write_line
 from logeion.wire.records import Record
 
 CONTENT = st.none() | st.binary(max_size=20) | st.text(max_size=20).map(str.encode)

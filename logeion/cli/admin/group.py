@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 import click
 
-from logeion.cli.admin.targets import preview_option, target, target_options, time_of
+from logeion.cli.admin.targets import preview_option, target_options, time_of
 from logeion.cli.kit.common import (
     CliError,
     confirm,
@@ -215,29 +214,18 @@ def reset(
     when = time_of(to_time)
 
     async def work(cluster: Cluster, do_it: bool) -> list[tuple[str, int, int | None, int]]:
-        from logeion.cli.admin.lag import bounds, describe
+        from logeion.cli.admin.lag import describe
         from logeion.client.admin.groups import Groups
-        from logeion.client.consumer.consumer import EARLIEST, LATEST
-        from logeion.client.consumer.scan import shifted
+        from logeion.client.admin.places import Place, find_place
 
         groups = Groups(cluster)
         committed = await groups.offsets(name)
         wanted = await _wanted(cluster, committed, topics)
         if not committed and not topics:
             await describe(cluster, name)
-        starts = await bounds(cluster, wanted, EARLIEST, all_of_them=True)
-        ends = await bounds(cluster, wanted, LATEST, all_of_them=True)
-        found = await bounds(cluster, wanted, when, all_of_them=True) if when is not None else {}
-        if read_committed:
-            ends = await _stable_ends(cluster, ends)
-        if shift_by is not None:
-            now = {tp: min(max(committed.get(tp, 0), starts[tp]), ends[tp]) for tp in ends}
-            spans = {tp: (starts[tp], at) if shift_by < 0 else (at, ends[tp]) for tp, at in now.items()}
-            found = await shifted(cluster, spans, shift_by, committed=read_committed)
-        moved = []
-        for where in sorted(wanted & ends.keys()):
-            new = target(starts[where], ends[where], to_earliest, to_offset, found.get(where, -1))
-            moved.append((where, committed.get(where), new))
+        place = Place(to_earliest, to_offset, when, shift_by)
+        found = await find_place(cluster, wanted, place, committed, committed=read_committed)
+        moved = [(where, committed.get(where), placed.offset) for where, placed in found.items()]
         if do_it:
             info = await _state(groups, name)
             if info is not None and info.members:
@@ -261,18 +249,6 @@ def reset(
             run_client(bootstrap, timeout_s, lambda cluster: work(cluster, True))
             return
         note("nothing was changed; add --yes to move the positions")
-
-
-async def _stable_ends(cluster: Cluster, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-    from logeion.client.consumer.consumer import LATEST, Consumer
-    from logeion.client.positions import TopicPartition, by_topic
-
-    async with Consumer(cluster, isolation_level="read_committed") as reader:
-        return {
-            TopicPartition(topic, index): end
-            for topic, indexes in by_topic(partitions).items()
-            for index, end in (await reader.offsets(topic, indexes, LATEST)).items()
-        }
 
 
 async def _state(groups: object, name: str) -> GroupInfo | None:

@@ -3,29 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from logeion.cli.kit.common import count
 from logeion.cli.kit.names import no_group
 from logeion.cli.kit.terminal import note
 from logeion.client.admin.groups import GroupInfo, GroupMember, Groups
+from logeion.client.admin.places import bounds
 from logeion.client.admin.probe import records_ends
-from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
+from logeion.client.consumer.consumer import EARLIEST, LATEST
 from logeion.client.positions import TopicPartition
 from logeion.errors import (
     GroupAuthorizationFailedError,
     GroupIdNotFoundError,
-    LogeionError,
-    UnknownTopicOrPartitionError,
 )
 
 if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster
 
-# How long to wait for the leaders of one topic, in seconds. After that the positions are shown without its offsets.
-OFFSETS_S = 5.0
 # How many requests about groups are sent at a time.
 AT_ONCE = 50
 
@@ -129,35 +125,4 @@ async def together(ask: Callable[[str], Awaitable[T]], names: Sequence[str]) -> 
     found: list[T] = []
     for start in range(0, len(names), AT_ONCE):
         found += await asyncio.gather(*map(ask, names[start : start + AT_ONCE]))
-    return found
-
-
-async def bounds(
-    cluster: Cluster, partitions: Iterable[TopicPartition], timestamp: int, *, all_of_them: bool = False
-) -> dict[TopicPartition, int]:
-    """The offset in each partition of the first record that is not older than ``timestamp`` (or EARLIEST, LATEST).
-
-    Deleted partitions are left out. So are those without a leader, unless ``all_of_them`` is set: then this raises
-    KafkaError.
-    """
-    topics: dict[str, list[int]] = {}
-    for where in partitions:
-        topics.setdefault(where.topic, []).append(where.partition)
-    found: dict[TopicPartition, int] = {}
-
-    async def ask(topic: str, numbers: list[int]) -> None:
-        try:
-            info = await cluster.topic(topic, fresh=True)
-        except UnknownTopicOrPartitionError:
-            return
-        there = {partition.index for partition in info.partitions if all_of_them or partition.leader >= 0}
-        offsets = await Consumer(cluster).offsets(topic, there.intersection(numbers), timestamp)
-        found.update((TopicPartition(topic, number), offset) for number, offset in offsets.items())
-
-    async def ask_briefly(topic: str, numbers: list[int]) -> None:
-        with suppress(LogeionError, TimeoutError):
-            async with asyncio.timeout(min(OFFSETS_S, cluster.deadline_s / 2)):
-                await ask(topic, numbers)
-
-    await asyncio.gather(*((ask if all_of_them else ask_briefly)(*topic) for topic in topics.items()))
     return found

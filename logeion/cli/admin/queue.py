@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from logeion.cli.admin.settings import print_settings, settings_options, wanted_settings
-from logeion.cli.admin.targets import preview_option, target, target_options, time_of
+from logeion.cli.admin.targets import preview_option, target_options, time_of
 from logeion.cli.kit.common import (
     CliError,
     confirm,
@@ -162,10 +162,9 @@ def reset(
     when = time_of(to_time)
 
     async def plan(cluster: Cluster) -> dict[TopicPartition, tuple[int | None, int]]:
-        from logeion.cli.admin.lag import bounds
         from logeion.cli.kit.names import named
         from logeion.client.admin.admin import Admin
-        from logeion.client.consumer.consumer import EARLIEST, LATEST
+        from logeion.client.admin.places import Place, find_place
 
         admin = Admin(cluster)
         # With topics, a reset may also create the queue.
@@ -177,14 +176,10 @@ def reset(
             )
         backlog = await admin.queue_backlog(name) if exists else {}
         wanted = await named(cluster, topics) if topics else list(backlog)
-        starts, ends = [await bounds(cluster, wanted, time, all_of_them=True) for time in (EARLIEST, LATEST)]
-        found = await bounds(cluster, wanted, when, all_of_them=True) if when is not None else {}
+        found = await find_place(cluster, wanted, Place(to_earliest, to_offset, when))
         return {
-            where: (
-                backlog[where].start_offset if where in backlog else None,
-                target(starts[where], ends[where], to_earliest, to_offset, found.get(where, -1)),
-            )
-            for where in sorted(ends)
+            where: (backlog[where].start_offset if where in backlog else None, placed.offset)
+            for where, placed in found.items()
         }
 
     moves = run_client(bootstrap, timeout_s, plan)

@@ -1,4 +1,4 @@
-"""Where ``group reset`` and ``queue reset`` move to: their common options, and the offsets that these mean."""
+"""Where ``group reset`` and ``queue reset`` move to: their common options."""
 
 from __future__ import annotations
 
@@ -39,9 +39,3 @@ def time_of(text: str | None) -> int | None:
         raise click.UsageError(
             f"--to-time {text!r}: {cause}; write 2026-11-01T12:30, or milliseconds since 1970"
         ) from None
-
-
-def target(start: int, end: int, to_earliest: bool, to_offset: int | None, found: int) -> int:
-    """The new offset in a log from ``start`` to ``end``. ``found`` is the result of a search; -1 means the end."""
-    wanted = start if to_earliest else to_offset if to_offset is not None else end if found < 0 else found
-    return min(max(wanted, start), end)

@@ -18,10 +18,10 @@ from logeion.cli.kit.terminal import note, on_terminal, writing
 if TYPE_CHECKING:
     from logeion.cli.records.decoding import Decoding
     from logeion.cli.records.record_format import Printer
-    from logeion.cli.records.record_json import Decoded
     from logeion.client.consumer.consumer import Consumer
     from logeion.client.net.cluster import Cluster
     from logeion.client.positions import Start, TopicPartition
+    from logeion.client.record_lines import Decoded
     from logeion.wire.records import Record
 
 LOOK_AGAIN_S = 0.5

@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from logeion.cli.kit.common import CliError, as_cli_error
 from logeion.cli.kit.registry import registry_of
 from logeion.cli.kit.terminal import note, on_terminal
-from logeion.cli.records.record_json import Decoded
 from logeion.client.codecs import parsed
 from logeion.client.errors import RegistryError, RegistryUnavailableError
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
+from logeion.client.record_lines import Decoded
 from logeion.client.registry.access import NoRegistryError
 from logeion.client.registry.api import Registry
 from logeion.client.registry.errands import keep

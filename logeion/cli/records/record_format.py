@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 from logeion.cli.kit.terminal import harmless, harmless_json
 from logeion.cli.records.lines import separator
-from logeion.cli.records.record_json import Decoded, iso, write_line
 from logeion.client.positions import TopicPartition
+from logeion.client.record_lines import Decoded, iso, write_line
 from logeion.wire.records import Record
 
 Printer = Callable[[TopicPartition, Record | Decoded], bytes]

@@ -1,0 +1,112 @@
+"""Finds the offsets that a person means: the start or the end of a log, an offset, a time, or a shift."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
+from typing import NamedTuple
+
+from logeion.wire.errors import LogeionError, UnknownTopicOrPartitionError
+
+from ..consumer.consumer import EARLIEST, LATEST, Consumer
+from ..consumer.scan import shifted
+from ..net.cluster import Cluster
+from ..positions import TopicPartition, by_topic
+
+# How long to wait for the leaders of one topic, in seconds. After that the topic's offsets are left out.
+OFFSETS_S = 5.0
+
+
+class Place(NamedTuple):
+    """A place in a log. At most one field is given; without any, the place is the log's end.
+
+    ``shift`` counts records from a present position, backwards if it is negative.
+    """
+
+    earliest: bool = False
+    offset: int | None = None
+    time_ms: int | None = None
+    shift: int | None = None
+
+
+class Placed(NamedTuple):
+    """The ``offset`` of a place in a log that reaches from ``start`` to ``end``."""
+
+    start: int
+    offset: int
+    end: int
+
+
+async def find_place(
+    cluster: Cluster,
+    partitions: Collection[TopicPartition],
+    place: Place,
+    positions: Mapping[TopicPartition, int] | None = None,
+    *,
+    committed: bool = False,
+) -> dict[TopicPartition, Placed]:
+    """The place in each partition that still exists, in order. A place outside a log becomes its start or its end.
+
+    A shift begins at ``positions``. With ``committed``, aborted records do not count, and a log ends before its open
+    transactions. Raises KafkaError.
+    """
+    starts = await bounds(cluster, partitions, EARLIEST, all_of_them=True)
+    ends = await bounds(cluster, starts, LATEST, all_of_them=True)
+    if committed:
+        ends = await _stable_ends(cluster, ends)
+
+    def within(where: TopicPartition, offset: int) -> int:
+        return min(max(offset, starts[where]), ends[where])
+
+    found = starts if place.earliest else {} if place.offset is None else dict.fromkeys(ends, place.offset)
+    if place.time_ms is not None:
+        found = await bounds(cluster, ends, place.time_ms, all_of_them=True)
+    if place.shift is not None:
+        now = {where: within(where, (positions or {}).get(where, 0)) for where in ends}
+        spans = {where: (starts[where], at) if place.shift < 0 else (at, ends[where]) for where, at in now.items()}
+        found = await shifted(cluster, spans, place.shift, committed=committed)
+    return {
+        where: Placed(starts[where], end if found.get(where, -1) < 0 else within(where, found[where]), end)
+        for where, end in sorted(ends.items())
+    }
+
+
+async def _stable_ends(cluster: Cluster, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+    async with Consumer(cluster, isolation_level="read_committed") as reader:
+        return {
+            TopicPartition(topic, index): end
+            for topic, indexes in by_topic(partitions).items()
+            for index, end in (await reader.offsets(topic, indexes, LATEST)).items()
+        }
+
+
+async def bounds(
+    cluster: Cluster, partitions: Iterable[TopicPartition], timestamp: int, *, all_of_them: bool = False
+) -> dict[TopicPartition, int]:
+    """The offset in each partition of the first record that is not older than ``timestamp`` (or EARLIEST, LATEST).
+
+    Deleted partitions are left out. So are those without a leader, unless ``all_of_them`` is set: then this raises
+    KafkaError.
+    """
+    topics: dict[str, list[int]] = {}
+    for where in partitions:
+        topics.setdefault(where.topic, []).append(where.partition)
+    found: dict[TopicPartition, int] = {}
+
+    async def ask(topic: str, numbers: list[int]) -> None:
+        try:
+            info = await cluster.topic(topic, fresh=True)
+        except UnknownTopicOrPartitionError:
+            return
+        there = {partition.index for partition in info.partitions if all_of_them or partition.leader >= 0}
+        offsets = await Consumer(cluster).offsets(topic, there.intersection(numbers), timestamp)
+        found.update((TopicPartition(topic, number), offset) for number, offset in offsets.items())
+
+    async def ask_briefly(topic: str, numbers: list[int]) -> None:
+        with suppress(LogeionError, TimeoutError):
+            async with asyncio.timeout(min(OFFSETS_S, cluster.deadline_s / 2)):
+                await ask(topic, numbers)
+
+    await asyncio.gather(*((ask if all_of_them else ask_briefly)(*topic) for topic in topics.items()))
+    return found

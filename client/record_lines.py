@@ -1,0 +1,100 @@
+"""Writes a record as a line of JSON, without loss. ``logeion produce --input json`` reads such lines. Pure.
+
+    {"topic": "t", "partition": 0, "offset": 5, "timestamp": 1700000000000, "time": "2023-11-14T22:13:20.000+00:00",
+     "key": "k", "value": "text", "headers": [["name", "value"], ["name", null]]}
+
+Bytes that are not valid UTF-8 are shown as ``\\xNN``. The line then also has ``key_base64``, ``value_base64`` or
+``headers_base64`` with the exact bytes. A key or value that was decoded by its schema is shown as JSON, with
+``key_schema_id`` or ``value_schema_id`` and the exact bytes.
+"""
+
+from __future__ import annotations
+
+import json
+from base64 import b64encode
+from datetime import UTC, datetime, timedelta
+from typing import Any, NamedTuple
+
+from logeion.wire.records import Record
+
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+NO_TIMESTAMP = -1
+
+
+class Decoded(NamedTuple):
+    """A record with its decoded parts: by "key" and "value", the id or GUID of the schema and a JSON text."""
+
+    record: Record
+    parts: dict[str, tuple[int | str, str]]
+
+    def as_text(self) -> Record:
+        """The record with the JSON texts in place of the bytes."""
+        raw, texts = (
+            self.record,
+            {part: text.encode(errors="backslashreplace") for part, (_, text) in self.parts.items()},
+        )
+        return Record(raw.offset, raw.timestamp, texts.get("key", raw.key), texts.get("value", raw.value), raw.headers)
+
+
+_encode = json.JSONEncoder(ensure_ascii=False).encode
+
+
+def write_line(topic: str, partition: int, record: Record | Decoded) -> str:
+    """The record as JSON, without a line end."""
+    record, decoded = record if isinstance(record, Decoded) else (record, {})
+    shown: dict[str, Any] = {
+        "topic": topic,
+        "partition": partition,
+        "offset": record.offset,
+        "timestamp": record.timestamp,
+        "time": iso(record.timestamp),
+        "key": None,
+        "value": None,
+        "headers": [],
+    }
+    exact: dict[str, Any] = {}
+    for name, content in (("key", record.key), ("value", record.value)):
+        if content is not None and name in decoded:
+            exact[name + "_schema_id"], text = decoded[name]
+            shown[name], exact[name + "_base64"] = json.loads(text), _base64(content)
+        elif content is not None:
+            try:
+                shown[name] = content.decode()
+            except UnicodeDecodeError:
+                shown[name] = as_text(content)
+                exact[name + "_base64"] = _base64(content)
+    if record.headers:
+        headers = [(name.encode("utf-8", "surrogateescape"), content) for name, content in record.headers]
+        shown["headers"] = [[as_text(name), as_text(content)] for name, content in headers]
+        if not all(_is_text(name) and (content is None or _is_text(content)) for name, content in headers):
+            exact["headers_base64"] = [
+                [_base64(name), None if content is None else _base64(content)] for name, content in headers
+            ]
+    return _encode(shown | exact if exact else shown)
+
+
+def iso(timestamp_ms: int) -> str | None:
+    """The time in ISO form; None without a timestamp, or for one outside of the calendar."""
+    if timestamp_ms == NO_TIMESTAMP:
+        return None
+    try:
+        return (EPOCH + timedelta(milliseconds=timestamp_ms)).isoformat(timespec="milliseconds")
+    except OverflowError:
+        return None
+
+
+def as_text(content: bytes | None) -> str | None:
+    """The text of these bytes in UTF-8. Invalid bytes are shown as \\xNN."""
+    return None if content is None else content.decode(errors="backslashreplace")
+
+
+def _is_text(content: bytes) -> bool:
+    try:
+        content.decode()
+    except UnicodeDecodeError:
+        return False
+    return True
+
+
+def _base64(content: bytes) -> str:
+    return b64encode(content).decode("ascii")
