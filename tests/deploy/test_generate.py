@@ -6,8 +6,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from cryptography import x509
 
 from logeion.actors.settings.config import advertised, load
+from logeion.cli.kit import profiles
 from tests.harness.in_process import run
 
 
@@ -40,6 +42,68 @@ def test_every_node_gets_the_registry_on_request(words: str, url: str, tmp_path:
     assert words != "compose" or '"127.0.0.1:8082:8081"' in (tmp_path / "compose.yaml").read_text()
 
 
+@pytest.mark.parametrize("words", ["systemd a b ::1", "compose"])
+def test_a_secured_folder_keeps_its_secrets_closed_and_lists_no_foreign_key(words: str, tmp_path: Path) -> None:
+    said = run("generate", *words.split(), "--secure", "--out", tmp_path)
+    admin = profiles.load(str(tmp_path / "admin.properties"))
+    assert admin.security().protocol == "SASL_SSL" and admin.bootstrap.count(":909") == 3
+    secrets = [admin.admin_token, (tmp_path / "cluster.secret").read_text().strip(), "PRIVATE KEY"]
+    secrets += [line.partition("=")[2] for line in (tmp_path / "users").read_text().splitlines()]
+    open_to_others = [path for path in tmp_path.rglob("*") if path.is_file() and path.stat().st_mode & 0o077]
+    for text in (said, *(path.read_text() for path in open_to_others)):
+        assert not [secret for secret in secrets if secret in text]
+    for node in (1, 2, 3):
+        config = load(tmp_path / f"node-{node}.toml").config
+        assert {listener.protocol for listener in config.listeners.all()} == {"SASL_SSL"}
+        assert config.acls.enabled and config.cluster.tls_only and config.http.private and config.http.cert_file
+        keys = {name for name in (tmp_path / f"node-{node}.files").read_text().split() if name.endswith(".key")}
+        assert keys == {f"certs/node-{node}.key", f"certs/cluster-{node}.key"}
+
+
+@pytest.mark.parametrize(
+    ("kind", "last", "new"),
+    [("systemd --secure", "10.0.0.1", "d.example"), ("ansible", "c", "::2"), ("compose --secure", "::1", "10.0.0.4")],
+)
+def test_one_more_host_gets_the_files_that_it_would_have_had(kind: str, last: str, new: str, tmp_path: Path) -> None:
+    grown, whole = tmp_path / "grown", tmp_path / "whole"
+    run("generate", *kind.split(), "a", "b", last, "--out", grown, "--registry-port", 8081)
+    run("generate", *kind.split(), "a", "b", last, new, "--out", whole, "--registry-port", 8081)
+    for path in (grown / "node-3.toml", whole / "node-4.toml"):
+        path.write_text(path.read_text() + '[log]\nformat = "json"\n')
+    (grown / "push.sh").unlink(missing_ok=True)
+    assert "--onto 4" in run("generate", kind.split()[0], "--add", new, "--out", grown)
+    assert {path.name for path in grown.rglob("*")} == {path.name for path in whole.rglob("*")}
+    for name in {"node-4.toml", "node-4.files", "inventory.ini", "compose.yaml"} & {p.name for p in whole.iterdir()}:
+        assert (grown / name).read_text() == (whole / name).read_text()
+    for own, authority in (("node-4", "ca"), ("cluster-4", "cluster-ca")) if "--secure" in kind else ():
+        pair = [x509.load_pem_x509_certificate((grown / f"certs/{name}.pem").read_bytes()) for name in (own, authority)]
+        pair[0].verify_directly_issued_by(pair[1])
+    assert "is the host of node 4" in run("generate", *kind.split(), "--add", new, "--out", grown, code=1)
+
+
+@pytest.mark.parametrize(
+    ("first", "change", "second", "code", "said"),
+    [
+        ("systemd a b c", ":", "systemd --add d e", 2, "one host"),
+        ("systemd a b c", ":", "ansible --add d", 3, "has no inventory.ini"),
+        ("systemd a b c", ":", "systemd --secure --add d", 1, "not written with --secure"),
+        ("systemd a b c", "echo '[nod]' >> node-1.toml", "systemd --add d", 1, "unknown section"),
+        ("systemd a b c", "tr '\"' \"'\" < node-3.toml > x; mv x node-3.toml", "systemd --add d", 1, "generated form"),
+        ("systemd --secure a b c", "rm certs/ca.*", "systemd --add d", 1, "ca.key is missing"),
+        ("ansible a b c", ": > inventory.ini", "ansible --add d", 1, "has no place"),
+        ("compose", ":", "compose --add d", 1, "on one machine"),
+    ],
+)
+def test_a_host_that_cannot_be_added_changes_nothing(
+    first: str, change: str, second: str, code: int, said: str, tmp_path: Path
+) -> None:
+    run("generate", *first.split(), "--out", tmp_path)
+    subprocess.run(["sh", "-ec", change], cwd=tmp_path, check=True)
+    before = set(tmp_path.rglob("*"))
+    assert said in run("generate", *second.split(), "--out", tmp_path, code=code)
+    assert set(tmp_path.rglob("*")) == before
+
+
 @pytest.mark.parametrize("hosts", ["a b", "a b a", "a b c:9092", "a b 0.0.0.0", 'a b c"'])
 def test_bad_hosts_are_refused(hosts: str, tmp_path: Path) -> None:
     run("generate", "systemd", *hosts.split(), "--out", tmp_path, code=2)
@@ -61,4 +125,9 @@ def test_the_installer_chooses_the_extra_schemas_only_for_a_registry(registry: b
 def test_the_installer_says_how_it_is_used(tmp_path: Path) -> None:
     run("generate", "systemd", "a", "b", "c", "--out", tmp_path)
     subprocess.run(["sh", "-n", tmp_path / "install.sh"], check=True)
-    assert b"usage" in subprocess.run([tmp_path / "install.sh"], capture_output=True).stderr
+    for script in ("install.sh", "push.sh"):
+        assert b"usage" in subprocess.run([tmp_path / script], capture_output=True).stderr
+    assert (
+        b"exactly one wheel"
+        in subprocess.run([tmp_path / "push.sh", "1", "root@127.0.0.1"], capture_output=True).stderr
+    )

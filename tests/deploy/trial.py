@@ -25,9 +25,10 @@ from tests.harness.polling import until
 from tests.harness.tools import ROOT, require_root, require_tool
 
 pytestmark = pytest.mark.timeout(3600)
-ADDRESSES = ("127.0.0.11", "127.0.0.12", "127.0.0.13")
+# The manual's addresses. They exist only in the private network.
+ADDRESSES = ("10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4")
 CLEAN = ("env", "-i", "HOME=/root", "LANG=C.UTF-8", "PATH=/usr/local/bin:/usr/bin:/usr/sbin")
-LOGEION = f"LOGEION_BOOTSTRAP={ADDRESSES[0]}:9092 /opt/logeion/current/bin/logeion"
+LOGEION = "LOGEION_PROFILE=/etc/logeion/client.properties logeion"
 
 
 def call(*command: object, code: int = 0, **more: Any) -> str:
@@ -40,7 +41,7 @@ class Host:
     """A systemd in the network of the process ``network``."""
 
     def __init__(self, root: Path, shared: Path, network: int) -> None:
-        self.root, self._shared, self._network = root, shared, network
+        self.root, self._shared, self.network = root, shared, network
         root.mkdir()
         own = Path("/proc/self/cgroup").read_text().partition("0::/")[2].strip()
         mounted = call("findmnt", "-nft", "cgroup2", "-o", "TARGET").strip()
@@ -49,7 +50,7 @@ class Host:
     def boot(self) -> None:
         self._cgroup.mkdir()
         enter = ["sh", "-ec", 'echo $$ > "$0/cgroup.procs"; exec "$@"', self._cgroup]
-        private = f"nsenter -t {self._network} -n unshare --mount --pid --uts --ipc --cgroup --kill-child sh".split()
+        private = f"nsenter -t {self.network} -n unshare --mount --pid --uts --ipc --cgroup --kill-child sh".split()
         self._outer = subprocess.Popen([*enter, *private, Path(__file__).with_name("boot.sh"), self.root, self._shared])
         [first] = until(psutil.Process(self._outer.pid).children, 30)
         # Before that, the process still has this machine's root folder.
@@ -91,7 +92,8 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def hosts(request: pytest.FixtureRequest, tmp_path: Path, shared: Path) -> Iterator[list[Host]]:
     require_root()
     require_tool("systemctl", "apt-get install systemd python3-venv")
-    holder = ["unshare", "--net", "sh", "-ec", "ip link set lo up; echo; exec cat"]
+    addresses = "".join(f"ip address add {address} dev lo; " for address in ADDRESSES)
+    holder = ["unshare", "--net", "sh", "-ec", f"ip link set lo up; {addresses}echo; exec cat"]
     with contextlib.ExitStack() as stack:
         network = stack.enter_context(subprocess.Popen(holder, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
         assert network.stdout.readline()
@@ -102,11 +104,56 @@ def hosts(request: pytest.FixtureRequest, tmp_path: Path, shared: Path) -> Itera
         yield made
 
 
+def write_ssh(folder: Path, hosts: list[Host]) -> None:
+    """A program ``ssh`` that reaches the hosts by nsenter."""
+    cases = "".join(f'*[@\\ ]"{host.root.name} "*) exec {" ".join(host.shell)} "$last";;\n' for host in hosts)
+    (folder / "ssh").write_text(f'#!/bin/sh\nfor last; do :; done\ncase "$*" in\n{cases}esac\nexit 255\n')
+    (folder / "ssh").chmod(0o755)
+
+
+def check_secrets(host: Host, node: int) -> None:
+    """The host has only its own keys, and other users can read no secret."""
+    keys = host.sh("find /etc /tmp /root /var/cache -name '*.key' -printf '%f\\n' || true").split()
+    assert {key for key in keys if key.endswith(".key")} == {f"node-{node}.key", f"cluster-{node}.key"}
+    open_to_all = host.sh("find /etc/logeion* /var/cache -type f -perm /007 -printf '%f\\n' 2> /dev/null || true")
+    assert set(open_to_all.split()) == {"node.toml", "ca.pem", "cluster-ca.pem"}
+
+
+def test_the_manual_secures_three_hosts_and_a_fourth_joins(hosts: list[Host], shared: Path, tmp_path: Path) -> None:
+    """All commands of setup.md run as they stand, in one shell. Only the clone's path is filled in."""
+    own = tmp_path / "operator"
+    clone = shutil.copytree(shared / "clone", own / "clone", symlinks=True)
+    write_ssh(own, hosts)
+    settings = [f"HOME={own}", f"PATH={own}:/usr/bin", "PIP_NO_INDEX=1", f"PIP_FIND_LINKS={shared}/wheels"]
+
+    def typed(script: str) -> str:
+        return call("nsenter", "-t", hosts[0].network, "-n", *CLEAN, *settings, "sh", "-ec", script, cwd=own)
+
+    blocks = re.findall(r"^```sh\n(.*?)^```", (ROOT / "docs/operate/setup.md").read_text(), re.S | re.M)
+    said = typed("".join(blocks).replace("PATH_OF_THE_CLONE", str(clone)))
+    for words in ("healthy: 3 nodes", "first order", "exit code 6", "lacks the right DELETE", "node 4 has its share"):
+        assert words in said, said
+    settings[1] += f":{own}/venv/bin"
+    nodes = json.loads(typed("logeion cluster nodes -o json"))
+    assert [(node["state"], node["replicas"] > 0) for node in nodes] == [("running", True)] * 4
+    fetch = "import sys, urllib.request as u; print(u.urlopen(sys.argv[1]).read())"
+    console = f"SSL_CERT_FILE=deploy/certs/ca.pem python3 -c '{fetch}' https://{ADDRESSES[3]}:9644"
+    assert "<html" in typed(console) and "Error 401" in typed(f"! {console}/api/topics")
+    for node, host in enumerate(hosts, 1):
+        check_secrets(host, node)
+
+    # A renewed certificate, by the commands of security.md and upgrading.md.
+    before = hosts[1].unit("MainPID")
+    assert "is unchanged" in typed(f"deploy/push.sh 2 root@{ADDRESSES[1]}")
+    typed(f"logeion generate certs --out deploy/certs --renew --node 2={ADDRESSES[1]}")
+    typed("logeion cluster restart 2 --yes --run 'deploy/push.sh {node} root@{host}'")
+    assert hosts[1].sh("cat /etc/logeion/certs/node-2.pem") == (own / "deploy/certs/node-2.pem").read_text().strip()
+    assert hosts[1].unit("MainPID") != before and "first order" in typed("logeion consume orders --profile shop")
+
+
 def play(out: Path, hosts: list[Host]) -> list[int]:
-    """Runs the playbook, with nsenter in the place of ssh. Returns the changes on each host."""
-    cases = "".join(f'*" {host.root.name} "*) exec {" ".join(host.shell)} "$last";;\n' for host in hosts)
-    (out / "ssh").write_text(f'#!/bin/sh\nfor last; do :; done\ncase "$*" in\n{cases}esac\nexit 255\n')
-    (out / "ssh").chmod(0o755)
+    """Runs the playbook. Returns the changes on each host."""
+    write_ssh(out, hosts)
     settings = {"SSH_EXECUTABLE": out / "ssh", "SSH_TRANSFER_METHOD": "piped", "PIPELINING": 1, "HOME": out / "home"}
     environment = os.environ | {f"ANSIBLE_{key}": str(value) for key, value in settings.items()} | {"LC_ALL": "C.UTF-8"}
     tool = require_tool("ansible-playbook", "pip install ansible-core")
@@ -114,14 +161,11 @@ def play(out: Path, hosts: list[Host]) -> list[int]:
     return [int(number) for number in re.findall(r"changed=(\d+)", said)]
 
 
-def test_ansible_installs_three_hosts_and_systemd_keeps_them_running(hosts: list[Host], shared: Path) -> None:
-    out, (first, second, third) = shared / "ansible", hosts
+def test_ansible_secures_three_hosts_adds_one_and_systemd_keeps_them_running(hosts: list[Host], shared: Path) -> None:
+    out, (first, second, third, fourth) = shared / "ansible", hosts
     health = f"{LOGEION} cluster health --wait 120"
-    run("generate", "ansible", *ADDRESSES, "--out", out)
+    run("generate", "ansible", "--secure", *ADDRESSES[:3], "--out", out)
     shutil.copy(next(shared.glob("wheels/logeion-*")), out)
-    for node in (1, 2, 3):
-        with (out / f"node-{node}.toml").open("a") as file:
-            file.write("[http]\nport = 0\n")  # the hosts share 127.0.0.1
     assert play(out, hosts) == [2, 2, 2]
     assert first.sh("systemd-analyze verify /etc/systemd/system/logeion.service") == ""
     first.sh(f"{health}; echo kept | {LOGEION} produce orders")
@@ -129,14 +173,16 @@ def test_ansible_installs_three_hosts_and_systemd_keeps_them_running(hosts: list
     before = [host.unit("MainPID") for host in hosts]
     with (out / "node-2.toml").open("a") as file:
         file.write('[log]\nformat = "json"\n')
-    assert play(out, hosts) == [0, 2, 0]
-    assert [host.unit("MainPID") == pid for host, pid in zip(hosts, before, strict=True)] == [True, False, True]
+    run("generate", "ansible", "--add", ADDRESSES[3], "--out", out)
+    assert play(out, hosts) == [0, 2, 0, 2]
+    assert [host.unit("MainPID") == pid for host, pid in zip(hosts, before, strict=True)] == [True, False, True, False]
+    check_secrets(fourth, 4)
 
     second.sh("systemctl kill --kill-whom=main -s KILL logeion")
     until(lambda: second.unit("NRestarts") == "1", 60)
     third.close()
     third.boot()
-    assert "3 nodes" in first.sh(health)
+    assert "4 nodes" in first.sh(health)
     third.sh("systemctl stop logeion; test -e /var/lib/logeion/clean-shutdown")
     assert third.unit("Result") == "success"
     assert "another node" in third.sh("/shared/ansible/install.sh 1 /shared/clone", code=1)
@@ -148,7 +194,7 @@ def test_ansible_installs_three_hosts_and_systemd_keeps_them_running(hosts: list
 def test_the_installer_leaves_no_node_dead_and_calls_no_dead_node_started(hosts: list[Host], shared: Path) -> None:
     out, [host] = shared / "one", hosts
     install = "/shared/one/install.sh 1 /shared/wheels/logeion-*"
-    run("generate", "systemd", *ADDRESSES, "--out", out)
+    run("generate", "systemd", *ADDRESSES[:3], "--out", out)
     settings = out / "node-1.toml"
     good = re.sub(r', "2@.*"', "", settings.read_text())
     # The unit hides /home from the node, but not from the check.
@@ -170,24 +216,62 @@ def test_the_installer_leaves_no_node_dead_and_calls_no_dead_node_started(hosts:
     assert "has ended after its start" in host.sh(f"systemctl stop logeion; {install}", code=1)
 
 
-def services(out: Path, *addresses: str) -> dict[str, Any]:
+def services(out: Path, *words: str) -> dict[str, Any]:
     tool = require_tool("docker-compose", "install Docker Compose 2 or newer")
-    run("generate", "compose", *addresses, "--out", out)
+    run("generate", "compose", *words, "--out", out)
     return json.loads(call(tool, "--profile", "*", "config", "--format", "json", cwd=out))["services"]
 
 
-def test_the_commands_of_the_image_and_of_compose_work_without_an_engine(hosts: list[Host], shared: Path) -> None:
-    assert [service["network_mode"] for service in services(shared / "three", *ADDRESSES).values()] == ["host"] * 3
-    local = services(shared / "local")
-    assert [item["ports"][0]["published"] for item in local.values()] == ["9092", "9093", "9094"]
+def build_image(hosts: list[Host]) -> None:
+    """Runs the RUN lines of the Dockerfile on the hosts."""
     build, finish = re.findall(r"^RUN (.*)", (ROOT / "Dockerfile").read_text().replace("\\\n", ""), re.M)
     hosts[0].sh(f"cp -a /shared/clone /src; {build}")
-    # A node with a name may not bind loopback. These addresses exist only in the private network.
-    private = [f"192.0.2.{node}" for node in (1, 2, 3)]
-    for host, address, (name, service) in zip(hosts, private, local.items(), strict=True):
+    for host in hosts:
         if host is not hosts[0]:
             call("cp", "-al", hosts[0].root / "opt/logeion", host.root / "opt")
-        host.sh(f"{finish}; mkdir /etc/logeion; ip address add {address} dev lo")
+        host.sh(f"{finish}; mkdir /etc/logeion")
+
+
+def start_secured(host: Host, service: dict[str, Any]) -> None:
+    """Does what an engine would: the service gets its files with their host's owner, and only its capabilities."""
+    for volume in service["volumes"]:
+        if volume["type"] == "bind":
+            target = host.root / volume["target"].lstrip("/")
+            target.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(volume["source"], target)
+            os.chown(target, 1000, 1000)
+    assert (service["user"], service["cap_drop"]) == ("0:0", ["ALL"])
+    kept = ",".join(f"+{name.lower()}" for name in service["cap_add"])
+    command = shlex.join([*service["entrypoint"], *service["command"]]).replace("$$", "$")
+    host.sh(f"setpriv --bounding-set -all,{kept} {command} > /var/log/node 2>&1 &")
+
+
+def test_the_secured_services_of_compose_work_without_an_engine(hosts: list[Host], shared: Path) -> None:
+    out, first = shared / "secured", hosts[0]
+    logeion = "LOGEION_PROFILE=/root/admin.properties logeion"
+    build_image(hosts)
+    for host, service in zip(hosts[:3], services(out, "--secure", *ADDRESSES[:3]).values(), strict=True):
+        start_secured(host, service)
+    first.sh(f"sed 's|{out}|/shared/secured|' /shared/secured/admin.properties > /root/admin.properties")
+    assert "3 nodes" in first.sh(f"{logeion} cluster health --wait 120; echo kept | {logeion} produce orders")
+    start_secured(hosts[3], services(out, "--add", ADDRESSES[3])["node-4"])
+    until(lambda: "4 nodes" in first.sh(f"{logeion} cluster health --wait 120"), 120)
+    assert "kept" in first.sh(f"{logeion} consume orders -b {ADDRESSES[3]}:9093")
+    probe = json.loads(re.findall(r"^ +CMD (.*)", (ROOT / "Dockerfile").read_text(), re.M)[0])
+    first.sh(shlex.join(probe))
+    assert set(first.sh("ps -e -o uid=,args= | grep 'logeion[[]' | cut -c 1-5").split()) == {"9092"}
+    local = services(shared / "local-secured", "--secure")
+    assert [item["ports"][0]["published"] for item in local.values()] == ["9093", "9094", "9095"]
+
+
+@pytest.mark.parametrize("hosts", [ADDRESSES[:3]], indirect=True)
+def test_the_commands_of_the_image_and_of_compose_work_without_an_engine(hosts: list[Host], shared: Path) -> None:
+    assert [item["network_mode"] for item in services(shared / "three", *ADDRESSES[:3]).values()] == ["host"] * 3
+    local = services(shared / "local")
+    assert [item["ports"][0]["published"] for item in local.values()] == ["9092", "9093", "9094"]
+    build_image(hosts)
+    private = ADDRESSES[:3]
+    for host, address, (name, service) in zip(hosts, private, local.items(), strict=True):
         # Containers would have a network each, and Compose would resolve their names.
         settings = (shared / "local" / f"{name}.toml").read_text().replace("0.0.0.0", address)
         (host.root / "etc/logeion/node.toml").write_text(f"{settings}[http]\nport = 0\n")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -57,16 +58,7 @@ def certs(out: Path, nodes: tuple[str, ...], clients: tuple[str, ...], days: int
         nodes, clients = (",".join(LOOPBACK),), ("admin",)
     wanted = [certificate for number, text in enumerate(nodes, 1) for certificate in _of_node(number, text)]
     wanted += map(_of_client, clients)
-    try:
-        _check_new(out, [certificate.name for certificate in wanted], renew)
-        authorities = {name: Authority(out, name) for name in sorted({certificate.authority for certificate in wanted})}
-        for certificate in wanted:
-            authorities[certificate.authority].issue(
-                certificate.name, hosts=certificate.hosts, subject=certificate.subject, days=days
-            )
-    except (OSError, ConfigError) as error:
-        raise CliError(str(error), "restore the file, or name another directory with --out") from error
-    rows = [(name, "an authority; keep its key off the nodes") for name in authorities]
+    rows = [(name, "an authority; keep its key off the nodes") for name in issue(out, wanted, days, renew)]
     rows += [(certificate.name, certificate.purpose) for certificate in wanted]
     print_table(["files", "for"], [(f"{out / name}.pem, .key", purpose) for name, purpose in rows])
     if nodes:
@@ -80,6 +72,20 @@ def certs(out: Path, nodes: tuple[str, ...], clients: tuple[str, ...], days: int
         )
 
 
+def issue(out: Path, wanted: Sequence[Wanted], days: int = DAYS, renew: bool = False) -> list[str]:
+    """Makes the certificates, and returns the names of their authorities. Raises CliError."""
+    try:
+        _check_new(out, [certificate.name for certificate in wanted], renew)
+        authorities = {name: Authority(out, name) for name in sorted({certificate.authority for certificate in wanted})}
+        for certificate in wanted:
+            authorities[certificate.authority].issue(
+                certificate.name, hosts=certificate.hosts, subject=certificate.subject, days=days
+            )
+    except (OSError, ConfigError) as error:
+        raise CliError(str(error), "restore the file, or name another directory with --out") from error
+    return list(authorities)
+
+
 def _of_node(number: int, text: str) -> list[Wanted]:
     if numbered := re.fullmatch(r"([0-9]{1,10})=(.*)", text):
         number, text = int(numbered[1]), numbered[2]
@@ -87,6 +93,12 @@ def _of_node(number: int, text: str) -> list[Wanted]:
     for host in hosts:
         if not is_host(host.removeprefix("*.")):
             raise click.BadParameter(f"{host!r} is no host name or address without a port", param_hint="--node")
+    return of_node(number, hosts)
+
+
+def of_node(number: int, names: Sequence[str]) -> list[Wanted]:
+    """The two certificates of a node with these names and addresses."""
+    hosts = tuple(names)
     return [
         Wanted(f"node-{number}", "ca", f"listeners and admin HTTP at {', '.join(hosts)}", hosts),
         Wanted(f"cluster-{number}", "cluster-ca", f"the cluster port of node {number}", hosts),

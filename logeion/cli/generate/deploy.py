@@ -1,26 +1,26 @@
-"""``logeion generate systemd|ansible|compose``: the files that deploy a cluster."""
+"""``logeion generate systemd|ansible|compose``: the files that deploy a cluster, or one more host of it."""
 
 from __future__ import annotations
 
-import json
-import os
 import secrets
+import shlex
 from collections.abc import Sequence
-from importlib.resources import files
 from pathlib import Path
-from string import Template
 
 import click
 
 from logeion.actors.settings.config import is_any, show_address
-from logeion.addresses import canonical, ip_of, is_host
-from logeion.cli.kit.common import CliError, file_errors
+from logeion.addresses import canonical, is_host
+from logeion.cli.generate import layout
+from logeion.cli.generate.adding import add_host
+from logeion.cli.generate.layout import ADMIN_PORT, KAFKA_PORT, SECURED_PORT, template
+from logeion.cli.generate.secured import CERTS, certify, secured_files
+from logeion.cli.kit.common import F
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import say
 
-KAFKA_PORT, ADMIN_PORT, CLUSTER_PORT = 9092, 9644, 9645
 SECRET, CONTAINER_SECRET = "/etc/logeion/cluster.secret", "/run/logeion/cluster.secret"
-MODES = {"cluster.secret": 0o600, ".env": 0o600, "install.sh": 0o755}
+CONTAINERS = ("node-1", "node-2", "node-3")
 
 
 def _checked(context: click.Context, parameter: click.Parameter, hosts: tuple[str, ...]) -> tuple[str, ...]:
@@ -29,129 +29,165 @@ def _checked(context: click.Context, parameter: click.Parameter, hosts: tuple[st
             raise click.BadParameter(f"{host!r} is not the name or address of a host, without a port")
         if [canonical(other) for other in hosts].count(canonical(host)) > 1:
             raise click.BadParameter(f"{host} is named twice")
-    if 0 < len(hosts) < 3:
+    if 0 < len(hosts) < 3 and not context.params.get("add"):
         raise click.BadParameter("name three hosts or more, so that the cluster survives the loss of one")
     return tuple(host.strip("[]") for host in hosts)
 
 
 _hosts = click.argument("hosts", nargs=-1, required=True, callback=_checked)
-_out = click.option(
-    "--out", default="deploy", show_default=True, type=UserPath(file_okay=False, path_type=Path), help="A new folder."
-)
-_registry_port = click.option(
-    "--registry-port", type=click.IntRange(1024, 65_000), help="Run the schema registry at this port, such as 8081."
-)
+_OPTIONS = (
+    click.option("--secure", is_flag=True, help="With TLS, passwords and ACLs, and the console over TLS."),
+    click.option("--add", is_flag=True, is_eager=True, help="Add one host to the cluster in the folder."),
+    click.option(
+        "--out", default="deploy", show_default=True, type=UserPath(file_okay=False, path_type=Path),
+        help="The cluster's folder.",
+    ),
+    click.option(
+        "--registry-port", type=click.IntRange(1024, 65_000), help="Run the schema registry at this port, such as 8081."
+    ),
+)  # fmt: skip
+
+
+def _options(command: F) -> F:
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
 
 
 @click.command()
 @_hosts
-@_out
-@_registry_port
-def systemd(hosts: tuple[str, ...], out: Path, registry_port: int | None) -> None:
-    """Write each host's settings, a secret, a unit and an installer.
+@_options
+def systemd(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry_port: int | None) -> None:
+    """Write each host's settings, the secrets, a unit and an installer.
 
     HOSTS are the addresses or names by which clients and the other hosts reach them.
     """
-    _write(out, _for_systemd(hosts, registry_port))
-    say("Copy the folder and a wheel or clone of Logeion to each host. Then, in that folder:")
-    for node, host in enumerate(hosts, 1):
-        say(f"  on {host}: sudo ./install.sh {node} WHEEL_OR_CLONE")
-    _say_check(hosts[0])
+    if add:
+        nodes = _add(out, hosts, "install.sh", secure, registry_port)
+    else:
+        nodes = _create(out, hosts, secure, _for_systemd(out, hosts, secure, registry_port))
+    say(f"Put a wheel into the folder: pip wheel --no-deps --wheel-dir {_quoted(out)} CLONE_OF_LOGEION. Then:")
+    for node, host in nodes.items():
+        say(f"  {_quoted(out.absolute() / 'push.sh')} {node} root@{host}")
+    _say_next(out, nodes, secure, add)
 
 
 @click.command()
 @_hosts
-@_out
-@_registry_port
-def ansible(hosts: tuple[str, ...], out: Path, registry_port: int | None) -> None:
+@_options
+def ansible(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry_port: int | None) -> None:
     """Write an inventory and a playbook, beside the files for systemd.
 
     HOSTS are the addresses or names by which clients and the other hosts reach them.
     """
-    rows = [f"node-{node} ansible_host={host} logeion_node={node}\n" for node, host in enumerate(hosts, 1)]
-    more = {"inventory.ini": "".join(["[logeion]\n", *rows]), "playbook.yml": _template("playbook.yml")}
-    _write(out, _for_systemd(hosts, registry_port) | more)
+    if add:
+        nodes = _add(out, hosts, "inventory.ini", secure, registry_port)
+    else:
+        rows = [layout.inventory_row(node, host) for node, host in enumerate(hosts, 1)]
+        more = {"inventory.ini": "".join(["[logeion]\n", *rows]), "playbook.yml": template("playbook.yml")}
+        nodes = _create(out, hosts, secure, _for_systemd(out, hosts, secure, registry_port) | more)
     say("In that folder:\n  pip wheel --no-deps CLONE_OF_LOGEION\n  ansible-playbook -i inventory.ini playbook.yml")
-    _say_check(hosts[0])
+    _say_next(out, nodes, secure, add)
 
 
 @click.command()
 @click.argument("hosts", nargs=-1, callback=_checked)
-@_out
-@_registry_port
-def compose(hosts: tuple[str, ...], out: Path, registry_port: int | None) -> None:
-    """Write a Compose file, each node's settings and a secret.
+@_options
+def compose(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry_port: int | None) -> None:
+    """Write a Compose file, each node's settings and the secrets.
 
     With HOSTS, each host runs one container in the host's network. Without HOSTS, three containers run on this machine.
     """
-    found = _settings(hosts or ("node-1", "node-2", "node-3"), CONTAINER_SECRET, registry_port)
+    if add:
+        nodes = _add(out, hosts, "compose.yaml", secure, registry_port)
+    else:
+        texts = _for_compose(out, hosts, secure, registry_port)
+        nodes = _create(out, hosts or CONTAINERS, secure, texts, () if hosts else ("127.0.0.1", "localhost"))
+    say("Build the image with `docker build -t logeion:local CLONE_OF_LOGEION`. Then, in that folder:")
+    for node, host in nodes.items() if hosts else ():
+        own = f"cluster.secret -T node-{node}.files" if (out / f"node-{node}.files").exists() else ".env"
+        say(f"  tar -cf - compose.yaml node-{node}.toml {own} | ssh {host} 'mkdir -p logeion && tar -xof - -C logeion'")
+        say(f"  ssh {host} 'cd logeion && docker compose up -d node-{node}'")
+    if not hosts:
+        say("  docker compose up -d")
+    _say_next(out, nodes if hosts else {1: "127.0.0.1"}, secure, add)
+
+
+def _for_systemd(out: Path, hosts: Sequence[str], secure: bool, registry_port: int | None) -> dict[str, str]:
+    layout.check_registry_port(registry_port, secure)
+    if secure:
+        texts = secured_files(out, hosts, _bootstrap(hosts), registry_port, installer=True)
+    else:
+        texts = layout.settings("node.toml", hosts, registry_port, secret=SECRET)
+    fixed = {name: template(name) for name in ("logeion.service", "install.sh", "push.sh")}
+    return texts | fixed | {"cluster.secret": secrets.token_hex(32) + "\n"}
+
+
+def _for_compose(out: Path, hosts: Sequence[str], secure: bool, registry_port: int | None) -> dict[str, str]:
+    layout.check_registry_port(registry_port, secure)
+    names, port = hosts or CONTAINERS, SECURED_PORT if secure else KAFKA_PORT
+    if secure:
+        bootstrap = _bootstrap(hosts) or ",".join(f"127.0.0.1:{port + step}" for step in range(len(names)))
+        texts = secured_files(out, names, bootstrap, registry_port, installer=False)
+        texts["cluster.secret"] = secrets.token_hex(32) + "\n"
+    else:
+        texts = layout.settings("node.toml", names, registry_port, secret=CONTAINER_SECRET)
+        texts[".env"] = f"CLUSTER_SECRET={secrets.token_hex(32)}\n"
     services = volumes = ""
-    for node, name in enumerate(found, 1):
-        if hosts:
-            network = f"network_mode: host\n    profiles: [node-{node}]"
-        else:
-            ports = [f"127.0.0.1:{KAFKA_PORT + node - 1}:19092"]
+    for node in range(1, len(names) + 1):
+        name, ports = f"node-{node}.toml", []
+        if not hosts:
+            ports = [f"127.0.0.1:{port + node - 1}:19092"]
+            if secure and node == 1:
+                ports.append(f"127.0.0.1:{ADMIN_PORT}:{ADMIN_PORT}")
             if registry_port:
                 ports.append(f"127.0.0.1:{registry_port + node - 1}:{registry_port}")
                 # The section of the registry is the last one so far.
-                found[name] += f'advertise = "127.0.0.1:{registry_port + node - 1}"\n'
-            network = f"ports: {json.dumps(ports)}"
-            found[name] += _template("outside.toml", port=KAFKA_PORT + node - 1)
-        services += _template("service.yaml", node=node, network=network)
+                texts[name] += f'advertise = "127.0.0.1:{registry_port + node - 1}"\n'
+            protocol = "SASL_SSL" if secure else "PLAINTEXT"
+            texts[name] += template("outside.toml", port=port + node - 1, protocol=protocol)
+        services += layout.service(node, texts.get(f"node-{node}.files", ""), ports)
         volumes += f"  data-{node}:\n"
-    found["compose.yaml"] = f"{_template('compose.yaml')}{services}\nvolumes:\n{volumes}"
-    _write(out, found | {".env": f"CLUSTER_SECRET={secrets.token_hex(32)}\n"})
-    say("Build the image with `docker build -t logeion:local CLONE_OF_LOGEION`. Then, in that folder:")
-    steps = [f"  on {host}: docker compose up -d node-{node}" for node, host in enumerate(hosts, 1)]
-    say("\n".join(steps) or "  docker compose up -d")
-    _say_check(hosts[0] if hosts else "127.0.0.1")
+    head = template("compose.yaml", entry=template("entry-secured.yaml" if secure else "entry-plain.yaml"))
+    return texts | {"compose.yaml": f"{head}{services}\nvolumes:\n{volumes}"}
 
 
-def _template(name: str, **values: object) -> str:
-    text = (files("logeion.cli") / "templates" / name).read_text(encoding="utf-8")
-    return Template(text).substitute(values) if values else text
+def _bootstrap(hosts: Sequence[str]) -> str:
+    return ",".join(show_address(host, SECURED_PORT) for host in hosts)
 
 
-def _settings(hosts: Sequence[str], secret: str, registry_port: int | None) -> dict[str, str]:
-    if registry_port in (KAFKA_PORT, ADMIN_PORT, CLUSTER_PORT):
-        raise click.UsageError(f"--registry-port: the nodes need {registry_port} for another port")
-    registry = f"\n[registry]\nport = {registry_port}\n" if registry_port else ""
-    voting = hosts[: 3 if len(hosts) < 5 else 5]
-    voters = json.dumps([f"{node}@{show_address(host, CLUSTER_PORT)}" for node, host in enumerate(voting, 1)])
-    # On many hosts, their own name stands for a loopback address. So a name is never bound.
-    return {
-        f"node-{node}.toml": _template(
-            "node.toml",
-            node=node,
-            host=host,
-            bind=host if ip_of(host) else "0.0.0.0",
-            voters=voters,
-            secret=secret,
-        )
-        + registry
-        for node, host in enumerate(hosts, 1)
-    }
+def _create(
+    out: Path, hosts: Sequence[str], secure: bool, texts: dict[str, str], also: Sequence[str] = ()
+) -> dict[int, str]:
+    """Writes a new cluster's folder, and returns the hosts by node. Each certificate is ``also`` for these names."""
+    nodes = dict(enumerate(hosts, 1))
+    layout.check_new(out, texts)
+    if secure:
+        certify(out, {node: [host, *also] for node, host in nodes.items()})
+    layout.write(out, texts)
+    return nodes
 
 
-def _for_systemd(hosts: Sequence[str], registry_port: int | None) -> dict[str, str]:
-    fixed = {name: _template(name) for name in ("logeion.service", "install.sh")}
-    return {**_settings(hosts, SECRET, registry_port), **fixed, "cluster.secret": secrets.token_hex(32) + "\n"}
+def _add(out: Path, hosts: Sequence[str], marker: str, secure: bool, registry_port: int | None) -> dict[int, str]:
+    if len(hosts) != 1:
+        raise click.UsageError("--add takes one host")
+    if registry_port:
+        raise click.UsageError("--add takes the registry's port from the other nodes: leave out --registry-port")
+    return {add_host(out, hosts[0], marker, secure): hosts[0]}
 
 
-def _write(out: Path, texts: dict[str, str]) -> None:
-    with file_errors(out):
-        for name in texts:
-            if os.path.lexists(out / name):
-                raise CliError(f"{out / name} exists", "edit the files there, or name another folder with --out")
-        out.mkdir(parents=True, exist_ok=True)
-        for name, text in texts.items():
-            (out / name).touch(0o600, exist_ok=False)
-            (out / name).write_bytes(text.encode())
-            # A container's user must read the settings, whatever the umask is.
-            (out / name).chmod(MODES.get(name, 0o644))
-    say(f"wrote into {out}: {' '.join(texts)}")
+def _quoted(path: Path) -> str:
+    return shlex.quote(str(path))
 
 
-def _say_check(host: str) -> None:
-    say(f"Check with: logeion cluster health --wait 60 -b {show_address(host, KAFKA_PORT)}")
-    say("Clients need no password yet. Keep the ports in a network that you trust, or see docs/operate/setup.md.")
+def _say_next(out: Path, nodes: dict[int, str], secure: bool, add: bool) -> None:
+    node, host = min(nodes.items())
+    if add:
+        say(f"Give the node its share with: logeion cluster rebalance --onto {node}")
+    elif secure:
+        say(f"Check with: logeion cluster health --wait 60 --profile {_quoted(out / 'admin.properties')}")
+        say(f"The console is at https://{show_address(host, ADMIN_PORT)}. Clients trust {out / CERTS / 'ca.pem'}.")
+        say("Keep the folder, and copy it to no host as a whole: it has the keys of the authorities.")
+    else:
+        say(f"Check with: logeion cluster health --wait 60 -b {show_address(host, KAFKA_PORT)}")
+        say("Clients need no password. Keep the ports in a network that you trust, or generate with --secure.")

@@ -13,6 +13,12 @@ settings=$here/node-$1.toml
 [ -f "$settings" ] || fail "$settings is missing"
 [ -e "$2" ] || fail "$2 is missing; name a wheel or a clone of Logeion"
 [ "$(id -u)" = 0 ] || fail "run this as root"
+# A secured node has a list of further files for /etc/logeion.
+files=
+[ ! -e "$here/node-$1.files" ] || files=$(cat "$here/node-$1.files")
+for file in $files; do
+    [ -f "$here/$file" ] || fail "$here/$file is missing"
+done
 source=$(realpath "$2")
 python=${PYTHON:-python3}
 "$python" -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 11))' ||
@@ -25,7 +31,8 @@ if [ -e /var/lib/logeion/meta.properties ] && ! grep -qx "node.id=$1" /var/lib/l
 fi
 
 work=$(mktemp -d)
-trap 'rm -rf "$work" /etc/logeion/node.toml.new' EXIT
+staged=/etc/logeion.new
+trap 'rm -rf "$work" $staged' EXIT
 if [ -d "$source" ]; then
     build=$work/build
     "$python" -m venv "$build"
@@ -47,30 +54,50 @@ if [ ! -e "$release/complete" ]; then
     touch "$release/complete"
 fi
 
+unchanged() {
+    cmp -s "$settings" /etc/logeion/node.toml && cmp -s "$here/logeion.service" $unit || return 1
+    for file in $files; do
+        cmp -s "$here/$file" "/etc/logeion/$file" || return 1
+    done
+}
+
+# Copies the listed files from the first folder into the second one.
+put() {
+    for file in $files; do
+        case $file in
+            *.properties) mode=600 ;;
+            certs/*ca.pem) mode=644 ;;
+            *) mode=640 ;;
+        esac
+        [ ! -e "$1/$file" ] || install -D -m $mode -g logeion "$1/$file" "$2/$file"
+    done
+}
+
 unit=/etc/systemd/system/logeion.service
 earlier=$(readlink /opt/logeion/current || true)
 running=false
 if systemctl is-active --quiet logeion; then
     running=true
-    if [ "$earlier" = "$release" ] && cmp -s "$settings" /etc/logeion/node.toml && cmp -s "$here/logeion.service" $unit
-    then
+    if [ "$earlier" = "$release" ] && unchanged; then
         echo "node $1 is unchanged"
         exit
     fi
 fi
 
-# The check runs as the service does: with its user, in its folder, and without root's environment.
+# The check runs as the service does: with its user, and without root's environment. It runs in a copy of the service's
+# folder, because a running node would read changed files at once.
 check() (
-    cd /etc/logeion
+    cd $staged
     setpriv --reuid logeion --regid "$(id -g logeion)" --init-groups \
-        env -i LANG=C.UTF-8 "$release/bin/logeion" serve --check --config /etc/logeion/node.toml.new
+        env -i LANG=C.UTF-8 "$release/bin/logeion" serve --check --config node.toml
 )
 
-# Arguments: the release, the settings and the unit.
+# Arguments: the release, the settings, the unit, and the folder of the listed files.
 start() {
     systemctl stop logeion 2> /dev/null || ! systemctl is-active --quiet logeion || fail "the node does not stop"
     install -m 644 "$2" /etc/logeion/node.toml
     install -m 644 "$3" $unit
+    put "$4" /etc/logeion
     ln -sfn "$1" /opt/logeion/current
     ln -sf /opt/logeion/current/bin/logeion /usr/local/bin/logeion
     systemctl daemon-reload
@@ -100,27 +127,33 @@ id logeion > /dev/null 2>&1 || useradd --system --user-group --home-dir /var/lib
 mkdir -p /var/lib/logeion
 # systemd would do the same at the start, for a new volume or for copied data.
 [ "$(stat -L -c %U /var/lib/logeion)" = logeion ] || chown -R logeion: /var/lib/logeion/
-install -D -m 644 "$settings" /etc/logeion/node.toml.new
-[ -e /etc/logeion/cluster.secret ] || install -m 600 "$here/cluster.secret" /etc/logeion/cluster.secret
+[ -e /etc/logeion/cluster.secret ] || install -D -m 600 "$here/cluster.secret" /etc/logeion/cluster.secret
 chown logeion /etc/logeion/cluster.secret
+rm -rf $staged
+cp -a /etc/logeion/. $staged
+install -m 644 "$settings" $staged/node.toml
+put "$here" $staged
 if ! check; then
     [ -n "$earlier" ] || rm /etc/logeion/cluster.secret
     fail "node $1 would not work with $settings as the user logeion; the service is left as it was"
 fi
 
 # A node of a new cluster gets ready only when most voters run, so it is watched only for a short time.
+# A node that is no voter joins a cluster that runs.
 seconds=10
+grep -q "[\"']$1@" "$settings" || seconds=120
 if $running; then
     wait_for_health || fail "the cluster is not healthy; to update this node anyway, first: systemctl stop logeion"
     cp /etc/logeion/node.toml $unit "$work"
+    put /etc/logeion "$work"
     seconds=300
 fi
 echo "starting node $1"
-start "$release" "$settings" "$here/logeion.service"
+start "$release" "$settings" "$here/logeion.service" "$here"
 if ! survives $seconds; then
     journalctl -u logeion -n 20 -o cat --no-pager >&2 || true
     $running || fail "node $1 has ended after its start; see: journalctl -u logeion"
-    start "$earlier" "$work/node.toml" "$work/logeion.service"
+    start "$earlier" "$work/node.toml" "$work/logeion.service" "$work"
     survives 300 || fail "node $1 has ended, also with its earlier release and settings; see: journalctl -u logeion"
     fail "node $1 has ended after its start; it runs again with its earlier release and settings"
 fi

@@ -19,15 +19,23 @@
     - name: Copy the files
       ansible.builtin.copy:
         src: "{{ item }}"
-        dest: "{{ logeion_files }}/"
+        dest: "{{ logeion_files }}/{{ item | dirname }}/"
         mode: "0600"
+        directory_mode: "0700"
       diff: false
-      loop:
-        - "{{ logeion_wheels[0] }}"
-        - node-{{ logeion_node }}.toml
-        - cluster.secret
-        - logeion.service
-        - install.sh
+      loop: "{{ logeion_always + logeion_listed }}"
+      vars:
+        logeion_always:
+          - "{{ logeion_wheels[0] | basename }}"
+          - node-{{ logeion_node }}.toml
+          - cluster.secret
+          - logeion.service
+          - install.sh
+        # A secured node has a list of further files.
+        logeion_list: node-{{ logeion_node }}.files
+        logeion_listed: >-
+          {{ [logeion_list] + lookup('ansible.builtin.file', logeion_list).split()
+          if (playbook_dir ~ '/' ~ logeion_list) is file else [] }}
 
     - name: Install or update the node
       ansible.builtin.command:

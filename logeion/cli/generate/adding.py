@@ -1,0 +1,127 @@
+"""``generate … --add``: one more host in the folder of a cluster.
+
+The new node gets the last node's settings with its own id and addresses, so the operator's edits stay.
+"""
+
+from __future__ import annotations
+
+import re
+import tempfile
+from pathlib import Path
+
+from logeion.actors.settings.config import Config, advertised, load, parse_address
+from logeion.addresses import canonical
+from logeion.cli.generate import layout
+from logeion.cli.generate.secured import CERTS, certify
+from logeion.cli.kit.common import NOT_FOUND, CliError, file_errors
+from logeion.cli.kit.terminal import say
+from logeion.errors import ConfigError
+
+_BY_HAND = "add this host by hand, as docs/operate/lifecycle.md says"
+
+
+def add_host(out: Path, host: str, marker: str, secure: bool) -> int:
+    """Writes the files of the next node, and returns its id. ``marker`` is a file that this kind of folder has."""
+    with file_errors(out):
+        nodes = _nodes(out, marker)
+        for other, config in nodes.items():
+            if canonical(config.cluster_address()[0]) == canonical(host):
+                raise CliError(f"{host} is the host of node {other}", f"install it from {out}/node-{other}.toml")
+        last = max(nodes)
+        node, listed = last + 1, _list_of(out, last, nodes[last], secure)
+        settings = _moved(_read(out / f"node-{last}.toml"), last, nodes[last].cluster_address()[0], host)
+        _check_moved(settings, node, host, out / f"node-{last}.toml")
+        texts = {f"node-{node}.toml": settings} | ({f"node-{node}.files": listed} if listed else {})
+        if (out / "install.sh").exists() and not (out / "push.sh").exists():
+            texts["push.sh"] = layout.template("push.sh")  # the folders of 0.2.0 have none
+        edited = _edited(out, node, host, listed)
+        layout.check_new(out, texts)
+        if listed:
+            certify(out, {node: [host]})
+        layout.write(out, texts)
+        for path, text in edited.items():
+            path.write_text(text, encoding="utf-8")
+            say(f"added node {node} to {path}")
+    return node
+
+
+def _read(path: Path) -> str:
+    try:
+        return path.read_text(encoding="utf-8-sig")
+    except UnicodeDecodeError:
+        raise CliError(f"{path} is not UTF-8", "save the file as UTF-8") from None
+
+
+def _nodes(out: Path, marker: str) -> dict[int, Config]:
+    paths = {int(path.stem[5:]): path for path in out.glob("node-*.toml") if path.stem[5:].isdecimal()}
+    if not paths or not (out / marker).exists():
+        missing = marker if paths else "node-N.toml"
+        hint = "name the cluster's folder with --out, and use the command that wrote it"
+        raise CliError(f"{out} has no {missing}", hint, NOT_FOUND)
+    try:
+        return {node: load(path).config for node, path in paths.items()}
+    except ConfigError as error:
+        raise CliError(str(error), "correct the file") from error
+
+
+def _list_of(out: Path, last: int, config: Config, secure: bool) -> str:
+    """The next node's list of files; empty for a cluster without certificates."""
+    path = out / f"node-{last}.files"
+    if not path.exists():
+        if secure or config.tls.cert_file or config.cluster.cert_file:
+            raise CliError(f"{out} was not written with --secure", _BY_HAND if config.tls.cert_file else "leave it out")
+        return ""
+    for key in (out / CERTS / "ca.key", out / CERTS / "cluster-ca.key"):
+        # A new authority would make certificates that no node trusts.
+        if not key.exists():
+            raise CliError(f"{key} is missing", "put the authority's key back: it signs the new node's certificate")
+    return _next_files(_read(path), last)
+
+
+def _next_files(text: str, last: int) -> str:
+    return re.sub(rf"\b(node|cluster)-{last}\.(pem|key|files)\b", rf"\1-{last + 1}.\2", text)
+
+
+def _moved(settings: str, last: int, old: str, new: str) -> str:
+    """The settings of node ``last`` on the host ``old``, for the next node on the host ``new``."""
+
+    def with_address(line: re.Match[str]) -> str:
+        was, now = (layout.bound(old), layout.bound(new)) if line[1] == "bind" else (old, new)
+        text = line[0].replace(f'"{was}"', f'"{now}"')
+        before, after = (f'"[{host}]:' if ":" in host else f'"{host}:' for host in (was, now))
+        return text.replace(before, after)
+
+    settings = re.sub(rf"(?m)^id *= *{last}\b", f"id = {last + 1}", _next_files(settings, last))
+    return re.sub(r"(?m)^(bind|advertise) *=.*", with_address, settings)
+
+
+def _check_moved(settings: str, node: int, host: str, model: Path) -> None:
+    """Raises CliError if edits of the model have kept its id or its address from being replaced."""
+    with tempfile.TemporaryDirectory() as scratch:
+        path = Path(scratch) / "node.toml"
+        path.write_text(settings, encoding="utf-8")
+        config = load(path).config
+    told = {config.cluster_address()[0], parse_address(advertised(config.listeners), 0)[0]}
+    if config.node.id != node or told != {host}:
+        raise CliError(f"the id and the addresses in {model} are not in their generated form", _BY_HAND)
+
+
+def _edited(out: Path, node: int, host: str, listed: str) -> dict[Path, str]:
+    """The new texts of the files that name all nodes."""
+    edited = {}
+    if (path := out / "inventory.ini").exists():
+        edited[path] = _inserted(path, _read(path), r"logeion_node=\d+.*\n", layout.inventory_row(node, host))
+    if (path := out / "compose.yaml").exists():
+        if layout.HOST_NETWORK not in (text := _read(path)):
+            raise CliError(f"{path} runs all nodes on one machine", "--add is for a folder that was written for HOSTS")
+        text = _inserted(path, text, r"\n(?=\nvolumes:\n)", layout.service(node, listed))
+        edited[path] = _inserted(path, text, r"(?m)^  data-\d+:\n(    .*\n)*", f"  data-{node}:\n")
+    return edited
+
+
+def _inserted(path: Path, text: str, after: str, new: str) -> str:
+    """The text with ``new`` behind the last match of ``after``."""
+    ends = [found.end() for found in re.finditer(after, text)]
+    if not ends:
+        raise CliError(f"{path} has no place for the new node: it is not in its generated form", _BY_HAND)
+    return text[: ends[-1]] + new + text[ends[-1] :]

@@ -1,0 +1,83 @@
+"""The files of a deployment's folder: ports, templates, the nodes' settings, and how the files are written."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterable, Mapping, Sequence
+from importlib.resources import files
+from pathlib import Path
+from string import Template
+
+import click
+
+from logeion.actors.settings.config import show_address
+from logeion.addresses import ip_of
+from logeion.cli.kit.common import CliError, file_errors
+from logeion.cli.kit.terminal import say
+
+KAFKA_PORT, SECURED_PORT, ADMIN_PORT, CLUSTER_PORT = 9092, 9093, 9644, 9645
+SECRETS = ("cluster.secret", ".env", "users", "admin.token", "admin.properties", "client.properties")
+HOST_NETWORK = "network_mode: host"
+
+
+def template(name: str, **values: object) -> str:
+    """The text of a template. Without ``values`` it stays as it is."""
+    text = (files("logeion.cli") / "templates" / name).read_text(encoding="utf-8")
+    return Template(text).substitute(values) if values else text
+
+
+def bound(host: str) -> str:
+    """The address on which this host listens. A name is never bound: on many hosts it stands for loopback."""
+    return host if ip_of(host) else "0.0.0.0"
+
+
+def settings(name: str, hosts: Sequence[str], registry_port: int | None, **values: object) -> dict[str, str]:
+    """Each node's settings, from the template ``name``."""
+    registry = f"\n[registry]\nport = {registry_port}\n" if registry_port else ""
+    voting = hosts[: 3 if len(hosts) < 5 else 5]
+    voters = json.dumps([f"{node}@{show_address(host, CLUSTER_PORT)}" for node, host in enumerate(voting, 1)])
+    return {
+        f"node-{node}.toml": template(name, node=node, host=host, bind=bound(host), voters=voters, **values) + registry
+        for node, host in enumerate(hosts, 1)
+    }
+
+
+def inventory_row(node: int, host: str) -> str:
+    """A host's line in Ansible's inventory."""
+    return f"node-{node} ansible_host={host} logeion_node={node}\n"
+
+
+def service(node: int, listed: str, ports: Sequence[str] = ()) -> str:
+    """A node's service in the Compose file. ``listed`` is its list of files. No ``ports``: the host's network."""
+    network = f"ports: {json.dumps(ports)}" if ports else f"{HOST_NETWORK}\n    profiles: [node-{node}]"
+    mounted = ["cluster.secret", *listed.split()] if listed else []
+    mounts = (f"      - ./{name}:/etc/logeion/secrets/{name}:ro,z\n" for name in mounted)
+    return template("service.yaml", node=node, network=network) + "".join(mounts)
+
+
+def check_registry_port(registry_port: int | None, secure: bool) -> None:
+    """Raises a usage error if the nodes need this port."""
+    if registry_port in (SECURED_PORT if secure else KAFKA_PORT, ADMIN_PORT, CLUSTER_PORT):
+        raise click.UsageError(f"--registry-port: the nodes need {registry_port} for another port")
+
+
+def check_new(out: Path, names: Iterable[str]) -> None:
+    """Raises CliError if one of these files exists."""
+    for name in names:
+        if os.path.lexists(out / name):
+            hint = "edit the files there, add a host with --add, or name another folder with --out"
+            raise CliError(f"{out / name} exists", hint)
+
+
+def write(out: Path, texts: Mapping[str, str]) -> None:
+    """Writes new files. Only their owner can read the secrets."""
+    with file_errors(out):
+        check_new(out, texts)
+        out.mkdir(parents=True, exist_ok=True)
+        for name, text in texts.items():
+            (out / name).touch(0o600, exist_ok=False)
+            (out / name).write_bytes(text.encode())
+            # A container's user must read the settings, whatever the umask is.
+            (out / name).chmod(0o600 if name in SECRETS else 0o755 if name.endswith(".sh") else 0o644)
+    say(f"wrote into {out}: {' '.join(texts)}")
