@@ -33,10 +33,9 @@ RENAMED = {
     "ssl.keystore.location": "ssl.certfile",
     "ssl.truststore.location": "ssl.cafile",
 }
-FROM_PKCS12 = "`openssl pkcs12 -in FILE -out NEW.pem` converts a PKCS12 store"
 FROM_JKS = (
-    "`keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12` and then "
-    "`openssl pkcs12 -in NEW.p12 -out NEW.pem` convert a Java store"
+    "only PEM and PKCS12 are read; "
+    "`keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12` converts a Java store"
 )
 _OPTION = re.compile(r"""\b(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;"']+))""", re.DOTALL)
 
@@ -71,14 +70,14 @@ def translated(config: Mapping[str, Any]) -> dict[str, Any]:
                 # A properties file joins the lines of a value.
                 found["ssl.cadata"] = re.sub(r"\s*(-----[A-Z ]+-----)\s*", r"\n\1\n", str(value))
             case "ssl.truststore.type" | "ssl.keystore.type":
-                if str(value).upper() != "PEM":
-                    advice = FROM_PKCS12 if str(value).upper() == "PKCS12" else FROM_JKS
-                    raise ConfigError(f"{name}={value}: only PEM is read; {advice}")
+                # The file's content decides. As in Java, the type JKS also stands for a PKCS12 store.
+                if str(value).upper() not in ("PEM", "PKCS12", "JKS"):
+                    raise ConfigError(f"{name}={value}: {FROM_JKS}")
             case "ssl.keystore.key" | "ssl.key.pem" | "ssl.keystore.certificate.chain" | "ssl.certificate.pem":
                 if not value:
                     continue
                 raise ConfigError(
-                    f"{name}: a key and its certificate are read only from a PEM file; name it by ssl.keystore.location"
+                    f"{name}: a key and its certificate are read only from a file; name it by ssl.keystore.location"
                 )
             case _:
                 found[name] = value

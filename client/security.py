@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import ssl
 from collections.abc import Awaitable, Mapping
@@ -14,7 +13,10 @@ from logeion.spelling import expanded
 from logeion.trust import new_context
 from logeion.wire.errors import ConfigError
 
-from .kafka_names import FROM_JKS, FROM_PKCS12
+from . import stores
+
+# A profile for PEM files, or without TLS, may have these too.
+STORE_PASSWORDS = ("ssl_truststore_password", "ssl_keystore_password")
 
 
 class TokenProvider(Protocol):
@@ -27,6 +29,7 @@ class TokenProvider(Protocol):
 class SecuritySettings(TypedDict, total=False):
     """Settings of TLS and SASL. Files are in PEM format; ``ssl_cadata`` is the text of such a file.
 
+    ``ssl_cafile`` and ``ssl_certfile`` may also be PKCS12 stores, with the passwords of a trust store and a key store.
     Without ``ssl_cafile`` and ``ssl_cadata`` the system's authorities are trusted. ``ssl_context`` replaces all other
     ``ssl_*`` settings. The user's name and password serve SCRAM as well as PLAIN.
     """
@@ -41,6 +44,8 @@ class SecuritySettings(TypedDict, total=False):
     ssl_certfile: str | os.PathLike[str] | None
     ssl_keyfile: str | os.PathLike[str] | None
     ssl_password: str | None
+    ssl_truststore_password: str | None
+    ssl_keystore_password: str | None
     ssl_crlfile: str | os.PathLike[str] | None
     ssl_ciphers: str | None
     sasl_mechanism: Literal["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"] | None
@@ -81,7 +86,7 @@ def security_of(settings: Mapping[str, Any]) -> Security:
     if protocol is None:
         # The records of a user who forgot the protocol would travel in the clear.
         for name in SecuritySettings.__annotations__:
-            if settings.get(name):
+            if settings.get(name) and name not in STORE_PASSWORDS:
                 raise ConfigError(f"{name} needs security_protocol: set it to SSL, SASL_SSL or SASL_PLAINTEXT")
         return PLAINTEXT
     return Security(
@@ -129,7 +134,11 @@ def tls_context(settings: Mapping[str, Any]) -> ssl.SSLContext:
 
 
 def _load(context: ssl.SSLContext, name: str, settings: Mapping[str, Any]) -> None:
-    if name == "ssl_certfile":
+    if name == "ssl_cafile" and (store := stores.read(expanded(settings[name]))):
+        stores.trust(context, store, settings.get("ssl_truststore_password"))
+    elif name == "ssl_certfile" and (store := stores.read(expanded(settings[name]))):
+        stores.identify(context, store, settings.get("ssl_keystore_password") or settings.get("ssl_password"))
+    elif name == "ssl_certfile":
         key = expanded(settings["ssl_keyfile"]) if settings.get("ssl_keyfile") else None
         # Without a password OpenSSL would ask for one at the terminal.
         context.load_cert_chain(expanded(settings[name]), key, settings.get("ssl_password") or "")
@@ -150,13 +159,8 @@ def _unusable(name: str, settings: Mapping[str, Any], cause: Exception) -> Confi
     advice = {
         "ssl_certfile": "check that it and ssl_keyfile are PEM files of one key, and check ssl_password",
         "ssl_ciphers": "write a list of OpenSSL's names",
+        "ssl_cafile": "it must be in PEM format, or a PKCS12 store",
     }.get(name, "it must be in PEM format")
-    with contextlib.suppress(OSError, TypeError, ValueError):
-        if name.endswith("file") and (path := Path(expanded(settings[name]))).is_file():
-            with path.open("rb") as file:
-                start = file.read(7)
-            if start.startswith(b"\xfe\xed\xfe\xed"):
-                advice = f"only PEM is read; {FROM_JKS}"
-            elif start.startswith(b"\x30\x82") and start.endswith(b"\x02\x01\x03"):
-                advice = f"only PEM is read; {FROM_PKCS12}"
+    if isinstance(cause, stores.StoreError):
+        return ConfigError(f"{which} cannot be used: {cause}")
     return ConfigError(f"{which} cannot be used: {getattr(cause, 'strerror', None) or cause}; {advice}")

@@ -35,6 +35,8 @@ class RegistrySettings(TypedDict, total=False):
     schema_registry_ssl_certfile: str | Path | None
     schema_registry_ssl_keyfile: str | Path | None
     schema_registry_ssl_password: str | None
+    schema_registry_ssl_truststore_password: str | None
+    schema_registry_ssl_keystore_password: str | None
     basic_auth_user_info: str | None
     basic_auth_credentials_source: str
     bearer_auth_token: str | TokenProvider | None

@@ -17,7 +17,7 @@ from .. import clock
 from ..errors import ClosedError, RegistryUnavailableError, said
 from ..net.cluster import Cluster
 from ..net.retries import advise
-from ..security import TokenProvider, tls_context
+from ..security import STORE_PASSWORDS, TokenProvider, tls_context
 
 # The broker's setting that names the broker's own registry, and how many brokers are asked for it.
 URL_SETTING, BROKERS_ASKED = "logeion.registry.url", 5
@@ -104,6 +104,7 @@ class Access:
     def _new_tls(self) -> ssl.SSLContext:
         own = {name: self._settings.get(f"schema_registry_{name}") for name in _TLS_SETTINGS}
         if any(own.values()):
+            own |= {name: self._settings.get(f"schema_registry_{name}") for name in STORE_PASSWORDS}
             try:
                 return tls_context(own)
             except ConfigError as error:
@@ -111,7 +112,9 @@ class Access:
         if (brokers := self._cluster.security.tls) and (not self._given or self._settings.get("ssl_context")):
             return brokers
         # A registry of another maker may have a public certificate, while the brokers have a private one.
-        context = tls_context({name: self._settings.get(name) for name in (*_TLS_SETTINGS, "ssl_cadata")})
+        context = tls_context(
+            {name: self._settings.get(name) for name in (*_TLS_SETTINGS, *STORE_PASSWORDS, "ssl_cadata")}
+        )
         context.load_default_certs()
         return context
 

@@ -107,10 +107,10 @@ def test_the_enabled_protocols_set_the_oldest_version():
         assert security_of(settings).tls.minimum_version == oldest
 
 
-@pytest.mark.parametrize(("start", "said"), [("feedfeed00000002", "`keytool"), ("3082040002010330", "`openssl pkcs12")])
-def test_a_store_is_refused_with_the_command_that_converts_it(tmp_path, start, said):
+@pytest.mark.parametrize(("start", "said"), [("feedfeed00000002", "`keytool"), ("3082040002010330", "is damaged")])
+def test_a_store_that_is_not_read_says_why(tmp_path, start, said):
     (tmp_path / "store").write_bytes(bytes.fromhex(start))
-    with pytest.raises(logeion.ConfigError, match=f"only PEM is read; {said}"):
+    with pytest.raises(logeion.ConfigError, match=said):
         logeion.connect("127.0.0.1:1", security_protocol="SSL", ssl_cafile=tmp_path / "store")
 
 

@@ -30,10 +30,9 @@ _DECIDING = (
     JAAS,
     *(name for name in RENAMED if name.startswith(("ssl.", "sasl."))),
 )
-# The passwords of stores, which PEM files do not have; the tuning of Java's libraries; Kerberos, whose mechanism is
-# refused; and what only brokers read.
+# The tuning of Java's libraries; Kerberos, whose mechanism is refused; and what only brokers read.
 _HARMLESS = re.compile(
-    r"ssl\.((key|trust)store\.password|(key|trust)manager\.algorithm|secure\.random\.implementation)"
+    r"ssl\.((key|trust)manager\.algorithm|secure\.random\.implementation)"
     r"|sasl\.(kerberos|login\.(refresh|retry|connect|read))\..*"
     r"|(security|sasl\.mechanism)\.inter\.broker\.protocol|sasl\.enabled\.mechanisms|ssl\.client\.auth"
 )
