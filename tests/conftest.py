@@ -23,6 +23,9 @@ if os.environ.pop("PYTHONDONTWRITEBYTECODE", ""):
 if os.environ.get("LOGEION_PORTABLE") == "1":
     os.environ.update(AS_ON_A_MAC)
 
+# No test may reach the cluster that its user has chosen, also by `logeion profile use`.
+os.environ["LOGEION_PROFILE"] = ""
+
 # The same examples each time. `pytest --hypothesis-profile explore` looks for others.
 # How long an example takes says more of the machine than of the code, so that is not judged.
 UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])

@@ -21,6 +21,7 @@ actors/tree/test_claim.py::test_one_file_of_another_user
 actors/tree/test_claim.py::test_a_place_where_nothing_can_be_made
 actors/tree/test_claim.py::test_what_is_not_ours
 actors/tree/test_claim.py::test_files_that_are_only_read
+cli/test_other_tools.py
 client/test_tansu.py
 cluster/test_disk_faults.py
 cluster/test_failover.py::test_five_requests*java
@@ -54,6 +55,7 @@ actors/registry/test_secured.py
 authentication/test_hosts.py::test_a_running_cluster_changes
 cli/test_cluster.py
 cli/test_commands.py
+cli/test_daily_jobs.py
 cli/test_group.py
 cli/test_publishing.py
 cli/test_queue.py

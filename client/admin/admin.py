@@ -26,12 +26,20 @@ from .transactions import Transactions
 
 CREATE_TOPICS, DELETE_TOPICS, DELETE_RECORDS = 19, 20, 21
 DESCRIBE_CONFIGS, CREATE_PARTITIONS, INCREMENTAL_ALTER_CONFIGS = 32, 37, 44
-TOPIC_RESOURCE, BROKER_RESOURCE, GROUP_RESOURCE = 2, 4, 32
+TOPIC_RESOURCE, BROKER_RESOURCE, LOGGER_RESOURCE, GROUP_RESOURCE = 2, 4, 8, 32
 SET, DELETE = 0, 1
 # Logeion shows its losses as the settings of a broker with this name.
 LOSSES = "losses"
 # Where a value comes from (Kafka's ConfigSource).
-SOURCES = {1: "topic", 2: "broker (dynamic)", 3: "brokers (dynamic)", 4: "broker", 5: "default", 8: "group"}
+SOURCES = {
+    1: "topic",
+    2: "broker (dynamic)",
+    3: "brokers (dynamic)",
+    4: "broker",
+    5: "default",
+    6: "logger",
+    8: "group",
+}
 SETTINGS_BY_NAME = "Admin takes its settings by name, as in Admin(bootstrap_servers=…), or else a client's connection"
 
 R = TypeVar("R")
@@ -173,16 +181,16 @@ class Admin:
 
     async def topic_configs(self, name: str) -> list[ConfigValue]:
         """The topic's settings, sorted by name."""
-        return await self._configs(TOPIC_RESOURCE, name, None)
+        return await configs_of(self._cluster, TOPIC_RESOURCE, name, None)
 
     async def broker_configs(self, node: int, keys: Iterable[str] | None = None) -> list[ConfigValue]:
         """The settings of broker ``node``, sorted by name: those in ``keys``, or all. That broker itself is asked."""
-        return await self._configs(BROKER_RESOURCE, str(node), keys, node)
+        return await configs_of(self._cluster, BROKER_RESOURCE, str(node), keys, node)
 
     async def losses(self) -> dict[str, str]:
         """The losses of data that no operator has acknowledged, by partition or node. Other brokers know of none."""
         try:
-            found = await self._configs(BROKER_RESOURCE, LOSSES, None)
+            found = await configs_of(self._cluster, BROKER_RESOURCE, LOSSES, None)
         except errors.InvalidRequestError:
             return {}
         return {
@@ -270,7 +278,7 @@ class Admin:
 
     async def queue_configs(self, name: str, *, node: int | None = None) -> list[ConfigValue]:
         """The group's settings, sorted by name, as broker ``node`` or any broker knows them."""
-        return await self._configs(GROUP_RESOURCE, name, None, node)
+        return await configs_of(self._cluster, GROUP_RESOURCE, name, None, node)
 
     async def alter_queue(
         self, name: str, *, set_values: Mapping[str, str] | None = None, unset: Iterable[str] = ()
@@ -412,21 +420,6 @@ class Admin:
         for partition in info.partitions:
             self._cluster.metadata.leader(name, partition.index)
 
-    async def _configs(
-        self, kind: int, name: str, keys: Iterable[str] | None, node: int | None = None
-    ) -> list[ConfigValue]:
-        wanted = None if keys is None else list(keys)
-        resource = apis.DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=wanted)
-        request = apis.DescribeConfigsRequest(resources=[resource])
-        # Not retried: a missing topic is reported, not waited for.
-        answer = cast(apis.DescribeConfigsResponse, await self._cluster.call(DESCRIBE_CONFIGS, request, node=node))
-        result = _only(answer.results)
-        _raise_for(result, f"configuration of {name!r}")
-        return [
-            ConfigValue(c.name, c.value, SOURCES.get(c.config_source, "unknown"), c.read_only, c.is_sensitive)
-            for c in sorted(result.configs, key=lambda c: c.name)
-        ]
-
     async def _change(
         self, api_key: int, request: Struct, entries: Callable[[Struct], Sequence[object]], about: str
     ) -> None:
@@ -447,6 +440,23 @@ class Admin:
         refused = await self._cluster.retrying(ask, what=REQUEST)
         if refused is not None:
             raise refused
+
+
+async def configs_of(
+    cluster: Cluster, kind: int, name: str, keys: Iterable[str] | None, node: int | None = None
+) -> list[ConfigValue]:
+    """The settings of one resource, sorted by name, as broker ``node`` or any broker knows them."""
+    wanted = None if keys is None else list(keys)
+    resource = apis.DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=wanted)
+    request = apis.DescribeConfigsRequest(resources=[resource])
+    # Not retried: a missing topic is reported, not waited for.
+    answer = cast(apis.DescribeConfigsResponse, await cluster.call(DESCRIBE_CONFIGS, request, node=node))
+    result = _only(answer.results)
+    _raise_for(result, f"configuration of {name!r}")
+    return [
+        ConfigValue(c.name, c.value, SOURCES.get(c.config_source, "unknown"), c.read_only, c.is_sensitive)
+        for c in sorted(result.configs, key=lambda c: c.name)
+    ]
 
 
 def _only(entries: list[R]) -> R:

@@ -88,7 +88,12 @@ class Throttling:
 async def alter_broker(cluster: Cluster, node: int, changes: list[Change]) -> None:
     """Changes settings of one broker. If that broker is down, another one is asked, which only Logeion allows."""
     asked = node if node in cluster.metadata.brokers else None
-    await _alter(cluster, [_resource(BROKER_RESOURCE, str(node), changes)], asked)
+    await alter_at(cluster, asked, BROKER_RESOURCE, str(node), changes)
+
+
+async def alter_at(cluster: Cluster, node: int | None, kind: int, name: str, changes: list[Change]) -> None:
+    """Has broker ``node``, or any broker, change the settings of one resource."""
+    await _alter(cluster, [_resource(kind, name, changes)], node)
 
 
 async def _alter(cluster: Cluster, resources: list[apis.IncrementalAlterConfigsResource], node: int | None) -> None:

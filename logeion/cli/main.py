@@ -10,13 +10,14 @@ import click
 from logeion.cli.kit.common import FAILED, INTERRUPTED, OK, USAGE, CliError, end_quietly, profile_option
 from logeion.cli.kit.examples import FIRST_STEPS, shown
 from logeion.cli.kit.lazy import LazyGroup
+from logeion.cli.kit.other_words import hint_for_usage
 from logeion.cli.kit.terminal import OutputError, flush, leave, note, set_up_streams
 
 # Command -> (module, what --help says). The command in the module has the command's name.
 COMMANDS = {
     "up": ("logeion.cli.node.up", "Run a node, or a cluster on this machine, until Ctrl-C or SIGTERM."),
     "serve": ("logeion.cli.node.serve", "Run one node of a cluster of several hosts until SIGTERM."),
-    "topic": ("logeion.cli.admin.topic", "Create, list, describe, configure, grow and delete topics."),
+    "topic": ("logeion.cli.admin.topic", "Create, list, describe, configure, grow, trim and delete topics."),
     "produce": ("logeion.cli.records.produce", "Publish lines or JSON records to a topic."),
     "consume": ("logeion.cli.records.consume", "Read the records of topics."),
     "cluster": ("logeion.cli.admin.cluster", "Show health and nodes; rebalance, drain, restart, upgrade."),
@@ -79,7 +80,7 @@ def main(arguments: list[str] | None = None) -> None:
             sys.exit(USAGE)
         note(f"error: {error.format_message()}")
         path = error.ctx.command_path if error.ctx is not None else "logeion"
-        click.echo(f"try: {path} --help", err=True)
+        click.echo(f"try: {hint_for_usage(error) or f'{path} --help'}", err=True)
         sys.exit(USAGE)
     except CliError as error:
         error.show()

@@ -57,6 +57,15 @@ def test_every_example_prints_what_the_page_says(tmp_path: Path) -> None:
         check_examples(found, work, {"LOGEION_BOOTSTRAP": broker.bootstrap})
 
 
+def test_no_page_sends_its_reader_to_a_java_tool() -> None:
+    """Only the page about Kafka's clients and tools names them, as things that work."""
+    tool = re.compile(r"\bkafka-(?!python|clients|peer)[a-z-]+(`|[.]sh\b| --)|\bkeytool -|--entity-(type|name)")
+    pages = [*PAGE.parents[1].glob("[uo]*/*.md"), PAGE.parents[2] / "README.md"]
+    assert len(pages) > 20
+    found = {page.name for page in pages if tool.search(page.read_text(encoding="utf-8"))}
+    assert found == {"kafka.md"}
+
+
 def test_every_command_is_on_the_page() -> None:
     import click
 

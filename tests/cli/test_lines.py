@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+import json
 from collections.abc import Sequence
 
 import hypothesis.strategies as st
@@ -11,6 +12,7 @@ from hypothesis import given, seed, settings
 
 from logeion.cli.records.items import BadLineError, Form, Items
 from logeion.cli.records.lines import Lines, UnreadableError, separator
+from logeion.cli.records.objects import Objects
 from logeion.cli.records.record_json import Item
 
 MARKED = {
@@ -125,6 +127,34 @@ def test_lines_are_values_or_keys_and_values() -> None:
     assert items_of(b'{"value": "a"}\n\n', Form(json=True, partition=3))[0] == [Item(b"a", None, (), 3)]
 
 
+def test_headers_are_added_to_the_records_of_every_form() -> None:
+    added = [("source", b"shop")]
+    assert items_of(b"a", Form(headers=added))[0] == [Item(b"a", None, added)]
+    assert items_of(b"k:a", Form(separator=b":", headers=added))[0] == [Item(b"a", b"k", added)]
+    assert items_of(b'{"headers": {"a": null}}', Form(json=True, headers=added))[0][0].headers == [("a", None), *added]
+
+
+@settings(max_examples=30)
+@given(st.lists(st.tuples(st.text(max_size=8), st.sampled_from([None, 2])), max_size=4), st.integers(1, 40))
+def test_objects_may_be_indented_as_by_rpk_however_they_arrive(
+    records: list[tuple[str, int | None]], size: int
+) -> None:
+    headers = [{"key": "h", "value": "}"}]
+    objects = [json.dumps({"key": text, "value": [text], "headers": headers}, indent=how) for text, how in records]
+    data = "\n".join(objects).replace("\n", "\r\n").encode()
+    items = Items([""], Form(json=True))
+    found = [item for at in range(0, len(data) + size, size) for item in items.take(data[at : at + size])]
+    assert found == [Item(json.dumps([text]).encode(), text.encode(), [("h", b"}")]) for text, _ in records]
+
+
+def test_an_object_without_its_end_is_refused_and_whole_objects_are_counted() -> None:
+    with pytest.raises(BadLineError, match="truncated"):
+        items_of(b'{\n  "value": "a"\n', Form(json=True))
+    assert Items([""], Form(json=True)).skip(b'{\n  "key": "a",\n  "value": "b"\n}\n{"value": "c"}\n') == 2
+    with pytest.raises(UnreadableError, match="an object is longer"):
+        Objects(10).join([b"{", b'"value": "long"'])
+
+
 def test_what_is_unusual_about_a_file_is_said() -> None:
     assert items_of("a\nb\n".encode("utf-16"), Form())[1] == ["some.txt is UTF-16; published as UTF-8: 2 lines"]
     found, notes = items_of(b"a\n\n", Form())
@@ -137,12 +167,14 @@ def test_what_is_unusual_about_a_file_is_said() -> None:
     ("text", "hint"),
     [
         ('{"value": "caf\udce9"}', "iconv -f CP1252"),
-        ('{\n"value": "a"\n}', "jq -c ."),
+        ('[\n{"value": "a"}\n]', "jq -c ."),
         ('[{"value": "a"}]', "jq -c '.[]'"),
         ('{"value": "a"}\r{"value": "b"}', "tr '\\r'"),
         ('{"id": 1}', "without --input json"),
         ('"text"', "without --input json"),
-        ('{"value": 1}', 'write {"value"'),
+        ('{"value": {"a": "caf\udce9"}}', "iconv -f CP1252"),
+        ('{"value": {}, "value_schema_id": 1}', "--subject"),
+        ('{"partition": "0"}', 'write {"value"'),
     ],
 )
 def test_json_of_another_kind_gets_the_hint_that_helps(text: str, hint: str) -> None:

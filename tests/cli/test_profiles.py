@@ -5,10 +5,17 @@ import json
 import os
 
 import pytest
+from click.shell_completion import ShellComplete
 from hypothesis import given
 from hypothesis import strategies as st
+from prompt_toolkit.completion import CompleteEvent
+from prompt_toolkit.document import Document
 
 from logeion.cli.kit import profiles
+from logeion.cli.main import cli
+from logeion.cli.shells.completer import ShellCompleter
+from logeion.cli.shells.names import LiveNames
+from logeion.cli.shells.session import Session
 from logeion.client.kafka_names import translated
 from tests.cli.test_usage import run
 
@@ -54,6 +61,83 @@ def test_a_typed_address_beats_the_profile_and_the_profile_beats_the_environment
     assert "127.0.0.3:1" in run("topic", "ls", "-b", "127.0.0.3:1", capsys=capsys)[2]
 
 
+@pytest.fixture
+def prod_in_use(capsys, monkeypatch):
+    for name in ("LOGEION_PROFILE", "LOGEION_BOOTSTRAP"):
+        monkeypatch.setenv(name, "")  # so that the end of the test takes back what a shell sets
+        monkeypatch.delenv(name)
+    run("profile", "set", "prod", "bootstrap.servers=127.0.0.2:1", capsys=capsys)
+    run("profile", "set", "test", "bootstrap.servers=127.0.0.3:1", capsys=capsys)
+    assert run("profile", "use", "prod", capsys=capsys) == (0, "using prod at 127.0.0.2:1\n", "")
+
+
+def test_the_profile_in_use_counts_only_if_nothing_else_names_a_cluster(prod_in_use, capsys, monkeypatch):
+    said = run("topic", "ls", capsys=capsys)[2]
+    assert "127.0.0.2:1" in said and "the profile in use, prod, names this address" in said
+    listed = json.loads(run("profile", "ls", "-o", "json", capsys=capsys)[1])
+    assert [row["in_use"] for row in listed] == [True, False]
+    assert "127.0.0.3:1" in run("topic", "ls", "--profile", "test", capsys=capsys)[2]
+    # With this protocol, a command that took the profile's credentials would end with a usage error.
+    run("profile", "set", "prod", "security.protocol=SASL_SSL", capsys=capsys)
+    code, _, said = run("topic", "ls", "-b", "127.0.0.4:1", capsys=capsys)
+    assert code == 5 and "only with --profile prod" in said
+    monkeypatch.setenv("LOGEION_BOOTSTRAP", "127.0.0.4:1")
+    assert "127.0.0.4:1" in run("topic", "ls", capsys=capsys)[2]
+    assert "unset LOGEION_BOOTSTRAP" in run("profile", "use", "prod", capsys=capsys)[2]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "topic delete a --yes",
+        "group delete a",
+        "group reset a --to-latest --yes",
+        "queue delete a",
+        "user delete a",
+        "schema delete a",
+        "cluster elect a --unclean --yes",
+    ],
+)
+def test_a_command_that_destroys_data_first_names_the_cluster_in_use(prod_in_use, command, capsys):
+    assert run(*command.split(), capsys=capsys)[2].startswith("cluster: prod at 127.0.0.2:1\nerror: cannot connect")
+
+
+def test_a_registry_of_its_own_is_named_without_its_password(prod_in_use, capsys):
+    said = run("schema", "delete", "a", "--registry", "http://ada:tea@127.0.0.5:1", capsys=capsys)[2]
+    assert said.startswith("registry: http://127.0.0.5:1\nerror:")
+
+
+def test_no_profile_stays_in_use_that_cannot_name_a_cluster(prod_in_use, capsys):
+    run("profile", "set", "bare", "client.id=x", capsys=capsys)
+    assert [run("profile", "use", *words, capsys=capsys)[0] for words in (["bare"], ["gone"], [])] == [1, 3, 2]
+    assert profiles.in_use() == "prod"
+    profiles.path_of("prod").unlink()
+    assert "'prod', is gone" in run("topic", "ls", capsys=capsys)[2]
+    for ending in (["use", "--none"], ["delete", "test"]):
+        run("profile", "use", "test", capsys=capsys)
+        assert "no profile is in use" in run("profile", *ending, capsys=capsys)[1] and not profiles.in_use()
+
+
+def test_a_shell_begins_with_the_profile_in_use_and_stays_there(prod_in_use, capsys, monkeypatch):
+    monkeypatch.setattr("sys.stdin", io.StringIO("topic delete a\n"))
+    assert run("shell", capsys=capsys)[2].startswith("cluster: prod at 127.0.0.2:1")
+    monkeypatch.setattr("sys.stdin", io.StringIO("profile use test\n"))
+    assert "stays with its cluster" in run("shell", capsys=capsys)[2] and profiles.in_use() == "prod"
+
+
+def test_the_names_of_profiles_are_completed(prod_in_use):
+    offers = ShellComplete(cli, {}, "logeion", "").get_completions(["profile", "use"], "t")
+    completer = ShellCompleter(LiveNames(Session("127.0.0.1:1", 1, "table")).of)
+    in_shell = completer.get_completions(Document("profile show t"), CompleteEvent())
+    assert [offer.value for offer in offers] == [offer.text.strip() for offer in in_shell] == ["test"]
+
+
+def test_a_script_gives_a_secret_on_stdin(capsys, monkeypatch):
+    monkeypatch.setattr("sys.stdin", io.StringIO("tea\n"))
+    assert [run("profile", "set", "prod", "--ask", "sasl.password", capsys=capsys)[0] for _ in range(2)] == [0, 2]
+    assert profiles.load("prod").properties == {"sasl.password": "tea"}
+
+
 def test_a_profile_keeps_its_secrets_to_its_owner(capsys):
     run("profile", "set", "prod", "sasl.username=ada", "sasl.password=tea", "client.id=x", capsys=capsys)
     run("profile", "set", "prod", "admin.token=cup", "--unset", "client.id", capsys=capsys)
@@ -71,8 +155,8 @@ def test_a_profile_keeps_its_secrets_to_its_owner(capsys):
         ("topic ls --profile /dev/zero", "has more than"),
         ("profile set ../prod", "write letters"),
         ("profile set prod securty.protocol=SSL", "did you mean security"),
-        ("profile set prod ssl.truststore.type=JKS", "only PEM"),
-        ("profile set prod ssl.keystore.key=x", "only from a PEM file"),
+        ("profile set prod ssl.truststore.type=BKS", "only PEM and PKCS12"),
+        ("profile set prod ssl.keystore.key=x", "only from a file"),
     ],
 )
 def test_a_mistake_is_named(command, said, capsys):
@@ -173,7 +257,7 @@ OAUTH = "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbeare
         ("producer.security.protocol=SSL", "did you mean security.protocol"),
         ("security.protocol=SSL\nssl.engine.factory.class=a.B", "ssl.engine.factory.class is not supported"),
         ("ssl.enabled.protocols=TLSv1.1", "only TLSv1.2"),
-        ("ssl.truststore.type=JKS", "keytool -importkeystore"),
+        ("ssl.truststore.type=JCEKS", "keytool -importkeystore"),
         (JAVA.replace('username="ada"', "username=ada tokenauth=true"), "tokenauth is not supported"),
         (JAVA + "config.providers=file\nsasl.password=${file:a:b}", "config.providers"),
         (OAUTH, "sasl.oauthbearer.token.file"),
@@ -189,6 +273,7 @@ def test_a_key_for_address_identity_or_security_that_is_not_read_is_refused(trie
     "text",
     [
         "acks=all\ngroup.id=a:12\nclient.rack=a\nbroker.version.fallback=2\nmetadata.recovery.strategy=rebootstrap",
+        "ssl.truststore.type=JKS\nssl.truststore.password=a\nssl.keystore.password=b",
         "batch.size:16384\nlinger.ms=9000",
         "ssl=false\ntls.enabled=0\nsasl.enabled=no\nprotocol=plaintext\nusername=",
         "security.protocol=SSL\nssl=true\ntls.enabled=True\nprotocol=ssl",

@@ -70,6 +70,18 @@ def test_text_has_the_fields_it_always_had_and_no_others(value: str, key: str | 
     )
 
 
+@pytest.mark.parametrize("text", ['{"id": 1,  "price": 1.10, "é": [null]}', "[]", "12345678901234567890123", "false"])
+def test_json_that_is_no_text_is_published_as_it_is_written(text: str) -> None:
+    assert read_line(f'{{"key": {text} , "value": {text}}}'.encode()) == Item(text.encode(), text.encode())
+
+
+@pytest.mark.parametrize(
+    "headers", ['{"a": "1", "b": null}', '["a", "1", "b", null]', '[{"key": "a", "value": "1"}, {"key": "b"}]']
+)
+def test_the_headers_of_other_tools_are_read(headers: str) -> None:
+    assert read_line(f'{{"headers": {headers}}}'.encode()).headers == [("a", b"1"), ("b", None)]
+
+
 def test_bytes_that_are_no_text_are_shown_and_kept() -> None:
     told = json.loads(write_line("t", 0, Record(0, -1, b"\xff", b"ok", [("caf\udce9", b"\xfe")])))
     assert (told["key"], told["key_base64"], told["value"]) == ("\\xff", "/w==", "ok")
@@ -96,7 +108,12 @@ def test_any_timestamp_can_be_shown(timestamp: int, told: str | None) -> None:
     ("line", "cause"),
     [
         ('{"valu": 1}', "unknown field `valu`"),
-        ('{"value": 1}', "$.value"),
+        ('{"value": {"a": 1}, "value_schema_id": 7}', "`value_base64` is missing"),
+        ('{"value": "a", "payload": "b"}', "both"),
+        ('{"headers": ["a", "1", "b"]}', "`headers` must be"),
+        ('{"headers": {"a": 1}}', "`headers` must be"),
+        ('{"topic": "t", "value_size": 3}', "unknown field `value_size`"),
+        pytest.param('{"value": ' + "[" * 100_000, "nested too deeply", id="deep"),
         ('{"value": "a"', "truncated"),
         ('{"value_base64": "?"}', "base64"),
         ('{"timestamp": 9223372036854775807}', "out of range"),

@@ -12,9 +12,11 @@ from unittest.mock import patch
 import click
 import pytest
 
+from logeion.cli.kit import other_words
 from logeion.cli.kit.common import as_cli_error
 from logeion.cli.kit.examples import EXAMPLES, FIRST_STEPS
 from logeion.cli.main import COMMANDS, cli, main
+from logeion.cli.shells.session import resolve
 from logeion.client.errors import ConnectError, DeadlineError
 from logeion.errors import (
     ClusterAuthorizationFailedError,
@@ -67,6 +69,11 @@ def test_every_example_is_a_valid_command(line: str, tmp_path: Path, monkeypatch
         ["consume", "t", "-g", "g", "--from", "5"],
         ["produce", "t", "no-such-file"],
         ["actors", "-o", "xml"],
+        ["produce", "t", "-H", "name:value"],
+        ["topic", "trim", "t"],
+        ["topic", "trim", "t", "--all", "--before-offset", "1"],
+        ["topic", "trim", "t", "--before-time", "yesterday"],
+        ["cluster", "config", "--loggers"],
     ],
 )
 def test_wrong_usage_is_2_with_a_cause_and_a_way_out(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
@@ -115,6 +122,33 @@ def test_a_loss_that_cannot_be_accepted_now_says_what_to_do(tmp_path: Path, caps
 
 def test_a_misspelled_command_is_guessed(capsys: pytest.CaptureFixture[str]) -> None:
     assert "did you mean 'topic'?" in run("topci", capsys=capsys)[2]
+
+
+@pytest.mark.parametrize(
+    ("typed", "hint"),
+    [
+        ("topic consume orders -n 1", "logeion consume TOPIC"),
+        ("group seek billing --to start", "logeion group reset GROUP --to-earliest"),
+        ("cluster info", "logeion cluster describe"),
+        ("cluster maintenance disable 1", "logeion cluster undrain NODE"),
+        ("cluster config set a b", "logeion cluster config --set KEY=VALUE"),
+        ("topic create orders --replicas 3", "--replication-factor in place of --replicas"),
+        ("consume orders --offset start", "--from in place of --offset"),
+        ("topic ls --offset 1", "logeion topic ls --help"),
+    ],
+)
+def test_the_words_of_rpk_get_a_hint_at_ours(typed: str, hint: str, capsys: pytest.CaptureFixture[str]) -> None:
+    code, _, err = run(*typed.split(), capsys=capsys)
+    assert code == 2 and err.endswith(f"\ntry: {hint}\n")
+
+
+def test_each_hint_names_a_command_and_hides_none() -> None:
+    for theirs, ours in other_words.COMMANDS.items():
+        assert resolve(theirs.split())[1] < len(theirs.split()), theirs
+        command, _ = resolve(ours.split())
+        options = {word for word in ours.split() if word.startswith("-")}
+        assert options <= {name for parameter in command.params for name in parameter.opts}, ours
+        assert ours == "--version" or not isinstance(command, click.Group), ours
 
 
 def test_a_broker_that_is_not_there_is_5(capsys: pytest.CaptureFixture[str]) -> None:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from logeion.cli.admin.cluster_config import config
 from logeion.cli.admin.reassign import reassign, tell
 from logeion.cli.admin.transaction import hanging_object, older_than_option
 from logeion.cli.kit.common import (
@@ -302,7 +303,7 @@ def _needless(error: KafkaError | None) -> bool:
     return error is not None and error.name == "ELECTION_NOT_NEEDED"
 
 
-for _command in (reassign, *OF_CLUSTER):
+for _command in (config, reassign, *OF_CLUSTER):
     cluster.add_command(_command)
 
 

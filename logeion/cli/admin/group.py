@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from logeion.cli.admin.settings import group_settings, print_settings, settings_options
 from logeion.cli.admin.targets import preview_option, target_options, time_of
 from logeion.cli.kit.common import (
     CliError,
@@ -14,9 +15,11 @@ from logeion.cli.kit.common import (
     connection_options,
     count,
     delete_each,
+    name_cluster,
     output_option,
     print_json,
     print_table,
+    run_admin,
     run_client,
     yes_option,
 )
@@ -212,6 +215,7 @@ def reset(
     if [to_earliest, to_latest, to_offset is not None, to_time is not None, shift_by is not None].count(True) != 1:
         raise click.UsageError("give exactly one of --to-earliest, --to-latest, --to-offset, --to-time and --shift-by")
     when = time_of(to_time)
+    name_cluster()
 
     async def work(cluster: Cluster, do_it: bool) -> list[tuple[str, int, int | None, int]]:
         from logeion.cli.admin.lag import describe
@@ -272,6 +276,19 @@ async def _wanted(
     from logeion.cli.kit.names import named
 
     return set(await named(cluster, topics)) if topics else set(committed)
+
+
+@group.command()
+@click.argument("name")
+@settings_options
+@output_option
+@connection_options
+def config(
+    name: str, changes: tuple[str, ...], unset: tuple[str, ...], output: str, bootstrap: str, timeout_s: float
+) -> None:
+    """Show or change the settings of group NAME. They count for members with group.protocol=consumer."""
+    found = run_admin(bootstrap, timeout_s, group_settings("group", name, changes, unset))
+    print_settings([one for one in found if one.name.startswith("consumer.")], output)
 
 
 @group.command()

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 import tempfile
-from collections.abc import Mapping
 from pathlib import Path
 
 import click
@@ -14,7 +14,7 @@ import javaproperties
 from logeion.cli.kit import profiles
 from logeion.cli.kit.common import NOT_FOUND, CliError, key_values, output_option, print_json, print_table
 from logeion.cli.kit.paths import user_path
-from logeion.cli.kit.terminal import say
+from logeion.cli.kit.terminal import note, person_at_stdin, say
 
 SECRET = re.compile(r"password|secret|jaas|token$|key$|key.pem$|user.info$", re.IGNORECASE)
 PATH = re.compile(r"(location|file)$", re.IGNORECASE)
@@ -26,22 +26,39 @@ def _name(context: click.Context, argument: click.Parameter, name: str) -> str:
     return name
 
 
+def _known(context: click.Context, argument: click.Parameter, begun: str) -> list[str]:
+    return [name for name in profiles.names() if name.startswith(begun)]
+
+
+def _check_exists(name: str) -> None:
+    if name not in profiles.names():
+        raise CliError(f"there is no profile {name!r}", "`logeion profile ls` lists the profiles", NOT_FOUND)
+
+
+def _asked(key: str) -> str:
+    if person_at_stdin():
+        return str(click.prompt(key, hide_input=True, err=True))
+    if not (value := sys.stdin.readline().rstrip("\r\n") if sys.stdin else ""):
+        raise click.UsageError(f"--ask {key}: stdin has no line with the value")
+    return value
+
+
 @click.group()
 def profile() -> None:
-    """Keep the addresses and credentials of clusters, for --profile NAME or LOGEION_PROFILE."""
+    """Keep the addresses and credentials of clusters, and choose the one that the commands use."""
 
 
 @profile.command("set")
 @click.argument("name", callback=_name)
 @click.argument("pairs", nargs=-1, metavar="KEY=VALUE…")
 @click.option("--from", "file", metavar="FILE", help="Take the properties of a client.properties file.")
-@click.option("--ask", multiple=True, metavar="KEY", help="Ask for this value, so that no history keeps it.")
+@click.option("--ask", multiple=True, metavar="KEY", help="Ask for this value, or read it from stdin.")
 @click.option("--unset", multiple=True, metavar="KEY", help="Remove this property.")
 def set_(name: str, pairs: tuple[str, ...], file: str | None, ask: tuple[str, ...], unset: tuple[str, ...]) -> None:
     """Create or change profile NAME. The keys are those of Kafka's clients, and admin.token."""
     from logeion.cli.kit.profile_keys import dotted
 
-    typed = key_values(pairs, "property") | {key: click.prompt(key, hide_input=True, err=True) for key in ask}
+    typed = key_values(pairs, "property") | {key: _asked(key) for key in ask}
     profiles.Profile(name, typed).settings(strict=True)
     properties = dict(profiles.load(name).properties) if name in profiles.names() else {}
     for layer in (profiles.load(file).properties if file else {}, typed):
@@ -54,21 +71,48 @@ def set_(name: str, pairs: tuple[str, ...], file: str | None, ask: tuple[str, ..
             is_path = PATH.search(key) and value not in ("", "probe")
             properties[key] = os.path.abspath(user_path(value)) if is_path else value
     path = profiles.path_of(name)
-    try:
-        _write(path, {key: value for key, value in properties.items() if key not in unset})
-    except OSError as cause:
-        raise CliError(f"cannot write {path}: {cause.strerror}", "XDG_CONFIG_HOME chooses another folder") from cause
+    kept = {key: value for key, value in properties.items() if key not in unset}
+    _write(path, javaproperties.dumps(kept, timestamp=False))
     say(f"wrote {path}")
 
 
-def _write(path: Path, properties: Mapping[str, str]) -> None:
+def _write(path: Path, text: str) -> None:
     """Replaces the file by one that only its owner can read."""
-    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=path.parent) as scratch:
-        new = Path(scratch) / path.name
-        new.touch(mode=0o600)
-        new.write_text(javaproperties.dumps(properties, timestamp=False))
-        new.replace(path)
+    try:
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=path.parent) as scratch:
+            new = Path(scratch) / path.name
+            new.touch(mode=0o600)
+            new.write_text(text)
+            new.replace(path)
+    except OSError as cause:
+        raise CliError(f"cannot write {path}: {cause.strerror}", "XDG_CONFIG_HOME chooses another folder") from cause
+
+
+@profile.command()
+@click.argument("name", required=False, shell_complete=_known)
+@click.option("--none", is_flag=True, help="Use no profile any more.")
+def use(name: str | None, none: bool) -> None:
+    """Use profile NAME for all commands that name no cluster by an option or in the environment.
+
+    A command that destroys data then says which cluster it changes.
+    """
+    if none == (name is not None):
+        raise click.UsageError("give either the name of a profile or --none")
+    if name is None:
+        _write(profiles.in_use_file(), "")
+        say("no profile is in use")
+        return
+    _check_exists(name)
+    chosen = profiles.load(name)
+    chosen.check_address()
+    if not chosen.bootstrap:
+        raise CliError(f"profile {name} has no address", f"logeion profile set {name} bootstrap.servers=HOST:PORT")
+    _write(profiles.in_use_file(), name + "\n")
+    say(f"using {name} at {chosen.bootstrap}")
+    if profiles.VARIABLE in os.environ or os.environ.get("LOGEION_BOOTSTRAP"):
+        variable = profiles.VARIABLE if profiles.VARIABLE in os.environ else "LOGEION_BOOTSTRAP"
+        note(f"note: {variable} is set here, and counts first; to use the profile: unset {variable}")
 
 
 @profile.command()
@@ -80,14 +124,15 @@ def ls(output: str) -> None:
         (profile.source, profile.bootstrap or None, profile.values.get("security.protocol", "PLAINTEXT"))
         for profile in map(profiles.load, profiles.names())
     ]
+    used = profiles.in_use()
     if output == "json":
-        print_json([dict(zip(columns, row, strict=True)) for row in rows])
+        print_json([dict(zip(columns, row, strict=True)) | {"in_use": row[0] == used} for row in rows])
     else:
-        print_table(columns, rows)
+        print_table([*columns, "in use"], [(*row, "yes" if row[0] == used else None) for row in rows])
 
 
 @profile.command()
-@click.argument("name")
+@click.argument("name", shell_complete=_known)
 @output_option
 def show(name: str, output: str) -> None:
     """Show profile NAME, without its secrets."""
@@ -102,10 +147,12 @@ def show(name: str, output: str) -> None:
 
 
 @profile.command()
-@click.argument("name", callback=_name)
+@click.argument("name", callback=_name, shell_complete=_known)
 def delete(name: str) -> None:
     """Delete profile NAME."""
-    if name not in profiles.names():
-        raise CliError(f"there is no profile {name!r}", "`logeion profile ls` lists the profiles", NOT_FOUND)
+    _check_exists(name)
     profiles.path_of(name).unlink()
     say(f"deleted {name}")
+    if name == profiles.in_use():
+        _write(profiles.in_use_file(), "")
+        say("no profile is in use")

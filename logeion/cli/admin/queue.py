@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from logeion.cli.admin.settings import print_settings, settings_options, wanted_settings
+from logeion.cli.admin.settings import group_settings, print_settings, settings_options
 from logeion.cli.admin.targets import preview_option, target_options, time_of
 from logeion.cli.kit.common import (
     CliError,
@@ -15,6 +15,7 @@ from logeion.cli.kit.common import (
     connection_options,
     count,
     delete_each,
+    name_cluster,
     output_option,
     print_json,
     print_table,
@@ -26,7 +27,7 @@ from logeion.cli.kit.hints import again
 from logeion.cli.kit.terminal import note, on_terminal, person_at_stdin, say
 
 if TYPE_CHECKING:
-    from logeion.client.admin.admin import Admin, ConfigValue
+    from logeion.client.admin.admin import Admin
     from logeion.client.admin.groups import GroupInfo
     from logeion.client.admin.queues import Backlog
     from logeion.client.admin.redrive import Redriven
@@ -126,16 +127,8 @@ def config(
     name: str, changes: tuple[str, ...], unset: tuple[str, ...], output: str, bootstrap: str, timeout_s: float
 ) -> None:
     """Show or change the settings of queue NAME. The queue need not exist yet."""
-    wanted, keys = wanted_settings(changes, unset)
-
-    async def work(admin: Admin) -> list[ConfigValue]:
-        if keys and (unknown := set(keys) - {setting.name for setting in await admin.queue_configs(name)}):
-            raise click.UsageError(f"--unset {min(unknown)}: a queue has no such setting")
-        if wanted or keys:
-            await admin.alter_queue(name, set_values=wanted, unset=keys)
-        return [one for one in await admin.queue_configs(name) if not one.name.startswith(("consumer.", "streams."))]
-
-    print_settings(run_admin(bootstrap, timeout_s, work), output)
+    found = run_admin(bootstrap, timeout_s, group_settings("queue", name, changes, unset))
+    print_settings([one for one in found if not one.name.startswith(("consumer.", "streams."))], output)
 
 
 @queue.command()
@@ -202,6 +195,7 @@ def reset(
 
 
 def _agreed(yes: bool, output: str, question: str, action: str) -> bool:
+    name_cluster()
     if yes or (output != "json" and person_at_stdin() and on_terminal() and click.confirm(question)):
         return True
     note(f"nothing was changed; add --yes to {action}")

@@ -1,16 +1,16 @@
-"""What ``topic config`` and ``queue config`` share: their options and their output."""
+"""What the ``config`` commands of topics, groups, queues and the cluster share: their options and their output."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from logeion.cli.kit.common import F, print_json, print_table, setting_values
 
 if TYPE_CHECKING:
-    from logeion.client.admin.admin import ConfigValue
+    from logeion.client.admin.admin import Admin, ConfigValue
 
 
 def settings_options(command: F) -> F:
@@ -26,6 +26,28 @@ def settings_options(command: F) -> F:
 def wanted_settings(changes: Iterable[str], unset: Iterable[str]) -> tuple[dict[str, str], list[str]]:
     """The values to set, and the names to reset. Raises a usage error."""
     return setting_values(changes, "--set"), ",".join(unset).replace(",", " ").split()
+
+
+def check_unset(keys: Iterable[str], known: Iterable[ConfigValue], noun: str) -> None:
+    """Raises a usage error for a name that is no setting. A broker accepts the reset of any name."""
+    if unknown := set(keys) - {setting.name for setting in known}:
+        raise click.UsageError(f"--unset {min(unknown)}: a {noun} has no such setting")
+
+
+def group_settings(
+    noun: str, name: str, changes: Iterable[str], unset: Iterable[str]
+) -> Callable[[Admin], Coroutine[Any, Any, list[ConfigValue]]]:
+    """The work that changes the settings of a consumer group or a queue, and returns all of them."""
+    wanted, keys = wanted_settings(changes, unset)
+
+    async def work(admin: Admin) -> list[ConfigValue]:
+        if keys:
+            check_unset(keys, await admin.queue_configs(name), noun)
+        if wanted or keys:
+            await admin.alter_queue(name, set_values=wanted, unset=keys)
+        return await admin.queue_configs(name)
+
+    return work
 
 
 def print_settings(values: Sequence[ConfigValue], output: str) -> None:

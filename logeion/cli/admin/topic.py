@@ -1,4 +1,4 @@
-"""``logeion topic``: create, list, describe, configure, grow and delete topics."""
+"""``logeion topic``: create, list, describe, configure, grow, trim and delete topics."""
 
 from __future__ import annotations
 
@@ -7,8 +7,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from logeion.cli.admin.settings import print_settings, settings_options, wanted_settings
+from logeion.cli.admin.settings import check_unset, print_settings, settings_options, wanted_settings
+from logeion.cli.admin.trim import trim
 from logeion.cli.kit.common import (
+    CliError,
+    as_cli_error,
     confirm,
     connection_options,
     count,
@@ -16,6 +19,7 @@ from logeion.cli.kit.common import (
     output_option,
     print_json,
     print_table,
+    raise_each,
     run_client,
     setting_values,
     size_text,
@@ -36,11 +40,14 @@ OFFSETS_S = 5.0
 
 @click.group()
 def topic() -> None:
-    """Create, list, describe, configure, grow and delete topics."""
+    """Create, list, describe, configure, grow, trim and delete topics."""
+
+
+topic.add_command(trim)
 
 
 @topic.command()
-@click.argument("name")
+@click.argument("names", nargs=-1, required=True, metavar="NAME…")
 @click.option(
     "-p", "--partitions", type=click.IntRange(min=1), help="The number of partitions.  [default: the broker's]"
 )
@@ -54,7 +61,7 @@ def topic() -> None:
 @output_option
 @connection_options
 def create(
-    name: str,
+    names: tuple[str, ...],
     partitions: int | None,
     replication_factor: int | None,
     configs: tuple[str, ...],
@@ -62,23 +69,34 @@ def create(
     bootstrap: str,
     timeout_s: float,
 ) -> None:
-    """Create topic NAME."""
+    """Create topics, all with the same settings. If one is refused, the others are still created."""
     settings = setting_values(configs, "--config")
+    created: list[TopicInfo] = []
+    failed: list[CliError] = []
 
-    async def work(cluster: Cluster) -> TopicInfo:
+    async def work(cluster: Cluster) -> None:
         from logeion.client.admin.admin import Admin
+        from logeion.errors import KafkaError
 
         admin = Admin(cluster)
-        await admin.create_topic(
-            name, partitions=partitions or -1, replication_factor=replication_factor or -1, configs=settings
-        )
-        return await admin.topic(name)
+        for name in dict.fromkeys(names):
+            try:
+                await admin.create_topic(
+                    name, partitions=partitions or -1, replication_factor=replication_factor or -1, configs=settings
+                )
+                created.append(await admin.topic(name))
+            except KafkaError as error:
+                failed.append(as_cli_error(error))
+                continue
+            if output != "json":
+                say(f"created {name} with {count(len(created[-1].partitions), 'partition')}")
 
-    info = run_client(bootstrap, timeout_s, work)
-    if output == "json":
-        print_json(_as_object(info))
-    else:
-        say(f"created {name} with {count(len(info.partitions), 'partition')}")
+    run_client(bootstrap, timeout_s, work)
+    if output == "json" and len(names) > 1:
+        print_json([_as_object(info) for info in created])
+    elif output == "json" and created:
+        print_json(_as_object(created[0]))
+    raise_each(failed)
 
 
 @topic.command()
@@ -218,9 +236,8 @@ def config(
 
         admin = Admin(cluster)
         await existing_topic(cluster, name)
-        # A broker accepts the reset of any name.
-        if keys and (unknown := set(keys) - {config.name for config in await admin.topic_configs(name)}):
-            raise click.UsageError(f"--unset {min(unknown)}: a topic has no such setting")
+        if keys:
+            check_unset(keys, await admin.topic_configs(name), "topic")
         if wanted or keys:
             await admin.alter_topic(name, set_values=wanted, unset=keys)
         return await admin.topic_configs(name)

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 OK, FAILED, USAGE, NOT_FOUND, TIMEOUT, NO_CONNECTION, NOT_AUTHORISED = 0, 1, 2, 3, 4, 5, 6
 UNHEALTHY = 10
 INTERRUPTED = 130
+# In the context's ``meta``: the command has said what it is about to change.
+NAMED = "logeion.named"
 _MISTAKEN_VARIABLES = ("LOGEION_BOOTSTRAP_SERVERS", "LOGEION_BOOTSTRAP_SERVER", "LOGEION_BROKERS")
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -71,15 +73,17 @@ def _addresses(context: click.Context, option: click.Parameter, text: str) -> st
     """The value of ``-b``, separated by commas.
 
     White space separates addresses too, for ``-b "$(cat FILE)"``: the ready file of ``up`` has one address a line.
-    The address of a profile counts unless ``-b`` is typed.
+    The address of a profile counts unless ``-b`` is typed. The profile in use counts only if nothing names a cluster.
     """
-    if not context.resilient_parsing and context.get_parameter_source("bootstrap") is not ParameterSource.COMMANDLINE:
-        profile = profiles.current()
-        profile.check_address()
-        text = profile.bootstrap or text
-        if not profile.bootstrap and context.get_parameter_source("bootstrap") is ParameterSource.DEFAULT:
+    source = context.get_parameter_source("bootstrap")
+    if not context.resilient_parsing and source is not ParameterSource.COMMANDLINE:
+        profiles.current().check_address()
+        if not profiles.current().bootstrap and source is ParameterSource.DEFAULT:
             for name in filter(os.environ.get, _MISTAKEN_VARIABLES):
                 raise click.UsageError(f"{name} in the environment is not read: call it LOGEION_BOOTSTRAP, or add -b")
+            profiles.fall_back(context)
+            profiles.current().check_address()
+        text = profiles.current().bootstrap or text
     return ",".join(text.replace(",", " ").split())
 
 
@@ -122,11 +126,22 @@ def yes_option(command: F) -> F:
     return click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")(command)
 
 
+def name_cluster() -> None:
+    """Says which cluster the command is about to change, if a profile has chosen it. A command says so once."""
+    context = click.get_current_context(silent=True)
+    if context is None or "bootstrap" not in context.params or context.meta.get(NAMED):
+        return
+    context.meta[NAMED] = True
+    if source := profiles.current().source:
+        note(f"cluster: {source} at {context.params['bootstrap']}")
+
+
 def confirm(question: str, yes: bool, *, unattended: bool) -> None:
-    """Asks for confirmation unless ``yes`` is set. Raises click.Abort or a usage error without it.
+    """Names the cluster, and asks unless ``yes`` is set. Raises click.Abort or a usage error without a confirmation.
 
     If stdin is not a terminal, ``unattended`` continues without asking; otherwise the answer is read from stdin.
     """
+    name_cluster()
     if yes or (unattended and not person_at_stdin()):
         return
     try:
@@ -231,7 +246,11 @@ def delete_each(
     results = run_client(bootstrap, timeout_s, work)
     if output == "json":
         print_json([{"name": name, "error": error and error.message} for name, error in results.items()])
-    failed = [error for error in results.values() if error is not None]
+    raise_each([error for error in results.values() if error is not None])
+
+
+def raise_each(failed: Sequence[CliError]) -> None:
+    """Shows these errors, and raises the last one."""
     for error in failed[:-1]:
         error.show()
     if failed:

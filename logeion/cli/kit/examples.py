@@ -18,13 +18,17 @@ serve --config node.toml
 serve --config node.toml --join  # a new host takes its share
 topic create orders -p 6 -r 3  # six partitions, three copies of each
 topic create prices -c cleanup.policy=compact
+topic create refunds invoices  # several topics
 topic ls
 topic describe orders  # leaders, replicas and offsets
 topic config orders --set retention.ms=86400000
 topic grow orders 12
+topic trim orders --before-time 2026-11-01  # delete older records
+topic trim orders:0 --before-offset 500
 topic delete 'test-*'  # all topics of this pattern
 produce logs app.log  # a record for each line
 produce orders orders.tsv -K '\t'  # the key ends at the first tab
+produce orders -k ada -H source=shop  # with a key and a header
 produce copy --input json orders.json
 produce orders orders.json --subject orders-value  # encode by a schema
 consume orders --from -10  # the last ten of each partition
@@ -32,6 +36,9 @@ consume orders refunds --follow  # new records of two topics
 consume orders -f '%k %v %o\n'  # key, value and offset
 consume orders -g billing -n 100  # the next hundred of a group
 cluster health --wait 60  # wait until all is well
+cluster config --set log.retention.ms=86400000  # for all nodes
+cluster config --node 2  # all settings of one node
+cluster config --node 2 --loggers --set root=DEBUG
 cluster reassign orders --to 2,3,4 --wait
 cluster rebalance --dry-run  # show what would move
 cluster drain 3 --throttle 50MB/s
@@ -45,6 +52,7 @@ cluster voters --add 4
 cluster features --set metadata.version=2
 group lag -w  # watch how far each group is behind
 group describe billing
+group config billing --set consumer.session.timeout.ms=50000
 group reset billing --to-time 2026-11-01T12:30
 queue ls  # workers and unfinished jobs
 queue describe mail
@@ -92,6 +100,7 @@ top
 profile set prod bootstrap.servers=a.example:9092
 profile set prod --from client.properties
 profile set prod --ask sasl.password
+profile use prod  # for all later commands
 doctor  # this host and the cluster
 doctor --host-only --config node.toml
 debug bundle report.zip
@@ -99,7 +108,8 @@ config show --origin --config node.toml
 log dump logeion-data/orders-0 --records
 log verify logeion-data/orders-0
 generate certs --node a.example --client admin
-generate systemd 10.0.0.1 10.0.0.2 10.0.0.3
+generate systemd --secure 10.0.0.1 10.0.0.2 10.0.0.3
+generate systemd --add 10.0.0.4  # one more host
 generate ansible 10.0.0.1 10.0.0.2 10.0.0.3
 generate compose  # three nodes on this machine
 completion bash  # in ~/.bashrc: eval "$(logeion completion bash)"

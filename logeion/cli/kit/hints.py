@@ -59,9 +59,14 @@ def again(command: str) -> str:
 
 
 def hint_for_no_connection(otherwise: str) -> str:
-    """The hint ``otherwise``, which also names LOGEION_BOOTSTRAP if the address comes from there."""
-    if _bootstrap_from(ParameterSource.ENVIRONMENT) and not profiles.current().bootstrap:
+    """The hint ``otherwise``, which also says where an address comes from that the user has not typed."""
+    profile, used = profiles.current(), profiles.in_use()
+    if _bootstrap_from(ParameterSource.ENVIRONMENT) and not profile.bootstrap:
         return f"{otherwise}; LOGEION_BOOTSTRAP in the environment names this address"
+    if used and _bootstrap_from(ParameterSource.COMMANDLINE) and not profile.source:
+        return f"{otherwise}; beside -b, the profile in use counts only with --profile {used}"
+    if used and _bootstrap_from(ParameterSource.DEFAULT) and profile.source == used:
+        return f"{otherwise}; the profile in use, {used}, names this address"
     return otherwise
 
 

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from logeion.cli.kit.examples import add_examples
+from logeion.cli.kit.other_words import check_words
 
 
 class LazyGroup(click.Group):
@@ -32,6 +33,8 @@ class LazyGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
+        if ctx.parent is None and not ctx.resilient_parsing:
+            check_words(args)
         try:
             return super().resolve_command(ctx, args)
         except click.UsageError as error:

@@ -20,7 +20,7 @@ SUFFIX = ".properties"
 FILE_MAX = 1 << 20
 ADMIN_TOKEN, TOKEN_FILE = "admin.token", "sasl.oauthbearer.token.file"
 ADDRESS_KEYS = ("bootstrap.servers", "metadata.broker.list")
-_CHOSEN = "logeion.profile"
+_CHOSEN, VARIABLE = "logeion.profile", "LOGEION_PROFILE"
 # The profiles that cannot be read a second time, by their source.
 _piped: dict[str, Profile] = {}
 
@@ -119,6 +119,19 @@ def names() -> list[str]:
     return sorted(path.stem for path in folder().glob("*" + SUFFIX))
 
 
+def in_use_file() -> Path:
+    """The file with the name that ``profile use`` has chosen."""
+    return folder() / "in-use"
+
+
+def in_use() -> str:
+    """The name that ``profile use`` has chosen. It is empty for a user who has no folder of profiles."""
+    try:
+        return in_use_file().read_text(errors="replace").strip()
+    except (OSError, click.UsageError):
+        return ""
+
+
 def is_name(source: str) -> bool:
     """Whether this text names a profile. Any other text is the path of a file."""
     return re.fullmatch(r"[\w-]+", source) is not None
@@ -166,18 +179,26 @@ def choose(context: click.Context, option: click.Parameter, source: str | None) 
         context.meta[_CHOSEN] = source
 
 
+def fall_back(context: click.Context) -> None:
+    """Takes the profile in use for a command that was given no address, unless another profile or none is chosen."""
+    if VARIABLE not in os.environ and not current().source and (name := in_use()):
+        if name not in names():
+            raise click.UsageError(f"the profile in use, {name!r}, is gone; choose one with `logeion profile use`")
+        context.meta[_CHOSEN] = load(name)
+
+
 def keep(profile: Profile) -> None:
     """Makes this profile the default of all later commands of this process, in all threads."""
-    os.environ["LOGEION_PROFILE"] = profile.source
+    os.environ[VARIABLE] = profile.source
     if profile.source and not path_of(profile.source).is_file():
         _piped[profile.source] = profile
 
 
 def current() -> Profile:
-    """The profile of the running command: from ``--profile``, else from LOGEION_PROFILE, else an empty one."""
+    """The profile of the running command: from ``--profile``, LOGEION_PROFILE or ``fall_back``, else an empty one."""
     context = click.get_current_context(silent=True)
     meta = context.meta if context is not None else {}
-    chosen: Profile | str | None = meta.get(_CHOSEN) or os.environ.get("LOGEION_PROFILE")
+    chosen: Profile | str | None = meta.get(_CHOSEN) or os.environ.get(VARIABLE)
     if not isinstance(chosen, Profile):
         # The file is read once, because it may be a pipe.
         chosen = meta[_CHOSEN] = (_piped.get(chosen) or load(chosen)) if chosen else Profile("", {})

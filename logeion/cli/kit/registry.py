@@ -9,8 +9,9 @@ import click
 from click.core import ParameterSource
 
 from logeion.cli.kit import profiles
-from logeion.cli.kit.common import NOT_FOUND, USAGE, CliError, F, run_client
+from logeion.cli.kit.common import NAMED, NOT_FOUND, USAGE, CliError, F, run_client
 from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import note
 
 if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster
@@ -43,6 +44,15 @@ def given_url() -> str:
     meta = context.meta if context is not None else {}
     url, typed = meta.get(_URL, (os.environ.get("LOGEION_REGISTRY"), False))
     return str((url if typed else profiles.current().values.get("schema.registry.url") or url) or "")
+
+
+def name_registry() -> None:
+    """In the place of ``name_cluster``: a registry that is given by its URL need not be the cluster's."""
+    import re
+
+    if (url := given_url()) and profiles.current().source:
+        click.get_current_context().meta[NAMED] = True
+        note(f"registry: {re.sub(r'[^/,]*@', '', url)}")
 
 
 def registry_of(cluster: Cluster) -> Registry:

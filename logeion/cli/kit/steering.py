@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 import msgspec
 
 from logeion.cli.kit.admin_http import AdminNode, find_nodes
-from logeion.cli.kit.common import CliError, confirm, print_json
+from logeion.cli.kit.common import CliError, confirm, name_cluster, print_json
 from logeion.cli.kit.terminal import in_line, say
 from logeion.console.steering import Fault, Order
 
@@ -69,6 +69,7 @@ def _decoded(answer: bytes, shape: type[T]) -> T:
 def act(path: str, order: Order, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     """Ask for confirmation unless ``yes`` is set, have the order carried out, and print what was done."""
     cluster = AnyNode(bootstrap, timeout_s)
+    name_cluster()
     if not yes:
         planned = cluster.order(path, msgspec.structs.replace(order, dry_run=True))
         confirm(in_line(f"{planned.text[0].upper()}{planned.text[1:]}?"), False, unattended=False)

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from logeion.cli.kit.common import count
 from logeion.cli.records.lines import Lines, UnreadableError
+from logeion.cli.records.objects import Objects
 from logeion.cli.records.record_json import Encode, Item, read_line
 from logeion.schemas.errors import PayloadError
 from logeion.wire.error_base import Portable
@@ -25,8 +26,9 @@ class BadLineError(Portable, ValueError):
 
 
 class Form(NamedTuple):
-    """The format of the lines. ``separator`` divides key and value; ``key`` and ``partition`` apply to every line.
+    """The format of the lines. ``separator`` divides key and value.
 
+    ``key``, ``partition`` and ``headers`` apply to every line.
     ``encode_key`` and ``encode_value`` are for parts that are written as JSON and sent by a schema.
     """
 
@@ -36,6 +38,7 @@ class Form(NamedTuple):
     partition: int | None = None
     encode_key: Encode | None = None
     encode_value: Encode | None = None
+    headers: Sequence[tuple[str, bytes | None]] = ()
 
     @property
     def plain(self) -> bool:
@@ -52,6 +55,7 @@ class Items:
         self._form = form
         self._file = 0
         self._lines = Lines()
+        self._objects = Objects()
         self._number = 0  # of the line that was returned last
         self._left: list[bytes] = []  # lines that were not returned yet, the next one last
 
@@ -64,7 +68,7 @@ class Items:
     @property
     def begun(self) -> bool:
         """Whether only a part of the last line has been read."""
-        return self._lines.begun
+        return self._lines.begun or self._objects.begun
 
     def take(self, data: bytes) -> Iterator[Item]:
         """The records in the next part of the text. An empty part ends the text.
@@ -73,14 +77,15 @@ class Items:
         """
         self._read(data)
         left, form = self._left, self._form
+        headers = list(form.headers) or ()
         read = None if form.plain else self._json if form.json else self._text
         while left:
             self._number += 1
             line = left.pop()
             if read is None:
-                yield Item(line, form.key, (), form.partition)
+                yield Item(line, form.key, headers, form.partition)
             elif line and (item := read(line)) is not None:
-                yield item
+                yield item._replace(headers=[*item.headers, *headers]) if headers else item
         if not data:
             self._end()
 
@@ -99,6 +104,8 @@ class Items:
     def _read(self, data: bytes) -> None:
         try:
             lines = self._lines.feed(data) if data else self._lines.end()
+            if self._form.json:
+                lines = self._objects.join(lines) + ([] if data else self._objects.end())
         except UnreadableError as error:
             self._number += 1
             raise BadLineError(f"{self.where}: {error}", error.hint) from None
@@ -160,7 +167,7 @@ class Items:
 
 def _layout_hint(line: bytes, cause: str) -> str:
     """The hint for a text that is not one JSON value a line in UTF-8; empty if that does not seem to be the cause."""
-    if "UTF-8" in cause:
+    if "UTF-8" in cause.upper():
         return "convert the text to UTF-8 first; from Windows' usual encoding: iconv -f CP1252 -t UTF-8"
     if line in (b"{", b"[") or line.startswith(b"[{"):
         return "write each object on one line: `jq -c .` does so for objects, `jq -c '.[]'` for a list of objects"
@@ -173,8 +180,8 @@ def _json_hint(line: bytes, cause: str) -> str:
     """The hint for the most likely reason why a line is not a record."""
     if hint := _layout_hint(line, cause):
         return hint
-    if "got `object`" in cause and ("$.value" in cause or "$.key" in cause):
-        return "write the text in quotes; or encode the object by a schema, with --subject or --key-subject"
+    if "decoded by a schema" in cause:
+        return "encode it anew with --subject or --key-subject; or remove the schema's id to publish the JSON as text"
     if "unknown field" in cause or "Expected `object`" in cause:
         return f"{JSON_FORM}; without --input json, each line is published as a value"
     return JSON_FORM

@@ -48,12 +48,22 @@ def _bytes(context: click.Context, option: click.Parameter, text: str | None) ->
     return None if text is None else os.fsencode(text)
 
 
+def _headers(context: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> list[tuple[str, bytes | None]]:
+    headers = []
+    for text in texts:
+        name, equals, value = text.partition("=")
+        if not name or (":" in name and not equals):
+            raise click.BadParameter(f"{text!r}: write NAME=VALUE")
+        headers.append((name, os.fsencode(value) if equals else None))
+    return headers
+
+
 @click.command()
 @click.argument("topic")
 @click.argument("files", nargs=-1, type=UserFile("rb"), metavar="[FILE…]")
 @click.option(
     "--input", "form", type=click.Choice(["lines", "json"]), default="lines", show_default=True,
-    help='Each line is a value; json: an object with value, key, headers, partition, timestamp, as of consume -o json.',
+    help="Each line is a value; json: each object is a record, as consume -o json, kcat -J or rpk write it.",
 )  # fmt: skip
 @click.option("-k", "--key", callback=_bytes, help="The key of every record.")
 @click.option(
@@ -63,6 +73,10 @@ def _bytes(context: click.Context, option: click.Parameter, text: str | None) ->
     callback=_separator,
     help=r"Each line is a key, TEXT and a value; '\t' is a tab.",
 )
+@click.option(
+    "-H", "--header", "headers", multiple=True, metavar="NAME=VALUE", callback=_headers,
+    help="Add this header to every record; may be repeated. NAME alone has no value.",
+)  # fmt: skip
 @click.option("-p", "--partition", type=click.IntRange(min=0), help="Publish to this partition.  [default: by key]")
 @click.option("-z", "--compression", type=click.Choice(["none", "gzip", "snappy", "lz4", "zstd"]), default="none")
 @click.option("--acks", type=click.Choice(["all", "1", "0"]), default="all", show_default=True)
@@ -79,6 +93,7 @@ def produce(
     form: str,
     key: bytes | None,
     key_separator: bytes | None,
+    headers: list[tuple[str, bytes | None]],
     partition: int | None,
     compression: str,
     acks: str,
@@ -104,7 +119,7 @@ def produce(
         raise click.UsageError("-K is for lines of text; with --input json, each object has its own key")
     if subject is None and (schema_version or message):
         raise click.UsageError("--schema-version and --message need --subject")
-    shape = Form(form == "json", key_separator, key, partition)
+    shape = Form(form == "json", key_separator, key, partition, headers=headers)
     if subject is not None or key_subject is not None:
         encoding = partial(_with_schemas, shape, subject, schema_version, message, key_subject)
         shape = run_registry(bootstrap, timeout_s, encoding)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import NamedTuple
 
 import msgspec
@@ -23,14 +24,15 @@ class Item(NamedTuple):
 
 
 _NULL = msgspec.Raw(b"null")
+_KCATS = b',"payload":'
 
 
 class Line(msgspec.Struct, forbid_unknown_fields=True):
-    """The fields that a line may have. The record's old place (topic, offset) and ``time`` are ignored."""
+    """The fields that a line may have. The record's old place (topic, offset, broker) and ``time`` are ignored."""
 
     value: msgspec.Raw = _NULL
     key: msgspec.Raw = _NULL
-    headers: list[tuple[str, str | None]] = []
+    headers: msgspec.Raw = _NULL
     partition: int | None = None
     timestamp: int | None = None
     value_base64: bytes | None = None
@@ -41,9 +43,23 @@ class Line(msgspec.Struct, forbid_unknown_fields=True):
     topic: msgspec.Raw = msgspec.Raw()
     offset: msgspec.Raw = msgspec.Raw()
     time: msgspec.Raw = msgspec.Raw()
+    # kcat's names.
+    payload: msgspec.Raw = msgspec.Raw()
+    ts: int | None = None
+    tstype: msgspec.Raw = msgspec.Raw()
+    broker: msgspec.Raw = msgspec.Raw()
+
+
+class _Header(msgspec.Struct, forbid_unknown_fields=True):
+    """rpk's form."""
+
+    key: str
+    value: str | None = None
 
 
 _decode = msgspec.json.Decoder(Line).decode
+_decode_pairs = msgspec.json.Decoder(list[tuple[str, str | None]]).decode
+_decode_headers = msgspec.json.Decoder(dict[str, str | None] | list[str | _Header | None] | None).decode
 _decode_text = msgspec.json.Decoder(str | None).decode
 # Turns JSON into a key or value. Raises ValueError.
 Encode = Callable[[bytes], bytes | None]
@@ -51,12 +67,35 @@ Encode = Callable[[bytes], bytes | None]
 
 def read_line(text: bytes, encode_key: Encode | None = None, encode_value: Encode | None = None) -> Item:
     """The record of this line. Raises ValueError with the reason if there is none."""
-    line = _decode(text)
+    try:
+        return _item(_decode(text), encode_key, encode_value)
+    except RecursionError:
+        raise ValueError("the JSON is nested too deeply") from None
+    except ValueError:
+        if encode_key or encode_value or text.isascii() or not text.startswith(b'{"topic":') or _KCATS not in text:
+            raise
+    # kcat writes the bytes of a record as they are, also those that are no UTF-8. Latin-1 has a character for each.
+    item = _item(_decode(text.decode("latin-1").encode()), None, None)
+    headers = [(name.encode("latin-1").decode(errors="surrogateescape"), _raw(part)) for name, part in item.headers]
+    return item._replace(value=_raw(item.value), key=_raw(item.key), headers=headers)
+
+
+def _raw(part: bytes | None) -> bytes | None:
+    return None if part is None else part.decode().encode("latin-1")
+
+
+def _item(line: Line, encode_key: Encode | None, encode_value: Encode | None) -> Item:
+    if line.payload:
+        if line.value is not _NULL:
+            raise ValueError("the object has both `value` and `payload`")
+        line.value = line.payload
+    if line.timestamp is None:
+        line.timestamp = line.ts
     headers: Headers | tuple[()] = ()
     if line.headers_base64 is not None:
         headers = [(name.decode("utf-8", "surrogateescape"), content) for name, content in line.headers_base64]
-    elif line.headers:
-        headers = [(name, None if content is None else content.encode()) for name, content in line.headers]
+    elif line.headers is not _NULL:
+        headers = [(name, None if part is None else part.encode()) for name, part in _pairs(line.headers)] or ()
     # A part that has only its exact bytes stays as it is.
     encode_key = encode_key if line.key_base64 is None or line.key_schema_id is not None else None
     encode_value = encode_value if line.value_base64 is None or line.value_schema_id is not None else None
@@ -67,21 +106,39 @@ def read_line(text: bytes, encode_key: Encode | None = None, encode_value: Encod
     if line.timestamp is not None and abs(line.timestamp) > TIMESTAMP_MAX:
         raise ValueError(f"the timestamp {line.timestamp} is out of range: write milliseconds since 1970")
     return Item(
-        _part("value", line.value, line.value_base64, encode_value),
-        _part("key", line.key, line.key_base64, encode_key),
+        _part("value", line.value, line.value_base64, line.value_schema_id, encode_value),
+        _part("key", line.key, line.key_base64, line.key_schema_id, encode_key),
         headers,
         line.partition,
         line.timestamp,
     )
 
 
-def _part(name: str, given: msgspec.Raw, exact: bytes | None, encode: Encode | None) -> bytes | None:
+def _pairs(headers: msgspec.Raw) -> Iterable[tuple[str, str | None]]:
+    """The headers as our pairs, as an object, as rpk's objects, or as kcat's names and values by turns."""
+    with suppress(msgspec.ValidationError):
+        return _decode_pairs(headers)
+    with suppress(msgspec.ValidationError):
+        found = _decode_headers(headers) or {}
+        if isinstance(found, dict):
+            return found.items()
+        if all(isinstance(one, _Header) for one in found):
+            return [(one.key, one.value) for one in found]
+        return msgspec.convert([found[at : at + 2] for at in range(0, len(found), 2)], list[tuple[str, str | None]])
+    raise ValueError("`headers` must be pairs of a name and a text, or an object of texts")
+
+
+def _part(
+    name: str, given: msgspec.Raw, exact: bytes | None, schema: int | str | None, encode: Encode | None
+) -> bytes | None:
     if encode is not None:
         return encode(bytes(given))
     if exact is not None:
         return exact
     try:
         text: str | None = _decode_text(given)
-    except msgspec.ValidationError as cause:
-        raise ValueError(f"{cause} - at `$.{name}`") from None
+    except msgspec.ValidationError:
+        if schema is not None:
+            raise ValueError(f"the {name} was decoded by a schema, and `{name}_base64` is missing") from None
+        text = str(given, "utf-8")
     return None if text is None else text.encode()

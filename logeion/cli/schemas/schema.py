@@ -25,6 +25,7 @@ from logeion.cli.kit.common import (
 from logeion.cli.kit.registry import (
     again_there,
     existing_version,
+    name_registry,
     near_subject,
     no_subject,
     registry_option,
@@ -401,6 +402,7 @@ def delete(
 
     what = subject if version is None else f"version {version} of {subject}"
     question = f"Delete {what} for good, so that its records cannot be read?" if permanent else f"Delete {what}?"
+    name_registry()
     confirm(question, yes, unattended=not permanent)
     path = subject_path(subject) + ("" if version is None else f"/versions/{version}")
 

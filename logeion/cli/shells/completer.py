@@ -14,7 +14,7 @@ from .session import OFFERED, resolve
 
 # A word, which may end within its quotes.
 _WORD = re.compile(r"""(?:[^\s'"]|'[^']*'?|"[^"]*"?)+""")
-_KINDS = ("topic", "group", "queue", "subject", "node", "actor", "target")
+_KINDS = ("topic", "group", "queue", "subject", "profile", "node", "actor", "target")
 # Other names of parameters, without a last "s".
 _MEANS = {"match": "topic", "added": "node", "removed": "node", "partition": "topic", "key_subject": "subject"}
 

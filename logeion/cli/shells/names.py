@@ -7,6 +7,7 @@ import time
 
 import click
 
+from logeion.cli.kit import profiles
 from logeion.cli.kit.common import CliError, count, run_client
 from logeion.cli.kit.registry import run_registry
 from logeion.cli.kit.steering import AnyNode
@@ -64,6 +65,8 @@ class LiveNames:
         self._names = {kind: (-FRESH_S, names) for kind, (_, names) in list(self._names.items())}
 
     def _fetch(self, kind: str) -> set[str]:
+        if kind == "profile":
+            return set(profiles.names())
         if kind == "subject":
             return run_registry(
                 self._session.bootstrap, ASK_S, lambda registry: registry.call("GET", "/subjects", set[str])

@@ -123,6 +123,10 @@ class Session:
     def _command(self, words: list[str]) -> int:
         if words[0] in OUTSIDE or words[0].startswith("-"):
             raise click.UsageError(f"{words[0]} is no command of the shell; `help` lists them")
+        if words[:2] == ["profile", "use"] and "--help" not in words:
+            raise click.UsageError(
+                "a shell stays with its cluster: add --profile NAME to a command, or leave the shell"
+            )
         handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
         try:
             main(self._with_options(words))

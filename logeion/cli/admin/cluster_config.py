@@ -1,0 +1,78 @@
+"""``logeion cluster config``: the settings of all nodes or of one, and a node's log levels."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from logeion.cli.admin.settings import check_unset, print_settings, settings_options, wanted_settings
+from logeion.cli.kit.common import NOT_FOUND, CliError, as_cli_error, connection_options, output_option, run_client
+from logeion.cli.kit.hints import again
+
+if TYPE_CHECKING:
+    from logeion.client.admin.admin import ConfigValue
+    from logeion.client.net.cluster import Cluster
+
+
+@click.command()
+@click.option("--node", type=click.IntRange(min=0), metavar="NODE", help="Only this node.  [default: all nodes]")
+@click.option("--loggers", is_flag=True, help="The log levels of --node, in place of its settings.")
+@settings_options
+@output_option
+@connection_options
+def config(
+    node: int | None,
+    loggers: bool,
+    changes: tuple[str, ...],
+    unset: tuple[str, ...],
+    output: str,
+    bootstrap: str,
+    timeout_s: float,
+) -> None:
+    """Show or change the settings that nodes take while they run.
+
+    A node's own value counts before that of all nodes. With --node, the list also has the settings from its start.
+    """
+    if loggers and node is None:
+        raise click.UsageError("--loggers needs --node: each node has its own log levels")
+    wanted, keys = wanted_settings(changes, unset)
+    listing = again("cluster config" + f" --node {node}" * (node is not None) + " --loggers" * loggers)
+
+    async def work(cluster: Cluster) -> list[ConfigValue]:
+        from logeion.client.admin.admin import BROKER_RESOURCE, DELETE, LOGGER_RESOURCE, SET, Admin, configs_of
+        from logeion.client.admin.throttling import Change, alter_at
+        from logeion.errors import InvalidConfigError, InvalidRequestError
+
+        running = (await Admin(cluster).cluster()).brokers
+        # The node that takes the change is also asked for the result, because the others hear of it later.
+        asked = min(running, default=-1) if node is None else node
+        if asked not in running:
+            missing = "no node runs" if node is None else f"node {node} does not run"
+            raise CliError(missing, f"`{again('cluster nodes')}` lists the nodes", NOT_FOUND)
+        kind = LOGGER_RESOURCE if loggers else BROKER_RESOURCE
+        if keys:
+            check_unset(keys, await configs_of(cluster, kind, str(asked), None, asked), "node")
+        if wanted or keys:
+            steps: list[Change] = [(key, SET, value) for key, value in wanted.items()]
+            steps += [(key, DELETE, None) for key in keys]
+            try:
+                await alter_at(cluster, asked, kind, "" if node is None else str(node), steps)
+            except (InvalidConfigError, InvalidRequestError) as error:
+                raise CliError(as_cli_error(error).message, f"`{listing}` shows the settings") from error
+        own = await configs_of(cluster, kind, str(asked), None, asked)
+        return own if node is not None else _of_all(own, await configs_of(cluster, kind, "", None, asked), asked)
+
+    print_settings(run_client(bootstrap, timeout_s, work), output)
+
+
+def _of_all(own: list[ConfigValue], shared: list[ConfigValue], node: int) -> list[ConfigValue]:
+    """The settings that can change, without the values that were set for ``node`` alone."""
+    from logeion.client.admin.admin import SOURCES, ConfigValue
+
+    found = {
+        one.name: ConfigValue(one.name, None, f"see --node {node}") if one.source == SOURCES[2] else one
+        for one in own
+        if not one.read_only
+    }
+    return list((found | {one.name: one for one in shared}).values())
