@@ -13,6 +13,7 @@ Order(id=2, amount=1.0)
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable
 from typing import Any, Generic, Literal, TypeVar, get_args, overload
 
@@ -128,6 +129,17 @@ class Topic(Generic[K, V]):
     def __repr__(self) -> str:
         return f"Topic({self.name!r})"
 
+    @property
+    def types(self) -> tuple[Any, Any, Codec]:
+        """(the type of the keys, the type of the values, the codec)."""
+        return self._types
+
+    def with_tombstones(self) -> Topic[K, V | None]:
+        """This topic, but a record without a value is read with the value None, whatever the type."""
+        topic: Topic[Any, Any] = copy.copy(self)
+        topic._allows_none = True
+        return topic
+
     def _make_coders(self) -> None:
         key, value, codec = self._types
         self.schemas = {
@@ -198,13 +210,17 @@ def raw_topic(name: str) -> Topic[bytes, bytes]:
 
 def dead_letter_headers(error: DecodeError) -> list[tuple[str, bytes | None]]:
     """The headers of a dead-letter record: the record's own, then its original place and the error."""
-    where, raw = error.where, error.raw
+    return failure_headers(error.where, error.raw, str(error))
+
+
+def failure_headers(where: TopicPartition, raw: RawRecord, error: str) -> list[tuple[str, bytes | None]]:
+    """``dead_letter_headers`` for a record that has failed in any way."""
     return [
         *raw.headers,
         ("logeion.dead-letter.topic", where.topic.encode()),
         ("logeion.dead-letter.partition", b"%d" % where.partition),
         ("logeion.dead-letter.offset", b"%d" % raw.offset),
-        ("logeion.dead-letter.error", str(error).encode()),
+        ("logeion.dead-letter.error", error.encode(errors="backslashreplace")),
     ]
 
 

@@ -116,6 +116,8 @@ sim/test_group_world.py::test_no_seed_breaks
 sim/test_queue_world.py::test_no_seed_breaks
 sim/test_transaction_world.py::test_no_seed_breaks
 steering/test_faults_of_hosts.py
+streams/test_broker.py::test_[!r]
+streams/test_schemas.py
 testing/test_cluster.py::test_each_worker_of_xdist
 testing/test_guide.py
 testing/test_plugin.py::test_each_worker_of_xdist

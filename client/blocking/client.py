@@ -9,6 +9,7 @@ from typing import Any, TypeVar, Unpack, overload
 
 from ..aio.connecting import cluster_of
 from ..consumer.member import Callback
+from ..net.cluster import Cluster
 from ..settings import ClientSettings, ConsumerSettings, ProducerSettings, QueueSettings, checked
 from ..topics import Topic
 from .admin import Admin as Admin
@@ -46,6 +47,11 @@ class Client:
             self._background.run(self._cluster.close())
             raise
         self.admin: Admin = Admin(self._cluster, self._background)
+
+    @property
+    def cluster(self) -> Cluster:
+        """The connections and metadata. They belong to the loop of the background thread."""
+        return self._cluster
 
     def __enter__(self) -> Client:
         return self

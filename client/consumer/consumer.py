@@ -455,6 +455,7 @@ class Consumer:
                 if position.gone or position.next_fetch != offset:
                     continue  # the position was moved by a seek meanwhile
                 if entry.error_code:
+                    del asked[tp]
                     refused = _about(*tp, entry.error_code)
                     if isinstance(refused, OffsetOutOfRangeError):
                         await self._reset(self._resets.out_of_range(position, refused), [position])
@@ -475,6 +476,11 @@ class Consumer:
                         continue
                     self._buffered += more
                     self._arrived.set()
+                else:
+                    position.high_watermark = entry.high_watermark
+        now = clock.now()
+        for position, _ in asked.values():  # a fetch session leaves out the partitions without news
+            position.heard_at = now
         if trouble is not None:
             await self._after(trouble, ())
 

@@ -124,6 +124,10 @@ class Member(abc.ABC):
             error.__cause__ = cause  # usually an error in a callback: the traceback shows where
             self._consumer.fail(error)
 
+    def leave_at_close(self) -> None:
+        """Makes a static member leave the group when it is closed, so that the others need not wait for it."""
+        self._leaves = True
+
     def keep_uncommitted(self) -> None:
         """Turns off all automatic commits, including that of ``close``."""
         self._auto_commit = False

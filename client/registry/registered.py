@@ -32,7 +32,12 @@ class Registered:
 
     def encode(self, topic: Topic[Any, Any], value: Any, key: Any) -> tuple[bytes | None, bytes | None]:
         """(value, key) in Confluent's wire format. Raises what the codec raises, and then UnregisteredError."""
-        value, key = topic.encode(value, key)
+        return self.framed(topic, *topic.encode(value, key))
+
+    def framed(
+        self, topic: Topic[Any, Any], value: bytes | None, key: bytes | None
+    ) -> tuple[bytes | None, bytes | None]:
+        """The result of ``Topic.encode`` with the ids of its schemas. Raises UnregisteredError."""
         for part, codec in topic.schemas.items():
             prefix = self._prefixes.get((topic.name, part, codec.source, codec.indexes))
             if prefix is None:

@@ -1,0 +1,100 @@
+"""What changelogs hold: rows as records, and the checkpoint that says what the rows are the result of. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import msgspec
+
+from logeion.client.errors import said
+from logeion.client.positions import TopicPartition
+from logeion.client.producer.record_bytes import Headers
+from logeion.client.registry.readers import Read
+from logeion.client.topics import DecodeError, Topic
+from logeion.wire.records import Record as RawRecord
+
+from .errors import StreamsError
+from .processor import Processor
+from .store import Row, Store
+from .stream_time import Times
+
+DUE_HEADER = "logeion.due"
+CHECKPOINT_KEY = b"checkpoint"
+
+
+class Checkpoint(msgspec.Struct):
+    """A task at a commit: the offsets and ids of its inputs, and its time.
+
+    ``written`` counts the records of each changelog, whose end can therefore not be lower. ``shapes`` has the shape of
+    each table, timer and window.
+    """
+
+    first_input: str
+    offsets: dict[str, int] = {}
+    topic_ids: dict[str, str] = {}
+    times: Times = msgspec.field(default_factory=Times)
+    written: dict[str, int] = {}
+    shapes: dict[str, str] = {}
+
+
+def start_anew(processor: Processor) -> str:
+    """The hint for a processor whose state is of no use any more."""
+    return f"give the processor a new name, or delete its topics {', '.join(processor.changelogs)}; it then begins anew"
+
+
+def checkpoint_of(processor: Processor, store: Store) -> Checkpoint:
+    """The checkpoint in a restored store. Raises StreamsError if the processor does not fit its state."""
+    stored = store.get(processor.checkpoints, CHECKPOINT_KEY)[0]
+    if stored is None and any(store.page(topic, b"") for topic in processor.changelogs):
+        raise StreamsError(f"{processor!r} has state, but {processor.checkpoints} was emptied", start_anew(processor))
+    try:
+        found = Checkpoint(processor.first_input) if stored is None else msgspec.json.decode(stored, type=Checkpoint)
+    except ValueError as cause:
+        raise StreamsError(f"{processor.checkpoints} has no checkpoint: {cause}", start_anew(processor)) from cause
+    if found.first_input != processor.first_input:
+        # Members that subscribe to different topics would each get all tasks.
+        raise StreamsError(
+            f"the first input of {processor!r} was {found.first_input}, and is now {processor.first_input}",
+            f"define a handler of {found.first_input} before the others, or {start_anew(processor)}",
+        )
+    for state in processor.states:
+        if (before := found.shapes.setdefault(state.name, state.shape)) != state.shape:
+            raise StreamsError(
+                f"{state.name!r} of {processor!r} was {before}, and is now {state.shape}",
+                f"change it back, or give {state.name!r} a new name; it then begins empty",
+            )
+    return found
+
+
+def headers_of(due_ms: int | None) -> Headers:
+    """The headers of a row's record."""
+    return () if due_ms is None else ((DUE_HEADER, b"%d" % due_ms),)
+
+
+def rows_of(records: Iterable[RawRecord]) -> dict[bytes, Row]:
+    """The last row of each key in these records of a changelog."""
+    return {raw.key: (raw.value, _due_of(raw) if raw.headers else None) for raw in records if raw.key is not None}
+
+
+def _due_of(raw: RawRecord) -> int | None:
+    due = dict(raw.headers).get(DUE_HEADER)
+    return int(due) if due and due.isdigit() and len(due) < 20 else None
+
+
+def looked_up_rows(
+    topic: Topic[Any, Any], read: Read, where: TopicPartition, records: Iterable[RawRecord]
+) -> dict[bytes, Row]:
+    """``rows_of`` for the topic of an ``everywhere`` table. Raises SchemaNeededError, StreamsError."""
+    rows: dict[bytes, Row] = {}
+    for raw in records:
+        try:
+            record = read(where, raw)
+        except DecodeError as error:
+            if topic.policy == "skip":
+                continue
+            raise StreamsError(said(error), 'mend the type, or give the Topic on_decode_error="skip"') from error
+        value, key = topic.encode(record.value, record.key)
+        if key is not None:
+            rows[key] = value, None
+    return rows

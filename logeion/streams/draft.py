@@ -1,0 +1,177 @@
+"""What a task has done since its last commit, and what a handler sees of the task. Pure."""
+
+from __future__ import annotations
+
+import operator
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+from logeion.client import topics
+from logeion.client.producer.record_bytes import Headers, checked_headers, checked_timestamp, size_bound
+from logeion.client.topics import Topic
+from logeion.wire.records import Record as RawRecord
+
+from .errors import StreamsError
+from .rows import NEVER, OVERHEAD_BYTES, Rows
+from .store import Row, Store
+from .stream_time import StreamTime
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+if TYPE_CHECKING:
+
+    class Record(topics.Record[K, V], frozen=True):
+        """``logeion.Record``, for handlers that take the key for granted. A table refuses the key None."""
+
+        key: K
+
+else:
+    Record = topics.Record
+
+EVERY_PARTITION = -1
+# Apache Kafka refuses a timestamp that is further ahead.
+AHEAD_MAX_MS = 3_600_000
+
+
+class Output(NamedTuple):
+    """A record to be sent. ``topic`` is a Topic only if key or value still need the id of a schema."""
+
+    topic: str | Topic[Any, Any]
+    value: bytes | None
+    key: bytes | None
+    headers: Headers
+    partition: int | None
+    timestamp_ms: int
+
+
+class Draft:
+    """The uncommitted rows and outputs of one task. What follows a ``begin`` can be taken back."""
+
+    def __init__(self, rows: dict[object, Rows], everywhere: Store, time: StreamTime) -> None:
+        self.rows: dict[object, Rows] = rows  # by table, timer or window
+        self.everywhere: Store = everywhere
+        self.time: StreamTime = time
+        self.outputs: list[Output] = []
+        self.late: int = 0
+        self.size: int = 0  # of the rows and outputs in memory, at most
+        self.soonest_ms: int = -1  # no row is due before
+        self.wall_ms: int = 0
+        self.time_ms: int = -1  # of the record or timer at hand
+        self.raw: RawRecord = RawRecord()
+        self._undo: list[tuple[Rows, bytes, Row | None]] = []
+        self._begun = (0, 0)
+
+    def begin(self, time_ms: int) -> None:
+        """Begins a call with this event time."""
+        self.time_ms = time_ms
+        self._undo.clear()
+        self._begun = len(self.outputs), self.late
+
+    def take_back(self) -> None:
+        """Drops all that was done since ``begin``."""
+        while self._undo:
+            rows, key, before = self._undo.pop()
+            if before is None:
+                del rows.changed[key]
+            else:
+                rows.changed[key] = before
+        outputs, self.late = self._begun
+        del self.outputs[outputs:]
+
+    def put(self, rows: Rows, key: bytes, value: bytes | None, due_ms: int | None = None) -> None:
+        """Writes a row; without a value it is deleted."""
+        if due_ms is not None:
+            if due_ms >= NEVER:
+                raise ValueError(f"the time {due_ms} is too large: times are milliseconds since 1970")
+            if due_ms < self.soonest_ms:
+                self.soonest_ms = due_ms
+        self._undo.append((rows, key, rows.put(key, (value, due_ms))))
+        self.size += OVERHEAD_BYTES + len(key) + (len(value) if value else 0)
+
+    def send(
+        self,
+        topic: str | Topic[Any, Any],
+        value: bytes | None,
+        key: bytes | None,
+        headers: Headers = (),
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+    ) -> None:
+        """Adds an encoded output. Its timestamp is the call's event time, if a broker would take that."""
+        if timestamp_ms is None:
+            timestamp_ms = self.time_ms if 0 <= self.time_ms < self.wall_ms + AHEAD_MAX_MS else self.wall_ms
+        self.outputs.append(Output(topic, value, key, headers, partition, timestamp_ms))
+        self.size += OVERHEAD_BYTES + size_bound(key, value, headers)
+
+    def saved(self) -> None:
+        """Notes that all is committed, and written to the store."""
+        for rows in self.rows.values():
+            rows.saved()
+        self.outputs, self.late, self.size = [], 0, 0
+
+
+# The draft of the task whose handler runs in this thread.
+CURRENT: ContextVar[Draft] = ContextVar("draft")
+
+
+def current(owner: object) -> tuple[Draft, Rows]:
+    """The draft of the running task, and its rows of this table, timer or window. Raises StreamsError."""
+    try:
+        draft = CURRENT.get()
+        return draft, draft.rows[owner]
+    except LookupError:
+        raise StreamsError(
+            f"{owner!r} is used outside the handlers of its processor", "read a table with streams.view or Driver.table"
+        ) from None
+
+
+class Task:
+    """The owner of one partition of each input, as a handler sees it. Times are milliseconds since 1970."""
+
+    def __init__(self, partition: int, draft: Draft) -> None:
+        self.partition: int = partition
+        self._draft = draft
+
+    @property
+    def time_ms(self) -> int:
+        """The event time of the record at hand, or the time for which the timer was set."""
+        return self._draft.time_ms
+
+    @property
+    def stream_time_ms(self) -> int:
+        """The time by which this task closes windows and fires timers."""
+        return self._draft.time.now_ms
+
+    @property
+    def wall_time_ms(self) -> int:
+        """The time of day at which the task took up its current run of records. A Driver has its own."""
+        return self._draft.wall_ms
+
+    def send(
+        self,
+        topic: Topic[K, V],
+        value: V | None = None,
+        key: K | None = None,
+        *,
+        headers: Headers = (),
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+    ) -> None:
+        """Publishes a record with the next commit. Its timestamp is ``time_ms`` by default.
+
+        Raises TypeError, ValueError.
+        """
+        if not isinstance(topic, Topic):
+            raise TypeError(f"task.send takes a Topic, such as Topic({topic!r}), not {type(topic).__name__}")
+        if partition is not None and operator.index(partition) < 0:
+            raise ValueError(f"partition={partition}: must be 0 or more")
+        encoded_value, encoded_key = topic.encode(value, key)
+        self._draft.send(
+            topic if topic.schemas else topic.name,
+            encoded_value,
+            encoded_key,
+            checked_headers(headers) if headers else (),
+            partition,
+            None if timestamp_ms is None else checked_timestamp(timestamp_ms),
+        )

@@ -1,0 +1,161 @@
+"""Runs a processor without a broker, for tests. Lists stand for the topics, and the test moves the clock. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Any, TypeVar
+
+from logeion.client.partitioner import by_murmur2
+from logeion.client.positions import TopicPartition
+from logeion.client.producer.record_bytes import Headers, checked_headers, checked_timestamp
+from logeion.client.topics import Record, Topic
+from logeion.wire.errors import ConfigError
+from logeion.wire.records import Record as RawRecord
+
+from .changelogs import checkpoint_of, looked_up_rows, rows_of
+from .draft import EVERY_PARTITION, Output
+from .errors import ProcessingError
+from .inputs import Fetched
+from .machine import Counts, Machine
+from .processor import Processor
+from .rows import NEVER
+from .store import Store
+from .tables import Lookup
+
+K = TypeVar("K")
+V = TypeVar("V")
+# The first of January 2100: no real event time is ahead of this clock.
+START_MS = 4_102_444_800_000
+
+
+class Driver:
+    """The tasks of a processor, on topics of ``partitions`` partitions. ``now_ms`` is their wall clock.
+
+    Each call processes and commits all that it makes possible, and raises what ``run`` would raise.
+    """
+
+    def __init__(self, processor: Processor, partitions: int = 1, *, now_ms: int = START_MS) -> None:
+        if partitions < 1:
+            raise ConfigError(f"partitions={partitions}: must be 1 or more")
+        self.processor: Processor = processor
+        self.now_ms: int = now_ms
+        self.counts: Counts = Counts()
+        self._partitions = partitions
+        self._logs: defaultdict[TopicPartition, list[RawRecord]] = defaultdict(list)
+        self._outputs: defaultdict[str, list[tuple[TopicPartition, RawRecord]]] = defaultdict(list)
+        self._stores: list[Store] = []  # by task, and then that of the ``everywhere`` tables
+        self._machines: list[Machine] = []
+        self._read: dict[TopicPartition, int] = {}
+        self.crash()
+
+    def __enter__(self) -> Driver:
+        return self
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        self._close()
+
+    def __del__(self) -> None:
+        self._close()
+
+    def send(
+        self,
+        topic: Topic[K, V],
+        value: V | None = None,
+        key: K | None = None,
+        *,
+        headers: Headers = (),
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+    ) -> None:
+        """Adds a record to an input. Its timestamp is ``now_ms`` by default."""
+        if topic.name not in (*self.processor.sources, *(lookup.topic.name for lookup in self.processor.everywhere)):
+            raise ConfigError(f"{self.processor!r} does not read {topic!r}")
+        stamp = self.now_ms if timestamp_ms is None else checked_timestamp(timestamp_ms)
+        self._append(Output(topic, *topic.encode(value, key), checked_headers(headers), partition, stamp))
+        self._settle()
+
+    def advance(self, milliseconds: int) -> None:
+        """Moves the wall clock, while no record arrives."""
+        self.now_ms += milliseconds
+        self._settle()
+
+    def output(self, topic: Topic[K, V]) -> list[Record[K, V]]:
+        """All records of this topic so far, in the order of their commits."""
+        return [topic.read(where, raw) for where, raw in self._outputs[topic.name]]
+
+    def table(self, table: Lookup[K, V]) -> dict[K, V]:
+        """The keys and values of all tasks."""
+        topic = table.topic
+        stores = self._stores[-1:] if table in self.processor.everywhere else self._stores[:-1]
+        items = (item for store in stores for item in store.items(topic.name))
+        return {topic.decode_key(key): topic.decode_value(value) for key, value in items}
+
+    def crash(self) -> None:
+        """Loses all but the topics, and starts again. Set ``processor`` before, to try a new version on old state."""
+        self._close()
+        processor, tasks = self.processor, range(self._partitions)
+        self._stores = [Store(":memory:", processor.changelogs) for _ in tasks]
+        self._stores.append(Store(":memory:", [lookup.topic.name for lookup in processor.everywhere]))
+        self._machines, self._read = [], {}
+        for task in tasks:
+            store = self._stores[task]
+            logs = {topic: self._logs[TopicPartition(topic, task)] for topic in processor.changelogs}
+            store.write({topic: rows_of(log) for topic, log in logs.items()}, {})
+            self.counts.restored += sum(map(len, logs.values()))
+            checkpoint = checkpoint_of(processor, store)
+            starts = {
+                name: (checkpoint.offsets.get(name, 0), one.topic.read) for name, one in processor.sources.items()
+            }
+            self._read |= {TopicPartition(name, task): offset for name, (offset, _) in starts.items()}
+            stores = store, self._stores[-1]
+            self._machines.append(Machine(processor, task, self._partitions, stores, checkpoint, starts))
+        self._settle()
+
+    def _settle(self) -> None:
+        commits = -1
+        while commits != self.counts.commits:  # an output may be an input
+            commits = self.counts.commits
+            for lookup in self.processor.everywhere:
+                for task in range(self._partitions):
+                    where = TopicPartition(lookup.topic.name, task)
+                    rows = looked_up_rows(lookup.topic, lookup.topic.read, where, self._fetch(where).records)
+                    self._stores[-1].write({where.topic: rows}, {})
+            for machine in self._machines:
+                for topic in self.processor.sources:
+                    machine.arrived(topic, self._fetch(TopicPartition(topic, machine.partition)))
+                try:
+                    machine.work(self.now_ms, NEVER, lambda: False)
+                except ProcessingError:
+                    self._commit(machine)
+                    raise
+                self._commit(machine)
+
+    def _fetch(self, where: TopicPartition) -> Fetched:
+        log, offset = self._logs[where], self._read.get(where, 0)
+        self._read[where] = len(log)
+        return Fetched(log[offset:], len(log), 0, True)
+
+    def _commit(self, machine: Machine) -> None:
+        if machine.uncommitted:
+            for output in (*machine.outputs, *machine.changes()):
+                if output.partition != EVERY_PARTITION:  # marks are for another processor
+                    self._append(output)
+            self._stores[machine.partition].write(machine.changed_rows, {})
+            machine.saved(self.counts)
+            self.counts.commits += 1
+
+    def _append(self, output: Output) -> None:
+        topic: Any = output.topic
+        partition = output.partition
+        if partition is None:
+            partition = 0 if output.key is None else by_murmur2(output.key, self._partitions)
+        elif not 0 <= partition < self._partitions:
+            raise ConfigError(f"partition={partition}: the Driver's topics have {self._partitions} partitions")
+        where = TopicPartition(topic if isinstance(topic, str) else topic.name, partition)
+        raw = RawRecord(len(self._logs[where]), output.timestamp_ms, output.key, output.value, list(output.headers))
+        self._logs[where].append(raw)
+        self._outputs[where.topic].append((where, raw))
+
+    def _close(self) -> None:
+        for store in getattr(self, "_stores", ()):
+            store.close()

@@ -1,0 +1,32 @@
+"""The errors of processors."""
+
+from __future__ import annotations
+
+from logeion.client.errors import ClientError
+
+
+class StreamsError(ClientError):
+    """The processor cannot go on, and another start will not help. ``hint`` says what will."""
+
+
+class ProcessingError(StreamsError):
+    """A record or a timer has failed, with ``on_error="stop"``. ``__cause__`` is the handler's or the codec's error.
+
+    For a timer or a closing window, ``topic`` is its changelog and ``offset`` is -1.
+    """
+
+    def __init__(self, topic: str, partition: int, offset: int, message: str) -> None:
+        super().__init__(
+            message, 'mend the handler, or go on with Processor(…, on_error="skip") or "dead-letter:<topic>"'
+        )
+        self.topic: str = topic
+        self.partition: int = partition
+        self.offset: int = offset
+
+
+class StoreError(ClientError):
+    """A file of state cannot be read or written. The changelogs have all that was committed."""
+
+
+class DamagedError(StoreError):
+    """A file of state was damaged, and is deleted."""

@@ -1,0 +1,108 @@
+"""The topics of a processor: checks the inputs, creates the changelogs, and notices when they change."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Mapping
+
+from logeion.client import clock
+from logeion.client.admin.admin import Admin
+from logeion.client.net.cluster import Cluster
+from logeion.client.net.metadata import TopicInfo
+from logeion.wire.errors import (
+    LogeionError,
+    TopicAlreadyExistsError,
+    TopicAuthorizationFailedError,
+    UnknownTopicOrPartitionError,
+)
+
+from .changelogs import start_anew
+from .errors import StreamsError
+from .processor import Processor
+
+# Only closed segments are compacted, and a start without a file reads all the rest.
+CHANGELOG_CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(32 * 1024 * 1024), "segment.ms": "3600000"}
+TOMBSTONES_KEPT_MS = 86_400_000
+# How long a new topic may take to become known, and how often the topics are looked at.
+APPEAR_S, WATCH_S = 2.0, 2.0
+
+
+async def existing(cluster: Cluster, topic: str, *, auto_create: bool = False) -> TopicInfo:
+    """A topic that must exist. Raises StreamsError, KafkaError, ClientError."""
+    until = clock.now() + APPEAR_S * (5 if auto_create else 1)
+
+    async def ask() -> TopicInfo:
+        try:
+            return await cluster.topic(topic, auto_create=auto_create)
+        except UnknownTopicOrPartitionError as error:
+            if clock.now() < until:
+                raise
+            raise StreamsError(f"there is no topic {topic!r}", f"logeion topic create {topic}") from error
+
+    return await cluster.retrying(ask, what=f"metadata of {topic!r}")
+
+
+async def prepare(cluster: Cluster, processor: Processor) -> dict[str, TopicInfo]:
+    """All topics that the processor reads. Creates missing changelogs. Raises StreamsError, KafkaError, ClientError."""
+    everywhere = [lookup.topic.name for lookup in processor.everywhere]
+    await cluster.retrying(
+        lambda: cluster.refresh([*processor.sources, *everywhere, *processor.changelogs]), what="metadata"
+    )
+    topics = {name: await existing(cluster, name) for name in (*processor.sources, *everywhere)}
+    first = topics[processor.first_input].partitions
+    if any(len(topics[name].partitions) != len(first) for name in processor.sources):
+        counts = ", ".join(f"{name} has {len(topics[name].partitions)}" for name in processor.sources)
+        raise StreamsError(
+            f"the inputs of {processor!r} need equal numbers of partitions, but {counts}",
+            "copy one to a topic of the right size, or look a small topic up with table_of(…, everywhere=True)",
+        )
+
+    async def changelog(name: str) -> None:
+        if isinstance(cluster.metadata.failed.get(name), UnknownTopicOrPartitionError):
+            replicas = min(len(partition.replicas) for partition in first)
+            with contextlib.suppress(TopicAlreadyExistsError):
+                await Admin(cluster).create_topic(
+                    name, partitions=len(first), replication_factor=replicas, configs=CHANGELOG_CONFIGS
+                )
+        topics[name] = await cluster.retrying(lambda: cluster.topic(name), what=f"metadata of {name!r}")
+        if len(topics[name].partitions) != len(first):
+            raise _resized(processor, processor.first_input, len(topics[name].partitions), len(first))
+
+    # The checkpoints tell first whether the inputs have grown: no changelog is created with the wrong size then.
+    await changelog(processor.checkpoints)
+    await asyncio.gather(*map(changelog, processor.changelogs[:-1]))
+    return topics
+
+
+async def changed(cluster: Cluster, processor: Processor, topics: Mapping[str, TopicInfo]) -> LogeionError:
+    """Waits until one of these topics has grown or was made again, and returns the error for that."""
+    everywhere = [lookup.topic.name for lookup in processor.everywhere]
+    while True:
+        await clock.sleep(WATCH_S)
+        with contextlib.suppress(LogeionError):  # fetches and commits meet the same trouble, and report it
+            await cluster.refresh(topics)
+        for name, before in topics.items():
+            now = cluster.metadata.topics.get(name, before)
+            if now.topic_id == before.topic_id and len(now.partitions) <= len(before.partitions):
+                continue
+            if now.topic_id == before.topic_id and name not in everywhere:
+                return _resized(processor, name, len(before.partitions), len(now.partitions))
+            # No StreamsError: the next start decides whether the processor can go on.
+            return LogeionError(f"topic {name!r} has grown or was made again: start {processor!r} again")
+
+
+async def tombstones_kept_ms(cluster: Cluster, topic: str) -> int:
+    """The topic's ``delete.retention.ms``, or Kafka's default if this user may not see it."""
+    with contextlib.suppress(TopicAuthorizationFailedError):
+        for setting in await Admin(cluster).topic_configs(topic):
+            if setting.name == "delete.retention.ms" and setting.value is not None:
+                return int(setting.value)
+    return TOMBSTONES_KEPT_MS
+
+
+def _resized(processor: Processor, topic: str, before: int, now: int) -> StreamsError:
+    return StreamsError(
+        f"{topic} has {now} partitions, but the state of {processor!r} has {before}, so keys have left their state",
+        start_anew(processor),
+    )

@@ -1,0 +1,282 @@
+"""One task of a processor: which record or timer comes next, and what a commit holds. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+import msgspec
+
+from logeion.client.errors import said
+from logeion.client.positions import TopicPartition
+from logeion.client.registry.readers import Read
+from logeion.client.topics import DecodeError, failure_headers
+from logeion.wire.records import Record as RawRecord
+
+from .changelogs import CHECKPOINT_KEY, Checkpoint, headers_of
+from .draft import CURRENT, EVERY_PARTITION, Draft, Output, Task
+from .errors import ProcessingError, StoreError, StreamsError
+from .inputs import Fetched, Input, oldest, sample_keys
+from .processor import Processor
+from .rows import NEVER, Rows
+from .store import Row, Store
+from .stream_time import MARK_HEADER, Mark, StreamTime
+from .tables import State
+from .windows import Windows
+
+# An idle task repeats its mark, because retention deletes the earlier ones.
+MARK_AGAIN_MS = 60_000
+ERROR_TEXT_MAX = 1000
+
+
+class Counts(msgspec.Struct):
+    """What was committed: records of inputs, late records, failed calls. ``restored`` counts changelogs' records."""
+
+    records: int = 0
+    late: int = 0
+    failed: int = 0
+    restored: int = 0
+    commits: int = 0
+
+
+class Machine:
+    """Task ``partition`` of ``partitions``. ``store`` has its committed state, and ``checkpoint`` is from there.
+
+    Give it what has ``arrived`` and let it ``work``. To commit: send ``outputs``, ``changes`` and ``offsets`` in one
+    transaction, write ``changed_rows`` to the store, and call ``saved``. After an abort, make a new Machine.
+    """
+
+    def __init__(
+        self,
+        processor: Processor,
+        partition: int,
+        partitions: int,
+        stores: tuple[Store, Store],
+        checkpoint: Checkpoint,
+        starts: Mapping[str, tuple[int, Read]],
+    ) -> None:
+        """``stores`` are the task's own and that of the ``everywhere`` tables. ``starts`` has each input's offset."""
+        self.partition: int = partition
+        self.failures: list[str] = []  # of the uncommitted calls that were skipped or dead-lettered
+        self._processor = processor
+        self._partitions = partitions
+        self._checkpoint = checkpoint
+        self._checkpoint_rows: dict[bytes, Row] = {}
+        self._time = StreamTime(checkpoint.times, processor.idle_s)
+        rows: dict[object, Rows] = {
+            state: Rows(state.topic.name, stores[0]) for state in (*processor.states, *processor.everywhere)
+        }
+        self._draft = Draft(rows, stores[1], self._time)
+        self._task = Task(partition, self._draft)
+        self._inputs = [
+            Input(source, TopicPartition(name, partition), starts[name][1], starts[name][0])
+            for name, source in sorted(processor.sources.items(), key=lambda item: not item[1].is_table)
+        ]
+        self._by_topic = {one.where.topic: one for one in self._inputs}
+        self._by_stream_time = [state for state in processor.states if not state.by_wall_clock]
+        self._by_wall_clock = [state for state in processor.states if state.by_wall_clock]
+        self._records = 0
+        self._rested = False
+        self._mark: Mark | None = None
+        self._marked_ms = 0
+        # The result of a window is as old as the window's end, so the time that others are told stays behind.
+        self._delay_ms = max((state.delay_ms for state in processor.states if isinstance(state, Windows)), default=0)
+
+    def arrived(self, topic: str, fetched: Fetched) -> None:
+        """Takes news of an input. Raises StreamsError."""
+        one = self._by_topic[topic]
+        if fetched.records and len(self._inputs) > 1 and self._processor.states:
+            sample_keys(self._inputs, one, fetched.records, self._partitions)
+        one.arrived(fetched)
+
+    @property
+    def held(self) -> int:
+        """The number of records that have arrived and are not processed."""
+        return sum(len(one.records) for one in self._inputs)
+
+    @property
+    def hungry(self) -> list[TopicPartition]:
+        """The inputs without a record."""
+        return [one.where for one in self._inputs if not one.records]
+
+    @property
+    def at_end(self) -> bool:
+        """Whether all inputs are processed up to their ends, and nothing is due."""
+        return self._rested and not any(one.records or one.lags for one in self._inputs)
+
+    def work(self, wall_ms: int, room_bytes: int, enough: Callable[[], bool]) -> bool:
+        """Processes records and timers, until it has filled ``room_bytes`` or has had ``enough``: then returns True.
+
+        Raises SchemaNeededError (call it again), ProcessingError (all before can be committed), StreamsError and
+        StoreError.
+        """
+        draft = self._draft
+        draft.wall_ms, full = wall_ms, draft.size + room_bytes
+        self._rested = False
+        token = CURRENT.set(draft)
+        try:
+            if self._mark is None or (self._mark.idle and self.held):
+                self._send_mark(idle=False)  # before any output, so that the readers wait for this task
+            while self._step():
+                if draft.size >= full or enough():
+                    break
+            else:
+                self._rested = True
+            self._send_mark(idle=self._time.idle)
+        finally:
+            CURRENT.reset(token)
+        return not self._rested
+
+    def _step(self) -> bool:
+        """Does the next thing, and returns whether there was one. The order does not depend on when commits fall."""
+        draft, time = self._draft, self._time
+        if draft.soonest_ms <= time.now_ms:
+            draft.soonest_ms = self._fire(self._by_stream_time, time.now_ms)
+            return True
+        if self._by_wall_clock and self._fire(self._by_wall_clock, draft.wall_ms) < 0:
+            return True
+        one = oldest(self._inputs)
+        if one is None:
+            confirmed = all(each.fresh and not each.lags for each in self._inputs)
+            return time.waited(draft.wall_ms, confirmed=confirmed)
+        if type(one.head) is Mark:
+            time.marked(one.where.topic, one.head, draft.wall_ms)
+        else:
+            time.saw(one.time_ms, draft.wall_ms)
+            if draft.soonest_ms <= time.now_ms:
+                return True  # what is due by this record's time comes before the record
+            self._handle(one)
+        one.records.popleft()
+        one.head = None
+        return True
+
+    def _handle(self, one: Input) -> None:
+        draft, record = self._draft, one.head
+        draft.begin(one.time_ms)
+        draft.raw = one.records[0]
+        if isinstance(record, Exception):
+            topic = one.source.topic
+            own_policy = isinstance(record, DecodeError) and topic.policy != "raise"
+            self._failed(one.where, draft.raw, record, (topic.policy, topic.dead_letters) if own_policy else None)
+        else:
+            try:
+                for handler in one.source.handlers:
+                    handler(record, self._task)
+            except Exception as error:
+                self._failed(one.where, draft.raw, error)
+        self._records += 1
+
+    def _fire(self, states: list[State[Any, Any]], now_ms: int) -> int:
+        """Expires the row that is due first and returns -1, or returns that row's time if it is later than now."""
+        draft, first, due_ms, key = self._draft, None, NEVER, b""
+        for state in states:
+            if (found := draft.rows[state].next_due())[0] < due_ms:
+                first, (due_ms, key) = state, found
+        if first is None or due_ms > now_ms:
+            return due_ms
+        draft.begin(due_ms)
+        call = first.expire(draft, draft.rows[first], key)
+        if call is not None:
+            if self._processor.policy != "stop":
+                draft.begin(due_ms)  # a failed call is not repeated, so its row stays removed
+            try:
+                call(self._task)
+            except Exception as error:
+                self._failed(TopicPartition(first.topic.name, self.partition), RawRecord(-1, due_ms, key), error)
+        return -1
+
+    def _failed(
+        self, where: TopicPartition, raw: RawRecord, error: Exception, policy: tuple[str, str] | None = None
+    ) -> None:
+        self._draft.take_back()
+        if isinstance(error, StreamsError | StoreError):
+            raise error
+        action, dead_letters = policy or (self._processor.policy, self._processor.dead_letters)
+        if isinstance(error, DecodeError) and error.raw is raw:
+            text = said(error)
+        else:
+            what = f"offset {raw.offset}" if raw.offset >= 0 else f"key {raw.key!r}"
+            text = f"{where.topic}[{where.partition}] {what}: {type(error).__name__}: {error}"
+        text = text[:ERROR_TEXT_MAX]
+        if action == "stop":
+            raise ProcessingError(*where, raw.offset, text) from error
+        if dead_letters:
+            self._draft.send(dead_letters, raw.value, raw.key, failure_headers(where, raw, text))
+        self._draft.size += len(text)
+        self.failures.append(text)
+
+    def _send_mark(self, *, idle: bool) -> None:
+        if not self._processor.fed:
+            return
+        draft, before = self._draft, self._mark
+        mark = Mark(self._processor.name, self.partition, self._partitions, self._told_ms, idle)
+        if idle and before is not None and before.idle:
+            is_news = draft.wall_ms >= self._marked_ms + MARK_AGAIN_MS
+        else:
+            is_news = mark != before
+        if is_news:
+            self._mark, self._marked_ms = mark, draft.wall_ms
+            headers = [(MARK_HEADER, msgspec.json.encode(mark))]
+            for topic in self._processor.fed:
+                draft.send(topic, None, None, headers, EVERY_PARTITION, draft.wall_ms)
+
+    @property
+    def _told_ms(self) -> int:
+        """The time for a mark: rows that are due and not fired yet hold it back."""
+        now_ms = self._time.now_ms
+        if self._draft.soonest_ms <= now_ms:
+            now_ms = min([now_ms, *(self._draft.rows[state].next_due()[0] - 1 for state in self._by_stream_time)])
+        return max(now_ms - self._delay_ms, -1)
+
+    # A commit
+
+    @property
+    def size(self) -> int:
+        """The bytes of the uncommitted outputs and rows."""
+        return self._draft.size
+
+    @property
+    def uncommitted(self) -> bool:
+        """Whether there is anything to commit."""
+        return bool(self._draft.size) or self.offsets != self._checkpoint.offsets
+
+    @property
+    def outputs(self) -> list[Output]:
+        """The uncommitted outputs."""
+        return self._draft.outputs
+
+    @property
+    def offsets(self) -> dict[str, int]:
+        """By input, the offset behind the processed records."""
+        return {one.where.topic: one.offset for one in self._inputs}
+
+    @property
+    def changed_rows(self) -> dict[str, dict[bytes, Row]]:
+        """By changelog, the uncommitted rows. After ``changes`` the checkpoint is one of them."""
+        changed = {state.topic.name: self._draft.rows[state].changed for state in self._processor.states}
+        changed[self._processor.checkpoints] = self._checkpoint_rows
+        return {topic: rows for topic, rows in changed.items() if rows}
+
+    def changes(self) -> Iterator[Output]:
+        """The records for the changelogs: each changed key once, and a checkpoint. Call it once for a commit."""
+        checkpoint = self._checkpoint
+        checkpoint.offsets, checkpoint.times = self.offsets, self._time.times
+        for topic, rows in self.changed_rows.items():
+            checkpoint.written[topic] = checkpoint.written.get(topic, 0) + len(rows)
+        self._checkpoint_rows = {CHECKPOINT_KEY: (msgspec.json.encode(checkpoint), None)}
+        for topic, rows in self.changed_rows.items():
+            for key, (value, due_ms) in rows.items():
+                yield Output(topic, value, key, headers_of(due_ms), self.partition, self._draft.wall_ms)
+
+    def saved(self, counts: Counts) -> None:
+        """Notes that all is committed and in the store, and adds it to ``counts``."""
+        counts.records += self._records
+        counts.late += self._draft.late
+        counts.failed += len(self.failures)
+        self._records, self.failures, self._checkpoint_rows = 0, [], {}
+        self._draft.saved()
+
+    @property
+    def rows(self) -> list[Rows]:
+        """The caches."""
+        return list(self._draft.rows.values())

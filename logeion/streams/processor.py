@@ -1,0 +1,198 @@
+"""The definition of a processor: its inputs, their handlers, and its state. Pure."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Callable
+from typing import Any, Literal, TypeVar
+
+import msgspec
+
+from logeion.client.topics import Topic
+from logeion.wire.errors import ConfigError
+
+from .draft import Record, Task
+from .tables import Everywhere, Lookup, State, Table, TableOf, Timer
+from .windows import Aggregation, FixedWindows, Hopping, Session, SessionWindows, Tumbling, Window, check_span
+
+K = TypeVar("K")
+V = TypeVar("V")
+A = TypeVar("A")
+Handler = Callable[[Record[K, V], Task], object]
+EventTime = Callable[[Record[K, V]], int]
+
+
+class Source(msgspec.Struct):
+    """An input, with its handlers in the order of their definition."""
+
+    topic: Topic[Any, Any]
+    is_table: bool
+    time: EventTime[Any, Any] | None = None
+    handlers: list[Handler[Any, Any]] = []
+
+
+class Processor:
+    """Handlers with their state. ``name`` is the consumer group, and begins the names of the changelogs.
+
+    ``on_error`` says what follows a handler's exception or a record that cannot be decoded: "stop", "skip" or
+    "dead-letter:<topic>". After ``idle`` seconds at the end of all inputs, stream time runs on by the clock; None: it
+    never does. All methods raise ConfigError.
+    """
+
+    def __init__(self, name: str, *, on_error: str = "stop", idle: float | None = 10.0) -> None:
+        _check_name(name)
+        policy, _, dead_letters = on_error.partition(":")
+        if policy not in ("stop", "skip", "dead-letter") or (policy == "dead-letter") != bool(dead_letters):
+            raise ConfigError(f"on_error={on_error!r}: must be 'stop', 'skip' or 'dead-letter:<topic>'")
+        if idle is not None and not 0 <= idle < 1e9:
+            raise ConfigError(f"idle={idle!r}: must be seconds from 0 on, or None")
+        self.name: str = name
+        self.policy: str = policy
+        self.dead_letters: str = dead_letters
+        self.idle_s: float | None = idle
+        self.sources: dict[str, Source] = {}
+        self.states: list[State[Any, Any]] = []  # those with a changelog
+        self.everywhere: list[Lookup[Any, Any]] = []
+        self.fed: list[str] = []
+        self.checkpoints: str = f"{name}-checkpoints"
+
+    def __repr__(self) -> str:
+        return f"Processor({self.name!r})"
+
+    def on(
+        self, topic: Topic[K, V], *, time: EventTime[K, V] | None = None
+    ) -> Callable[[Handler[K, V]], Handler[K, V]]:
+        """Decorates a handler of this topic's records. ``time`` gives a record's event time; default: its timestamp."""
+
+        def add(handler: Handler[K, V]) -> Handler[K, V]:
+            self._source(topic, time, is_table=False).handlers.append(_plain(handler))
+            return handler
+
+        return add
+
+    def table(self, name: str, *, key: type[K], value: type[V], ttl: int | None = None) -> Table[K, V]:
+        """A table of the handlers. A key is deleted ``ttl`` milliseconds of stream time after its last assignment."""
+        if ttl is not None:
+            check_span("ttl", ttl)
+        table = Table(name, Topic(self._changelog(name), key=key, value=value), ttl)
+        self.states.append(table)
+        return table
+
+    def table_of(self, topic: Topic[K, V], *, everywhere: bool = False) -> Lookup[K, V]:
+        """The newest value of each key of ``topic``, in the task's partition or ``everywhere``. A tombstone deletes."""
+        name = f"of-{topic.name}"
+        changelog = self._changelog(name)
+        if everywhere:
+            self._check_unused(topic.name)
+            self.everywhere.append(Everywhere(name, topic.with_tombstones(), "a table"))
+            return self.everywhere[-1]
+        key, value, codec = topic.types
+        table: TableOf[K, V] = TableOf(name, Topic(changelog, key=key, value=value, codec=codec), "a table")
+        self._source(topic.with_tombstones(), None, is_table=True).handlers.append(table.take)
+        self.states.append(table)
+        return table
+
+    def timer(
+        self, name: str, *, key: type[K], clock: Literal["event", "wall"] = "event"
+    ) -> Callable[[Callable[[K, Task], object]], Timer[K]]:
+        """Turns a function into a Timer, which fires by stream time or by the wall clock."""
+        if clock not in ("event", "wall"):
+            raise ConfigError(f"clock={clock!r}: must be 'event' or 'wall'")
+
+        def add(fire: Callable[[K, Task], object]) -> Timer[K]:
+            timer = Timer(name, Topic(self._changelog(name), key=key), clock, _plain(fire))
+            self.states.append(timer)
+            return timer
+
+        return add
+
+    def window(
+        self,
+        name: str,
+        topic: Topic[K, V],
+        kind: Tumbling | Hopping | Session,
+        *,
+        start: A,
+        to: Topic[K, A] | Callable[[Window[K, A], Task], object],
+        value: type[A] | None = None,
+        merge: Callable[[A, A], A] | None = None,
+        late: Topic[K, V] | None = None,
+        time: EventTime[K, V] | None = None,
+    ) -> Callable[[Callable[[A, V], A]], Callable[[A, V], A]]:
+        """Decorates a function that adds a record's value to the total of its key and window, and returns the total.
+
+        A total begins as ``start``, and has the type ``value``; default: that of ``start``. A closed window goes
+        ``to`` a topic or a function. Sessions need ``merge``, which adds two totals. ``late`` gets the records whose
+        windows are all closed.
+        """
+        if value is None and (start is None or isinstance(start, list | dict | set | frozenset | tuple)):
+            raise ConfigError(f"window {name!r}: start={start!r} does not tell its type; add value=, such as list[int]")
+
+        def add(function: Callable[[A, V], A]) -> Callable[[A, V], A]:
+            changelog: Topic[Any, Any] = Topic(self._changelog(name), key=topic.types[0], value=value or type(start))
+            aggregation = Aggregation(start, _plain(function), merge, to if isinstance(to, Topic) else _plain(to), late)
+            windows = (
+                SessionWindows(name, changelog, kind, aggregation)
+                if isinstance(kind, Session)
+                else FixedWindows(name, changelog, kind, aggregation)
+            )
+            self._source(topic, time, is_table=False).handlers.append(windows.take)
+            self.states.append(windows)
+            return function
+
+        return add
+
+    def feeds(self, topic: Topic[Any, Any]) -> None:
+        """Says that the handlers send to ``topic`` under new keys, for another processor.
+
+        Each task then also sends its stream time there, and the other processor's time waits for the slowest task.
+        """
+        self._check_unused(topic.name)
+        self.fed.append(topic.name)
+
+    @property
+    def first_input(self) -> str:
+        """The topic whose partitions the group hands out. A task takes the same partition of all other topics."""
+        for name, source in self.sources.items():
+            if not source.is_table:
+                return name
+        raise ConfigError(f"processor {self.name!r} reads nothing: give it a handler with on(…) or window(…)")
+
+    @property
+    def changelogs(self) -> list[str]:
+        """The topics that hold the state, that of the checkpoints included."""
+        return [*(state.topic.name for state in self.states), self.checkpoints]
+
+    def _changelog(self, name: str) -> str:
+        _check_name(name)
+        if name.lower() in (state.name.lower() for state in (*self.states, *self.everywhere)):
+            raise ConfigError(f"processor {self.name!r} has a table, timer or window named {name!r} already")
+        return f"{self.name}-{name}-changelog"
+
+    def _source(self, topic: Topic[Any, Any], time: EventTime[Any, Any] | None, *, is_table: bool) -> Source:
+        source = self.sources.get(topic.name)
+        if source is None or source.is_table or is_table:
+            self._check_unused(topic.name)
+            source = self.sources[topic.name] = Source(topic, is_table)
+        if source.topic.types != topic.types or (time and source.time and time is not source.time):
+            raise ConfigError(f"all handlers of topic {topic.name!r} need the same types, and at most one time=")
+        source.time = source.time or time
+        return source
+
+    def _check_unused(self, topic: str) -> None:
+        if topic in (*self.sources, *self.fed, *(lookup.topic.name for lookup in self.everywhere)):
+            raise ConfigError(
+                f"processor {self.name!r} uses topic {topic!r} already: a topic has handlers, or is a table, or is fed"
+            )
+
+
+def _check_name(name: str) -> None:
+    if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", name):
+        raise ConfigError(f"the name {name!r} becomes part of a topic's name: use letters, digits, '.', '_' and '-'")
+
+
+def _plain(function: A) -> A:
+    if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function) or not callable(function):
+        raise ConfigError(f"{function!r} must be a plain function, without async and yield")
+    return function

@@ -1,0 +1,98 @@
+"""Fetches committed records of partitions that are chosen by hand. All of it runs on the client's loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from logeion.client import clock
+from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
+from logeion.client.net.cluster import Cluster
+from logeion.client.positions import TopicPartition, by_topic
+from logeion.wire.errors import LogeionError
+
+from .inputs import Fetched
+
+FETCH_BYTES = 256 * 1024
+# A poll decodes no further partition beyond this. A small record takes ten times its size in memory.
+TAKE_BYTES = 1024 * 1024
+FETCH_WAIT_MS = 100
+FRESH_S = 2.0
+
+
+class Span(NamedTuple):
+    """A partition's first offset and high watermark, and the id of its topic."""
+
+    topic_id: str
+    start: int
+    end: int
+
+
+class Reader:
+    """The methods raise KafkaError and ClientError."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._consumer = Consumer(
+            cluster,
+            isolation_level="read_committed",
+            auto_offset_reset="none",
+            fetch_max_wait_ms=FETCH_WAIT_MS,
+            fetch_max_bytes=2 * TAKE_BYTES,
+            max_partition_fetch_bytes=FETCH_BYTES,
+            # Each partition has its own limit. A common one could starve the input for which a task waits.
+            buffer_bytes=1 << 62,
+        )
+        self._consumer.endless = True
+        # The last stable offset is no end: an older open transaction hides the committed records behind it.
+        self._uncommitted = Consumer(cluster)
+
+    async def spans(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, Span]:
+        """What these partitions hold now."""
+
+        async def of(topic: str, indexes: list[int]) -> dict[TopicPartition, Span]:
+            starts = await self._uncommitted.offsets(topic, indexes, EARLIEST)
+            ends = await self._uncommitted.offsets(topic, indexes, LATEST)
+            info = await self._cluster.retrying(lambda: self._cluster.topic(topic), what=f"metadata of {topic!r}")
+            return {TopicPartition(topic, n): Span(info.topic_id, starts[n], ends[n]) for n in indexes}
+
+        found = await asyncio.gather(*(of(topic, indexes) for topic, indexes in by_topic(partitions).items()))
+        return {tp: span for spans in found for tp, span in spans.items()}
+
+    def place(self, tp: TopicPartition, offset: int, span: Span, stop_at: int | None = None) -> None:
+        """Reads this partition from ``offset`` on."""
+        position = self._consumer.place(tp, offset, None if stop_at is None else max(stop_at, offset))
+        position.high_watermark, position.topic_id = span.end, span.topic_id
+
+    def drop(self, partitions: Iterable[TopicPartition]) -> None:
+        """Stops reading these partitions."""
+        for tp in partitions:
+            self._consumer.drop(tp)
+
+    def fail(self, error: LogeionError) -> None:
+        """Makes ``poll`` raise this error."""
+        self._consumer.fail(error)
+
+    async def poll(self, wanted: Sequence[Sequence[TopicPartition]], wait_s: float) -> dict[TopicPartition, Fetched]:
+        """The news of every partition. Only the first groups in ``wanted`` get records, as many as memory allows."""
+        consumer, size = self._consumer, 0
+        consumer.held = set(consumer.assignment)
+        for group in wanted:
+            if size < TAKE_BYTES:
+                consumer.held.difference_update(group)
+                size += sum(len(at.batches[0][0]) for at in map(consumer.at, group) if at is not None and at.batches)
+        records = await consumer.getmany(timeout_s=wait_s)
+        news, now = {}, clock.now()
+        for position in consumer.positions:
+            offset, end = position.next_record, position.high_watermark
+            if position.stop_at is not None:
+                offset, end = min(offset, position.stop_at), position.stop_at
+            fresh = position.stop_at is None and now - position.heard_at < FRESH_S
+            news[position.tp] = Fetched(records.get(position.tp, []), offset, max(end - offset, 0), fresh)
+        return news
+
+    async def close(self) -> None:
+        """Stops fetching."""
+        await self._consumer.close()
+        await self._uncommitted.close()

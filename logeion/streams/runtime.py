@@ -1,0 +1,364 @@
+"""The loop of a process: follow the group, fetch, let the machines work, commit.
+
+Handlers and SQLite run in the calling thread. The client runs on its own, so that heartbeats go on meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Coroutine
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+
+from logeion.client import clock
+from logeion.client.blocking.background import background
+from logeion.client.consumer.group_offsets import GroupOffsets
+from logeion.client.errors import TransactionFailedError, said
+from logeion.client.net.cluster import Cluster
+from logeion.client.positions import Position, TopicPartition
+from logeion.client.producer.deliveries import Delivery
+from logeion.client.registry.readers import Readers, SchemaNeededError
+from logeion.wire import errors
+
+from . import layout
+from .changelogs import looked_up_rows, rows_of
+from .copies import Copy, log, wall_ms
+from .errors import DamagedError, ProcessingError, StreamsError
+from .group import Group
+from .inputs import Fetched
+from .machine import Counts, Machine
+from .processor import Processor
+from .reader import Reader, Span
+from .store import Store
+from .tasks import OwnedTask
+from .writer import Writer
+
+T = TypeVar("T")
+COMMIT_STEPS = ("send_outputs", "send_changes", "send_offsets", "commit_transaction", "save")
+COMMIT_S, COMMIT_BYTES = 0.1, 8 * 1024 * 1024
+CACHE_BYTES = 32 * 1024 * 1024
+# While the tasks hold this many records, only those that hold some get more.
+HELD_RECORDS = 30_000
+# How long a turn waits for a record, and how long while it may be the end of a restore that it waits for.
+WAIT_S, STARTING_WAIT_S = 0.1, 0.02
+# A commit that is refused for one of these would be refused again.
+FINAL = (
+    errors.GroupAuthorizationFailedError,
+    errors.InvalidRecordError,
+    errors.InvalidTimestampError,
+    errors.MessageTooLargeError,
+    errors.RecordListTooLargeError,
+    errors.TopicAuthorizationFailedError,
+)
+
+
+class Settings(msgspec.Struct, frozen=True):
+    """The arguments of ``run``. A process that ``leaves`` hands its tasks on when it ends."""
+
+    folder: Path
+    instance_id: str
+    leaves: bool
+    to_end: bool
+    session_timeout_ms: int
+    transaction_timeout_ms: int
+
+
+class Runtime:
+    """One process of one processor. ``COMMIT_STEPS`` names the methods of a commit, in order."""
+
+    def __init__(self, processor: Processor, cluster: Cluster, settings: Settings) -> None:
+        self.counts: Counts = Counts()
+        self._processor = processor
+        self._cluster = cluster
+        self._settings = settings
+        self._background = background()
+        self._closing = contextlib.AsyncExitStack()
+        self._tasks: dict[int, OwnedTask] = {}  # in the order in which they get to work
+        self._everywhere: Copy | None = None
+        self._ends: dict[TopicPartition, int] = {}  # of a run to the end
+        self._busy = False
+        self._committing: list[tuple[OwnedTask, Machine]] = []
+        self._last_changes: dict[TopicPartition, Delivery] = {}
+
+    def run(self, stopped: Callable[[], bool]) -> None:
+        """Works until ``stopped`` says so between two commits, or until the end. Raises what ``streams.run`` raises."""
+        try:
+            self._wait(self._connect())
+            while not stopped():
+                try:
+                    if self._turn():
+                        break
+                except (DamagedError, errors.OffsetOutOfRangeError) as error:
+                    # The start of a task rebuilds its file, or says why it cannot go on.
+                    log.warning("%r takes its tasks up again: %s", self._processor, error)
+                    self._forget_all()
+        finally:
+            try:
+                self._wait(self._closing.aclose())
+            finally:
+                for copy in (self._everywhere, *(task.copy for task in self._tasks.values())):
+                    if copy is not None:
+                        copy.store.close()
+
+    def _wait(self, work: Coroutine[Any, Any, T]) -> T:
+        return self._background.run(work)
+
+    def _on_loop(self, function: Callable[..., object], *arguments: object) -> None:
+        """Has the client's loop call ``function``, before anything that is asked of it later."""
+        self._background.loop.call_soon_threadsafe(function, *arguments)
+
+    async def _connect(self) -> None:
+        cluster, processor, settings, closing = self._cluster, self._processor, self._settings, self._closing
+        closing.push_async_callback(cluster.close)
+        await cluster.start()
+        self._topics = await layout.prepare(cluster, processor)
+        self._partitions = len(self._topics[processor.first_input].partitions)
+        self._offsets = GroupOffsets(cluster)
+        self._schemas = Readers(cluster)
+        closing.callback(self._schemas.close)
+        topics = [one.topic for one in processor.sources.values()] + [one.topic for one in processor.everywhere]
+        self._reads = {topic.name: self._schemas.of(topic) for topic in topics}
+        self._reader = Reader(cluster)
+        closing.push_async_callback(self._reader.close)
+        closing.callback(asyncio.create_task(self._watch_topics()).cancel)
+        self._group = Group(cluster, processor, settings.instance_id, settings.session_timeout_ms, self._reader.fail)
+        closing.push_async_callback(self._group.close)
+        if settings.leaves:
+            self._group.member.leave_at_close()
+        self._writer = Writer(cluster, f"{processor.name}.{settings.instance_id}", settings.transaction_timeout_ms)
+        closing.push_async_callback(self._writer.close)
+        await self._writer.producer.init_transactions()  # ends the transaction of a killed predecessor
+        await self._writer.prepare(processor.changelogs)
+        if settings.to_end:
+            inputs = [TopicPartition(name, task) for name in processor.sources for task in range(self._partitions)]
+            spans = await self._reader.spans(inputs)
+            self._ends = {tp: span.end for tp, span in spans.items() if span.end > span.start}
+
+    async def _watch_topics(self) -> None:
+        self._reader.fail(await layout.changed(self._cluster, self._processor, self._topics))
+
+    def _turn(self) -> bool:
+        """All from one commit to the next. Returns whether a run to the end is over."""
+        claims, assigned = self._wait(self._group.claims())
+        self._follow(claims)
+        starting = not assigned or len(self._machines()) < len(self._tasks)
+        self._fetch(0 if self._busy else STARTING_WAIT_S if starting else WAIT_S)
+        until = clock.now() + COMMIT_S
+        try:
+            while not self._work(until) and clock.now() < until and self._fetch(0):
+                pass
+        except ProcessingError:
+            self._commit()
+            raise
+        if not self._commit():
+            return False
+        self._trim_caches()
+        if self._tasks:
+            first = next(iter(self._tasks))
+            self._tasks[first] = self._tasks.pop(first)
+        return self._settings.to_end and assigned and self._at_end()
+
+    def _machines(self) -> list[Machine]:
+        return [task.machine for task in self._tasks.values() if task.machine is not None]
+
+    # Tasks come and go
+
+    def _follow(self, claims: dict[int, Position]) -> None:
+        processor = self._processor
+        for number in [number for number, task in self._tasks.items() if task.claim is not claims.get(number)]:
+            self._forget(number)
+        if self._everywhere is None:
+            names = [lookup.topic.name for lookup in processor.everywhere]
+            every = [TopicPartition(name, one.index) for name in names for one in self._topics[name].partitions]
+            self._everywhere = self._copy("everywhere", names, self._wait(self._reader.spans(every)), follow=True)
+        new = [number for number in claims if number not in self._tasks]
+        if not new:
+            return
+        inputs = [TopicPartition(name, number) for name in processor.sources for number in new]
+        changelogs = [TopicPartition(name, number) for name in processor.changelogs for number in new]
+        # In this order: once the offsets are stable, no earlier owner can commit anything beyond the ends.
+        committed = self._wait(self._offsets.committed(processor.name, inputs, stable=True))
+        spans = self._wait(self._reader.spans(inputs + changelogs))
+        group_offsets = {tp: one.offset for tp, one in committed.items()}
+        for number in new:
+            of_changelogs = {tp: spans[tp] for tp in changelogs if tp.partition == number}
+            of_inputs = {tp: spans[tp] for tp in inputs if tp.partition == number}
+            copy = self._copy(f"task-{number}", processor.changelogs, of_changelogs, follow=False)
+            self._tasks[number] = OwnedTask(processor, claims[number], copy, of_inputs, group_offsets)
+        self._start_restored()
+
+    def _copy(self, name: str, topics: list[str], spans: dict[TopicPartition, Span], *, follow: bool) -> Copy:
+        store = Store(self._settings.folder / f"{name}.sqlite" if topics else ":memory:", topics)
+        try:
+            copy = Copy(store, spans, lambda topic: self._wait(layout.tombstones_kept_ms(self._cluster, topic)))
+        except BaseException:
+            store.close()
+            raise
+        for tp in spans if follow else copy.behind:
+            self._on_loop(self._reader.place, tp, copy.places[tp].offset, spans[tp], None if follow else spans[tp].end)
+        return copy
+
+    def _start_restored(self) -> None:
+        if self._everywhere is None or self._everywhere.behind:
+            return
+        for task in self._tasks.values():
+            if task.machine is None and not task.copy.behind:
+                self._on_loop(self._reader.drop, task.copy.spans)
+                for tp, offset in task.start(self._partitions, self._everywhere.store, self._reads).items():
+                    stop_at = self._ends.get(tp, 0) if self._settings.to_end else None
+                    self._on_loop(self._reader.place, tp, offset, task.inputs[tp], stop_at)
+
+    def _forget(self, number: int) -> None:
+        task = self._tasks.pop(number)
+        self._on_loop(self._reader.drop, [*task.inputs, *task.copy.spans])
+        task.copy.store.close()
+
+    def _forget_all(self) -> None:
+        """Drops all that is uncommitted. The next turn takes the tasks up again from their files."""
+        for number in list(self._tasks):
+            self._forget(number)
+        if self._everywhere is not None:
+            self._on_loop(self._reader.drop, self._everywhere.spans)
+            self._everywhere.store.close()
+            self._everywhere = None
+
+    # Work
+
+    def _fetch(self, wait_s: float) -> bool:
+        """Passes news of the partitions to the machines and files. Returns whether any record has come."""
+        everywhere = self._everywhere
+        assert everywhere is not None
+        full = sum(machine.held for machine in self._machines()) >= HELD_RECORDS
+        wanted = [[tp] for tp in everywhere.spans]
+        for task in self._tasks.values():
+            if task.machine is None:
+                wanted += [[tp] for tp in task.copy.behind]
+            elif task.machine.held or not full:
+                wanted.append(task.machine.hungry)
+        news = self._wait(self._reader.poll(wanted, wait_s))
+        for tp, fetched in news.items():
+            if tp in everywhere.spans:
+                self._copy_everywhere(everywhere, tp, fetched)
+            elif (task := self._tasks[tp.partition]).machine is not None:
+                task.machine.arrived(tp.topic, fetched)
+            else:
+                task.copy.take(tp, rows_of(fetched.records), fetched)
+                self.counts.restored += len(fetched.records)
+        self._start_restored()
+        if arrived := any(fetched.records for fetched in news.values()):
+            self._schemas.forget_unknown()
+        return arrived
+
+    def _copy_everywhere(self, copy: Copy, tp: TopicPartition, fetched: Fetched) -> None:
+        topic = next(lookup.topic for lookup in self._processor.everywhere if lookup.topic.name == tp.topic)
+        rows = self._with_schemas(partial(looked_up_rows, topic, self._reads[tp.topic], tp, fetched.records))
+        copy.take(tp, rows, fetched)
+
+    def _with_schemas(self, work: Callable[[], T]) -> T:
+        while True:
+            try:
+                return work()
+            except SchemaNeededError as needed:
+                self._wait(self._schemas.fetch(needed))
+
+    def _work(self, until: float) -> bool:
+        """Lets the machines work. Returns whether it is time to commit, though they have more to do."""
+        machines, now = self._machines(), clock.now
+
+        def work(machine: Machine) -> bool:
+            return machine.work(wall_ms(), COMMIT_BYTES - sum(one.size for one in machines), lambda: now() >= until)
+
+        self._busy = any(self._with_schemas(partial(work, machine)) for machine in machines)
+        return self._busy
+
+    def _trim_caches(self) -> None:
+        caches = [rows for machine in self._machines() for rows in machine.rows]
+        if sum(rows.cached_bytes for rows in caches) > CACHE_BYTES:
+            for rows in caches:
+                rows.drop_cache()
+
+    def _at_end(self) -> bool:
+        """Whether the whole group has reached the ends. Till then this process may still have to take over a task."""
+        if not all(task.machine is not None and task.machine.at_end for task in self._tasks.values()):
+            return False
+        others = [tp for tp in self._ends if tp.partition not in self._tasks]
+        committed = self._wait(self._offsets.committed(self._processor.name, others)) if others else {}
+        return all(tp in committed and committed[tp].offset >= self._ends[tp] for tp in others)
+
+    # A commit
+
+    def _commit(self) -> bool:
+        """Commits all tasks in one transaction. Returns False if it was aborted."""
+        self._committing = [
+            (task, task.machine) for task in self._tasks.values() if task.machine and task.machine.uncommitted
+        ]
+        if not self._committing:
+            return True
+        try:
+            self.send_outputs()
+            self.send_changes()
+            self.send_offsets()
+            self.commit_transaction()
+        except (TransactionFailedError, errors.IllegalGenerationError) as error:
+            self._wait(self._writer.producer.abort_transaction())
+            cause = error.__cause__ or error
+            if isinstance(cause, FINAL):
+                hint = getattr(cause, "hint", "") or "mend the handler, or the topic's settings"
+                raise StreamsError(f"{self._processor!r} cannot commit: {said(cause)}", hint) from error
+            log.warning("%r repeats its work since the last commit: %s", self._processor, said(cause))
+            self._forget_all()
+            return False
+        self.save()
+        return True
+
+    def send_outputs(self) -> None:
+        """Begins the transaction, and adds the outputs. Handlers have run before, so they cannot make it time out."""
+        outputs = [output for _, machine in self._committing for output in machine.outputs]
+
+        async def send() -> None:
+            await self._writer.prepare({output[0] for output in outputs})
+            await self._writer.producer.begin_transaction()
+            await self._writer.send(outputs)
+
+        self._wait(send())
+
+    def send_changes(self) -> None:
+        """Adds each changed key, and a checkpoint of each task."""
+        changes = [change for _, machine in self._committing for change in machine.changes()]
+        self._last_changes = self._wait(self._writer.send(changes))
+
+    def send_offsets(self) -> None:
+        """Adds the group's offsets, and waits until the brokers have all records.
+
+        Unchanged offsets count too. By them the coordinator refuses an expelled member, and makes the next owner wait.
+        """
+        offsets = {
+            TopicPartition(topic, machine.partition): offset
+            for machine in self._machines()
+            for topic, offset in machine.offsets.items()
+        }
+        claims = [task.claim for task in self._tasks.values()]
+
+        async def send() -> None:
+            await self._writer.producer.send_offsets_to_transaction(offsets, self._group.identity(claims))
+            await self._writer.producer.flush()
+
+        self._wait(send())
+
+    def commit_transaction(self) -> None:
+        """Commits. An unknown result raises an error that ends the run: the next start finds the result in the log."""
+        self._wait(self._writer.producer.commit_transaction())
+
+    def save(self) -> None:
+        """Writes the committed rows to the files, which are therefore never ahead of the changelogs."""
+        ends = {tp: last.result().offset + 1 for tp, last in self._last_changes.items()}
+        self.counts.commits += 1
+        for task, machine in self._committing:
+            for failure in machine.failures:
+                log.warning("%r goes on after %s", self._processor, failure)
+            task.copy.committed(machine.changed_rows, ends)
+            machine.saved(self.counts)

@@ -1,0 +1,122 @@
+"""``run``: finds the process its id and its folder, and turns signals into a clean stop."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+import re
+import secrets
+import signal
+import sqlite3
+import threading
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, Literal, Unpack
+
+from logeion.client import instance
+from logeion.client.aio.connecting import cluster_of
+from logeion.client.settings import ClientSettings
+from logeion.wire.errors import ConfigError
+
+from .copies import log
+from .errors import StoreError, StreamsError
+from .machine import Counts
+from .processor import Processor
+from .runtime import Runtime, Settings
+
+STATE_DIR = "logeion-state"
+
+
+def run(
+    processor: Processor,
+    bootstrap: str | None = None,
+    *,
+    until: Literal["end"] | None = None,
+    state_dir: str | os.PathLike[str] | None = None,
+    instance_id: str | None = None,
+    stop: threading.Event | None = None,
+    session_timeout_ms: int = 6000,
+    transaction_timeout_ms: int = 10_000,
+    config: Mapping[str, Any] | None = None,
+    **settings: Unpack[ClientSettings],
+) -> Counts:
+    """Runs this process's share of the processor's tasks, until ``stop`` is set, or SIGTERM or SIGINT comes.
+
+    With ``until="end"`` it also ends when the records that are there now are processed. ``state_dir`` is a cache, which
+    processes may share. A process with an ``instance_id`` keeps its tasks for ``session_timeout_ms`` after its end.
+    ``logeion run`` gives both, and the brokers. The other settings are those of ``logeion.connect``.
+
+    Raises ProcessingError and StreamsError; under ``logeion run`` these end the process as failed. After other errors,
+    such as StoreError and TransactionError, another start may succeed.
+    """
+    if until not in (None, "end"):
+        raise ConfigError(f"until={until!r}: must be 'end' or None")
+    if instance_id is not None and not re.fullmatch(r"\w[\w.-]*", instance_id, re.ASCII):
+        raise ConfigError(f"instance_id={instance_id!r}: use letters, digits, '.', '_' and '-'")
+    cluster = cluster_of(bootstrap, config, settings)
+    given_id = instance.name() if instance_id is None else instance.own_id(instance_id)
+    root = Path(state_dir or instance.state_dir() or STATE_DIR, processor.name)
+    signals: list[int] = []
+    with _own_folder(root, given_id) as (folder, own_id), _noting_signals(signals):
+        instance.keep_partitions(processor.name)
+        timeouts = session_timeout_ms, transaction_timeout_ms
+        chosen = Settings(folder, given_id or own_id, given_id is None, until == "end", *timeouts)
+        runtime = Runtime(processor, cluster, chosen)
+        try:
+            runtime.run(lambda: bool(signals) or (stop is not None and stop.is_set()))
+        except StreamsError as error:
+            if instance.name() is None:
+                raise
+            log.exception("%r has stopped", processor)
+            raise SystemExit(instance.EXIT_FAILED) from error
+    return runtime.counts
+
+
+@contextlib.contextmanager
+def _own_folder(root: Path, name: str | None) -> Iterator[tuple[Path, str]]:
+    """Locks the folder of this name, or else the first free one of 0, 1, 2 and so on. Yields it, with an id kept there.
+
+    By that id a process that is started again takes the place of its killed predecessor at once.
+    """
+    for candidate in map(str, itertools.count()) if name is None else [name]:
+        folder = root / candidate
+        with contextlib.ExitStack() as ends:
+            try:
+                folder.mkdir(parents=True, exist_ok=True)
+                # An empty database, whose lock works on every platform and between threads.
+                lock = ends.enter_context(contextlib.closing(sqlite3.connect(folder / "lock", timeout=0)))
+                lock.execute("begin exclusive")
+                file = folder / "id"
+                if not (file.exists() and re.fullmatch(rb"[0-9a-f]{16}", file.read_bytes())):
+                    file.write_text(secrets.token_hex(8))
+                own_id = file.read_text()
+            except (OSError, sqlite3.Error) as cause:
+                if getattr(cause, "sqlite_errorcode", None) == sqlite3.SQLITE_BUSY:
+                    continue
+                raise StoreError(f"cannot keep state in {folder}: {cause}", "choose another state_dir") from cause
+            yield folder, own_id
+            return
+    raise StoreError(f"another process uses {root / str(name)}", "give each process its own instance_id")
+
+
+@contextlib.contextmanager
+def _noting_signals(signals: list[int]) -> Iterator[None]:
+    """Notes the first SIGTERM or SIGINT in ``signals``. A second one acts as it did before."""
+    numbers = (signal.SIGTERM, signal.SIGINT) if threading.current_thread() is threading.main_thread() else ()
+    before = {number: signal.getsignal(number) for number in numbers}
+
+    def restore() -> None:
+        for number, handler in before.items():
+            signal.signal(number, signal.SIG_DFL if handler is None else handler)
+
+    def note(number: int, frame: object) -> None:
+        signals.append(number)
+        restore()
+
+    for number in numbers:
+        signal.signal(number, note)
+    try:
+        yield
+    finally:
+        restore()

@@ -1,0 +1,90 @@
+"""The stream time of one task. Pure."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import msgspec
+
+from .rows import NEVER
+
+# The header of a record without key and value, whose content is a Mark.
+MARK_HEADER = "logeion.stream-time"
+
+
+class Mark(msgspec.Struct, frozen=True):
+    """The time of one of the ``tasks`` that feed a topic. Nobody need wait for a task that is ``idle``."""
+
+    processor: str
+    task: Annotated[int, msgspec.Meta(ge=0)]
+    tasks: Annotated[int, msgspec.Meta(gt=0, le=100_000)]
+    time_ms: int
+    idle: bool
+
+    def __post_init__(self) -> None:
+        if self.task >= self.tasks:
+            raise ValueError(f"there is no task {self.task} among {self.tasks}")
+
+
+class Times(msgspec.Struct):
+    """What a checkpoint keeps of time. ``upstream`` has the times of the tasks that feed each input."""
+
+    stream_ms: int = -1
+    highest_ms: int = -1
+    upstream: dict[str, list[int]] = {}
+
+
+class StreamTime:
+    """The highest event time, but no later than the wall clock or the slowest upstream task. It never goes back."""
+
+    def __init__(self, times: Times, idle_s: float | None) -> None:
+        self.now_ms: int = times.stream_ms
+        self._highest_ms = times.highest_ms
+        self._upstream = times.upstream
+        self._limit_ms = self._slowest()
+        self._idle_ms = NEVER if idle_s is None else round(idle_s * 1000)
+        self._quiet_ms = 0  # for how long fetches have confirmed that there is no record
+        self._confirmed_ms: int | None = None
+
+    @property
+    def times(self) -> Times:
+        """The state to be kept."""
+        return Times(self.now_ms, self._highest_ms, self._upstream)
+
+    @property
+    def idle(self) -> bool:
+        """Whether stream time runs on by the clock."""
+        return self._quiet_ms > self._idle_ms
+
+    def saw(self, event_ms: int, wall_ms: int) -> None:
+        """Notes the event time of a record."""
+        self._quiet_ms, self._confirmed_ms = 0, None
+        if event_ms > self._highest_ms:
+            self._reach(event_ms, wall_ms)
+
+    def marked(self, topic: str, mark: Mark, wall_ms: int) -> None:
+        """Notes the time of a task that feeds ``topic``."""
+        source = f"{topic} {mark.processor}"
+        if len(self._upstream.get(source, ())) != mark.tasks:
+            self._upstream[source] = [-1] * mark.tasks
+        self._upstream[source][mark.task] = NEVER if mark.idle else mark.time_ms
+        self._limit_ms = self._slowest()
+        self._reach(mark.time_ms, wall_ms)
+
+    def waited(self, wall_ms: int, *, confirmed: bool) -> bool:
+        """Notes that no record is there. ``confirmed``: the brokers say so too. Returns whether stream time moved."""
+        since_ms, self._confirmed_ms = self._confirmed_ms, wall_ms if confirmed else None
+        if not confirmed or since_ms is None or wall_ms <= since_ms:
+            return False
+        self._quiet_ms += wall_ms - since_ms
+        before_ms = self.now_ms
+        if self.idle and self._highest_ms >= 0:
+            self._reach(self._highest_ms + min(wall_ms - since_ms, self._quiet_ms - self._idle_ms), wall_ms)
+        return self.now_ms > before_ms
+
+    def _reach(self, time_ms: int, wall_ms: int) -> None:
+        self._highest_ms = max(self._highest_ms, min(time_ms, wall_ms))
+        self.now_ms = max(self.now_ms, min(self._highest_ms, self._limit_ms))
+
+    def _slowest(self) -> int:
+        return min((min(times) for times in self._upstream.values()), default=NEVER)

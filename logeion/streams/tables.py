@@ -1,0 +1,185 @@
+"""Tables, look-ups and timers. They hold no data: each call goes to the rows of the task that is running. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any, Generic, TypeVar, overload
+
+from logeion.client.producer.record_bytes import checked_timestamp
+from logeion.client.topics import Topic
+
+from .draft import Draft, Record, Task, current
+from .errors import StreamsError
+from .rows import Rows
+
+K = TypeVar("K")
+V = TypeVar("V")
+D = TypeVar("D")
+# The program's part of a row that is due.
+Call = Callable[[Task], object]
+_REQUIRED: Any = object()
+
+
+class State(Generic[K, V]):
+    """Something that a processor keeps by key. ``topic`` holds its rows; ``shape`` must not change while it has any."""
+
+    def __init__(self, name: str, topic: Topic[K, V], kind: str) -> None:
+        key_type = topic.types[0]
+        self.name: str = name
+        self.topic: Topic[K, V] = topic
+        self.shape: str = f"{kind} with keys of {key_type.__name__ if isinstance(key_type, type) else key_type}"
+        self.by_wall_clock: bool = False
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self.name!r})"
+
+    def expire(self, draft: Draft, rows: Rows, key: bytes) -> Call | None:
+        """Removes a row that is due. Returns what the program has to do about it."""
+        draft.put(rows, key, None)
+        return None
+
+    def encoded_key(self, key: K | None) -> bytes:
+        """The key as it is stored. Raises TypeError."""
+        encoded = self.topic.encode(None, key)[1]
+        if encoded is None:
+            raise TypeError(f"{self!r} needs a key, not None")
+        return encoded
+
+    def encoded_value(self, value: V) -> bytes:
+        """The value as it is stored. Raises TypeError, also for a value that could not be read again."""
+        encoded = self.topic.encode(value, None)[0]
+        if encoded is None:
+            raise TypeError(f"{self!r} cannot hold None")
+        try:
+            self.topic.decode_value(encoded)
+        except ValueError as cause:
+            raise TypeError(f"the value does not fit the type of {self!r}: {cause}") from cause
+        return encoded
+
+    def decoded(self, decode: Callable[[bytes], D], stored: bytes) -> D:
+        """A stored key or value. Raises StreamsError."""
+        try:
+            return decode(stored)
+        except ValueError as cause:
+            raise StreamsError(
+                f"{self!r} has {stored[:80]!r} from {self.topic.name}, which cannot be decoded: {cause}",
+                "go back to the earlier type, and give new fields a default",
+            ) from cause
+
+
+class Lookup(State[K, V]):
+    """A table that can only be read. Each value that it returns is a copy."""
+
+    def _stored(self, key: bytes) -> bytes | None:
+        return current(self)[1].get(key)[0]
+
+    def _stored_items(self) -> Iterator[tuple[bytes, bytes]]:
+        return current(self)[1].items()
+
+    @overload
+    def get(self, key: K) -> V | None: ...
+
+    @overload
+    def get(self, key: K, default: D) -> V | D: ...
+
+    def get(self, key: K, default: Any = None) -> Any:
+        """The key's value, or ``default``."""
+        stored = self._stored(self.encoded_key(key))
+        return default if stored is None else self.decoded(self.topic.decode_value, stored)
+
+    def __getitem__(self, key: K) -> V:
+        value: V = self.get(key, _REQUIRED)
+        if value is _REQUIRED:
+            raise KeyError(key)
+        return value
+
+    def __contains__(self, key: K) -> bool:
+        return self._stored(self.encoded_key(key)) is not None
+
+    def __iter__(self) -> Iterator[K]:
+        return (key for key, _ in self.items())
+
+    def items(self) -> Iterator[tuple[K, V]]:
+        """All keys and values, in order of the keys' bytes. A task has only the keys of its partition."""
+        for key, value in self._stored_items():
+            yield self.decoded(self.topic.decode_key, key), self.decoded(self.topic.decode_value, value)
+
+
+class TableOf(Lookup[K, V]):
+    """The newest value of each key in the task's partition of an input."""
+
+    def take(self, record: Record[K, V | None], task: Task) -> None:
+        """The handler of the input."""
+        draft, rows = current(self)
+        draft.put(rows, self.encoded_key(record.key), self.topic.encode(record.value, None)[0])
+
+
+class Everywhere(Lookup[K, V]):
+    """The newest value of each key in all partitions of ``topic``. The tasks of a process share one copy."""
+
+    def _stored(self, key: bytes) -> bytes | None:
+        return current(self)[0].everywhere.get(self.topic.name, key)[0]
+
+    def _stored_items(self) -> Iterator[tuple[bytes, bytes]]:
+        return current(self)[0].everywhere.items(self.topic.name)
+
+
+class Table(Lookup[K, V]):
+    """A table that handlers write. Only an assignment changes it. ``topic`` is its changelog."""
+
+    def __init__(self, name: str, topic: Topic[K, V], ttl_ms: int | None) -> None:
+        super().__init__(name, topic, "a table")
+        self._ttl_ms = ttl_ms
+
+    def __setitem__(self, key: K, value: V) -> None:
+        draft, rows = current(self)
+        due_ms = None if self._ttl_ms is None else max(draft.time_ms, draft.time.now_ms) + self._ttl_ms
+        draft.put(rows, self.encoded_key(key), self.encoded_value(value), due_ms)
+
+    def __delitem__(self, key: K) -> None:
+        self.pop(key)
+
+    @overload
+    def pop(self, key: K) -> V: ...
+
+    @overload
+    def pop(self, key: K, default: D) -> V | D: ...
+
+    def pop(self, key: K, default: Any = _REQUIRED) -> Any:
+        """Deletes the key and returns its value. Without ``default`` a missing key raises KeyError."""
+        if default is not _REQUIRED and key not in self:
+            return default
+        value = self[key]
+        draft, rows = current(self)
+        draft.put(rows, self.encoded_key(key), None)
+        return value
+
+
+class Timer(State[K, bytes]):
+    """A function that is called once for a key, at a time. Each key has at most one such time."""
+
+    def __init__(self, name: str, topic: Topic[K, bytes], clock: str, fire: Callable[[K, Task], object]) -> None:
+        super().__init__(name, topic, f"a timer by {clock} time")
+        self.by_wall_clock = clock == "wall"
+        self._fire = fire
+
+    def set(self, key: K, at_ms: int) -> None:
+        """Sets or moves the key's time, in milliseconds since 1970. A time in the past fires after this call."""
+        draft, rows = current(self)
+        draft.put(rows, self.encoded_key(key), b"", checked_timestamp(at_ms))
+
+    def get(self, key: K) -> int | None:
+        """The key's time; None if it has none."""
+        return current(self)[1].get(self.encoded_key(key))[1]
+
+    def cancel(self, key: K) -> None:
+        """Removes the key's time, if it has one."""
+        if self.get(key) is not None:
+            draft, rows = current(self)
+            draft.put(rows, self.encoded_key(key), None)
+
+    def expire(self, draft: Draft, rows: Rows, key: bytes) -> Call:
+        """Removes the key's time. Returns the call of the program's function."""
+        decoded = self.decoded(self.topic.decode_key, key)
+        draft.put(rows, key, None)
+        return lambda task: self._fire(decoded, task)

@@ -1,0 +1,135 @@
+"""Reads a processor's table from any process, by following its changelog."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from typing import TypeVar
+
+from logeion.client.blocking.background import background
+from logeion.client.blocking.client import Client
+from logeion.client.errors import ClosedError, DeadlineError
+from logeion.client.positions import TopicPartition
+from logeion.wire.errors import LogeionError
+
+from .changelogs import rows_of
+from .errors import StreamsError
+from .layout import existing
+from .reader import Reader
+from .store import Store, paged
+from .tables import Everywhere, Lookup
+
+K = TypeVar("K")
+V = TypeVar("V")
+WAIT_S = 0.1
+
+
+class View(Lookup[K, V]):
+    """The committed keys and values of all tasks, in a temporary file that a thread keeps current.
+
+    Any thread may read it. Once it cannot follow any more, each read raises the reason.
+    """
+
+    def __init__(self, client: Client, table: Lookup[K, V]) -> None:
+        """Raises StreamsError if the processor has never run, and the errors of the client."""
+        if isinstance(table, Everywhere):
+            raise StreamsError(f"{table!r} has no changelog", f"read {table.topic!r} itself")
+        super().__init__(table.name, table.topic, "a view")
+        self._background = background()
+        self._news = threading.Condition()  # guards all below
+        self._error: LogeionError | None = None
+        self._reader = Reader(client.cluster)
+        try:
+            info = self._background.run(existing(client.cluster, self.topic.name))
+        except StreamsError as error:
+            raise StreamsError(error.message, "start the table's processor, which creates it") from error
+        self._partitions = [TopicPartition(info.name, one.index) for one in info.partitions]
+        spans = self._background.run(self._reader.spans(self._partitions))
+        self._offsets = {tp: span.start for tp, span in spans.items()}
+        self._lag = sum(span.end - span.start for span in spans.values())
+        self._store = Store("", [info.name])
+        for tp, span in spans.items():
+            self._background.loop.call_soon_threadsafe(self._reader.place, tp, span.start, span)
+        self._thread = threading.Thread(target=self._follow, name=f"logeion-view-{self.name}", daemon=True)
+        self._thread.start()
+
+    def __enter__(self) -> View[K, V]:
+        try:
+            self.catch_up()
+        except BaseException:
+            self.close()
+            raise
+        return self
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        self.close()
+
+    @property
+    def lag(self) -> int:
+        """How many offsets of the changelog the view is behind, as of its last fetch."""
+        self._check()
+        return self._lag
+
+    def catch_up(self, timeout_s: float = 30.0) -> None:
+        """Waits until the view has all that was committed before this call.
+
+        Raises DeadlineError after ``timeout_s`` without any progress.
+        """
+        self._check()
+        spans = self._background.run(self._reader.spans(self._partitions))
+        with self._news:
+            while behind := sum(max(span.end - self._offsets[tp], 0) for tp, span in spans.items()):
+                self._check()
+                if not self._news.wait(timeout_s):
+                    raise DeadlineError(f"{self!r} is still {behind} offsets behind", "look for an open transaction")
+
+    def close(self) -> None:
+        """Stops following, and deletes the file."""
+        self._fail(ClosedError("the view was closed"))
+        self._thread.join()
+        self._background.end(self._reader.close())
+        with self._news:
+            self._store.close()
+
+    def _stored(self, key: bytes) -> bytes | None:
+        with self._news:
+            self._check()
+            return self._store.get(self.topic.name, key)[0]
+
+    def _page(self, topic: str, first: bytes) -> list[tuple[bytes, bytes]]:
+        with self._news:
+            self._check()
+            return self._store.page(topic, first)
+
+    def _stored_items(self) -> Iterator[tuple[bytes, bytes]]:
+        return paged(self._page, self.topic.name)
+
+    def _follow(self) -> None:
+        wanted = [[tp] for tp in self._partitions]
+        try:
+            while self._error is None:
+                wanted.append(wanted.pop(0))
+                news = self._background.run(self._reader.poll(wanted, WAIT_S))
+                with self._news:
+                    self._lag = sum(fetched.lag for fetched in news.values())
+                    for tp, fetched in news.items():
+                        if fetched.offset > self._offsets[tp]:
+                            self._store.write({tp.topic: rows_of(fetched.records)}, {})
+                            self._offsets[tp] = fetched.offset
+                            self._news.notify_all()
+        except LogeionError as error:
+            self._fail(error)
+
+    def _fail(self, error: LogeionError) -> None:
+        with self._news:
+            self._error = self._error or error
+            self._news.notify_all()
+
+    def _check(self) -> None:
+        if self._error is not None:
+            raise self._error.with_traceback(None)
+
+
+def view(client: Client, table: Lookup[K, V]) -> View[K, V]:
+    """Follows a table of a processor that runs elsewhere. Its ``with`` waits until it has caught up, and closes it."""
+    return View(client, table)

@@ -1,0 +1,198 @@
+"""Windows of event time: rows that are due when their window closes. Pure."""
+
+from __future__ import annotations
+
+import abc
+import functools
+from collections.abc import Callable
+from typing import Any, Generic, TypeVar
+
+import msgspec
+
+from logeion.client.topics import Topic
+from logeion.wire.errors import ConfigError
+
+from .draft import Draft, Record, Task, current
+from .rows import Rows
+from .tables import Call, State
+
+K = TypeVar("K")
+A = TypeVar("A")
+START_HEADER, END_HEADER = "logeion.window.start", "logeion.window.end"
+
+
+def check_span(name: str, span_ms: object, least_ms: int = 1) -> None:
+    """Raises ConfigError unless this is a number of milliseconds."""
+    if type(span_ms) is not int or span_ms < least_ms:
+        raise ConfigError(
+            f"{name}={span_ms!r}: must be whole milliseconds from {least_ms} on, such as 5 * streams.SECOND"
+        )
+
+
+class Tumbling(msgspec.Struct, frozen=True):
+    """Windows of ``size`` ms, one after the other from 1970 on. Each stays open for ``grace`` ms after its end."""
+
+    size: int
+    grace: int = 0
+
+    def __post_init__(self) -> None:
+        check_span("size", self.size)
+        check_span("grace", self.grace, 0)
+
+
+class Hopping(msgspec.Struct, frozen=True):
+    """Windows of ``size`` ms that overlap: one begins ``every`` ms."""
+
+    size: int
+    every: int
+    grace: int = 0
+
+    def __post_init__(self) -> None:
+        check_span("every", self.every)
+        check_span("size", self.size, self.every)
+        check_span("grace", self.grace, 0)
+
+
+class Session(msgspec.Struct, frozen=True):
+    """A window for each run of a key's records that are at most ``gap`` ms apart."""
+
+    gap: int
+    grace: int = 0
+
+    def __post_init__(self) -> None:
+        check_span("gap", self.gap)
+        check_span("grace", self.grace, 0)
+
+
+class Window(msgspec.Struct, Generic[K, A], frozen=True):
+    """A closed window: the total of a key's records from ``start_ms`` on and before ``end_ms``."""
+
+    key: K
+    start_ms: int
+    end_ms: int
+    value: A
+
+
+class Aggregation(msgspec.Struct, frozen=True):
+    """The arguments of ``Processor.window``, and the function that it decorates."""
+
+    start: Any
+    add: Callable[[Any, Any], Any]
+    merge: Callable[[Any, Any], Any] | None
+    to: Topic[Any, Any] | Callable[[Window[Any, Any], Task], object]
+    late: Topic[Any, Any] | None
+
+
+class Windows(State[Any, Any], abc.ABC):
+    """The open windows of one aggregation. A window closes ``delay_ms`` after its end."""
+
+    def __init__(self, name: str, topic: Topic[Any, Any], kind: str, delay_ms: int, aggregation: Aggregation) -> None:
+        super().__init__(name, topic, kind)
+        self.delay_ms: int = delay_ms
+        self._aggregation = aggregation
+        try:
+            self._start = self.encoded_value(aggregation.start)  # each window decodes a copy of its own
+        except TypeError as cause:
+            raise ConfigError(f"start={aggregation.start!r}: {cause}") from cause
+
+    def take(self, record: Record[Any, Any], task: Task) -> None:
+        """The handler of the input."""
+        draft, rows = current(self)
+        if draft.time_ms < 0:
+            raise ValueError(f"the record has no timestamp: give {self!r} a function time=")
+        if not self._add(draft, rows, self.encoded_key(record.key), record.value):
+            draft.late += 1
+            if (late := self._aggregation.late) is not None:
+                draft.send(late.name, draft.raw.value, draft.raw.key, list(draft.raw.headers))
+
+    @abc.abstractmethod
+    def _add(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
+        """Adds a record's value to its open windows. Returns whether it has any."""
+
+    def _total(self, stored: bytes | None) -> Any:
+        return self.decoded(self.topic.decode_value, self._start if stored is None else stored)
+
+    def _closed(self, key: bytes, start_ms: int, end_ms: int, total: bytes | None) -> Call:
+        window = Window(self.decoded(self.topic.decode_key, key), start_ms, end_ms, self._total(total))
+        return functools.partial(self._emit, window)
+
+    def _emit(self, window: Window[Any, Any], task: Task) -> None:
+        current(self)[0].time_ms = window.end_ms - 1
+        to = self._aggregation.to
+        if isinstance(to, Topic):
+            headers = [(START_HEADER, b"%d" % window.start_ms), (END_HEADER, b"%d" % window.end_ms)]
+            task.send(to, window.value, window.key, headers=headers)
+        else:
+            to(window, task)
+
+
+class FixedWindows(Windows):
+    """Tumbling and hopping windows. A row's key is the window's start in eight bytes, and then the record's key."""
+
+    def __init__(self, name: str, topic: Topic[Any, Any], kind: Tumbling | Hopping, aggregation: Aggregation) -> None:
+        super().__init__(name, topic, repr(kind), kind.grace, aggregation)
+        self._size_ms = kind.size
+        self._every_ms = kind.every if isinstance(kind, Hopping) else kind.size
+
+    def _add(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
+        time_ms, open_ms = draft.time_ms, self._size_ms + self.delay_ms
+        start_ms = newest_ms = time_ms - time_ms % self._every_ms
+        while start_ms >= 0 and start_ms + self._size_ms > time_ms and start_ms + open_ms > draft.time.now_ms:
+            row_key = start_ms.to_bytes(8) + key
+            total = self._aggregation.add(self._total(rows.get(row_key)[0]), value)
+            draft.put(rows, row_key, self.encoded_value(total), start_ms + open_ms)
+            start_ms -= self._every_ms
+        return start_ms != newest_ms
+
+    def expire(self, draft: Draft, rows: Rows, key: bytes) -> Call:
+        """Deletes a window. Returns the call that emits it."""
+        start_ms = int.from_bytes(key[:8])
+        emit = self._closed(key[8:], start_ms, start_ms + self._size_ms, rows.get(key)[0])
+        draft.put(rows, key, None)
+        return emit
+
+
+# A key's open sessions in order: (start, end, encoded total).
+Sessions = list[tuple[int, int, bytes]]
+_decode_sessions: Callable[[bytes], Sessions] = msgspec.msgpack.Decoder(Sessions).decode
+
+
+class SessionWindows(Windows):
+    """Sessions. One row holds all open sessions of a key, and is due when the first closes."""
+
+    def __init__(self, name: str, topic: Topic[Any, Any], kind: Session, aggregation: Aggregation) -> None:
+        super().__init__(name, topic, repr(kind), kind.gap + kind.grace, aggregation)
+        if aggregation.merge is None:
+            raise ConfigError(f"window {name!r}: a record can join two sessions, so give merge=, which adds two totals")
+        self._merge = aggregation.merge
+        self._gap_ms = kind.gap
+
+    def _add(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
+        time_ms, sessions = draft.time_ms, self._sessions(rows, key)
+        joined = [one for one in sessions if one[0] - self._gap_ms <= time_ms < one[1] + self._gap_ms]
+        start_ms, end_ms = time_ms, time_ms + 1
+        if joined:
+            start_ms, end_ms = min(start_ms, joined[0][0]), max(end_ms, joined[-1][1])
+        if end_ms + self.delay_ms <= draft.time.now_ms:
+            return False
+        total = functools.reduce(self._merge, [self._total(one[2]) for one in joined] or [self._total(None)])
+        session = start_ms, end_ms, self.encoded_value(self._aggregation.add(total, value))
+        self._keep(draft, rows, key, sorted([session, *(one for one in sessions if one not in joined)]))
+        return True
+
+    def expire(self, draft: Draft, rows: Rows, key: bytes) -> Call:
+        """Deletes the key's first session. Returns the call that emits it."""
+        first, *later = self._sessions(rows, key)
+        emit = self._closed(key, *first)
+        self._keep(draft, rows, key, later)
+        return emit
+
+    def _sessions(self, rows: Rows, key: bytes) -> Sessions:
+        stored = rows.get(key)[0]
+        return [] if stored is None else self.decoded(_decode_sessions, stored)
+
+    def _keep(self, draft: Draft, rows: Rows, key: bytes, sessions: Sessions) -> None:
+        if sessions:
+            draft.put(rows, key, msgspec.msgpack.encode(sessions), sessions[0][1] + self.delay_ms)
+        else:
+            draft.put(rows, key, None)

@@ -1,0 +1,73 @@
+"""Sends the records of a commit. All of it runs on the client's loop."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from logeion.client.aio.clients import OpenClients, Producer
+from logeion.client.errors import BufferFullError
+from logeion.client.net.cluster import Cluster
+from logeion.client.positions import TopicPartition
+from logeion.client.producer.deliveries import Delivery
+from logeion.client.producer.record_bytes import size_bound
+from logeion.client.registry.registered import Registered
+from logeion.client.topics import Topic
+from logeion.wire.errors import UnknownTopicOrPartitionError
+
+from .draft import EVERY_PARTITION, Output
+from .errors import StreamsError
+from .layout import existing
+from .reader import FETCH_BYTES
+
+
+class Writer:
+    """The one transactional producer of a process. The methods raise what the producer raises, and StreamsError."""
+
+    def __init__(self, cluster: Cluster, transactional_id: str, timeout_ms: int) -> None:
+        settings = {
+            "transactional_id": transactional_id,
+            "transaction_timeout_ms": timeout_ms,
+            "linger_ms": 0,
+            "batch_size": FETCH_BYTES,
+        }
+        self.producer: Producer = Producer.of(cluster, OpenClients(), settings)
+        self._cluster = cluster
+        self._registered = Registered(cluster, cluster.deadline_s)
+        self._partitions: dict[str, int] = {}
+
+    async def prepare(self, topics: Iterable[str | Topic[object, object]]) -> None:
+        """Finds these topics and registers their schemas. That may take longer than a transaction may."""
+        for topic in topics:
+            if isinstance(topic, Topic):
+                await self._registered.register(topic)
+                topic = topic.name
+            if topic not in self._partitions:
+                await existing(self._cluster, topic, auto_create=True)
+                self._partitions[topic] = await self.producer.prepare(topic)
+
+    async def send(self, outputs: Sequence[Output]) -> dict[TopicPartition, Delivery]:
+        """Adds records of prepared topics to the transaction. Returns the last of each partition that they name."""
+        place, last = self.producer.place, {}
+        for topic, value, key, headers, partition, timestamp_ms in outputs:
+            if not isinstance(topic, str):
+                topic, (value, key) = topic.name, self._registered.framed(topic, value, key)
+            if partition == EVERY_PARTITION:
+                every = range(self._partitions[topic])
+                await self.send([Output(topic, value, key, headers, index, timestamp_ms) for index in every])
+                continue
+            while True:
+                try:
+                    placed = place(topic, value, key, headers, partition, timestamp_ms)
+                    break
+                except BufferFullError:
+                    await self.producer.room(size_bound(key, value, headers))
+                except UnknownTopicOrPartitionError as error:
+                    raise StreamsError(str(error), "mend the handler's partition=") from error
+            if partition is not None:
+                last[topic, partition] = placed
+        return {TopicPartition(*slot): Delivery(*placed, 0) for slot, placed in last.items()}
+
+    async def close(self) -> None:
+        """Aborts an open transaction, and closes the producer."""
+        self._registered.close()
+        await self.producer.close(flush=False, told=True)
