@@ -176,6 +176,7 @@ bench: tools ## every figure of docs/internals/performance.md (two hours, needs 
 	$(PY) -m bench.transactions
 	$(PY) -m bench.transactions --flush ack
 	$(PY) -m bench.queues
+	$(PY) -m bench.jobs
 	$(PY) -m bench.neighbours
 	$(PY) -m bench.large_work
 	$(PY) -m bench.validation

@@ -79,7 +79,7 @@ class Progress:
         """Says that the loop turns. Never waits, and writes at most twice a second."""
         if self._pipe and (now := time.monotonic()) >= self._due:
             self._due = now + min(REPORT_S, self._limit_s / 4)
-            self._say(f"alive {self._limit_s:g} {self._loop}\n")
+            self._say(f"alive {self._limit_s:.3f} {self._loop}\n")
 
     def close(self) -> None:
         """Says that the loop has ended, and owes no more signs of life."""

@@ -36,6 +36,7 @@ host/test_broken_ext4.py
 hosts/test_deployment.py
 hosts/test_hosts.py
 interop/
+runner/test_steering.py
 schemas/test_avro_verdicts.py
 soak/
 steering/test_shell_in_tmux.py
@@ -105,6 +106,7 @@ deploy/test_recover.py::test_health_names
 deploy/test_recover.py::test_lost_voters
 log/test_crash_points.py::*-journal
 log/test_crash_points.py::test_a_crash_during_recovery
+runner/test_runs.py
 schemas/*-more
 schemas/test_all_formats.py::test_avro_needs
 schemas/test_protobuf.py::test_an_import

@@ -52,7 +52,7 @@ if TYPE_CHECKING:
 
 FAULT_SIGNALS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGILL)
 
-_node = 0
+_node: int | str = 0
 _kept: set[int] = set()
 _root, _manager = logging.root, logging.Logger.manager
 
@@ -240,8 +240,8 @@ def forget_system(system: Any) -> None:
         system._systemBase.transport.close()
 
 
-def install(node: int) -> None:
-    """Install the workarounds for all Thespian processes that the command will start."""
+def install(node: int | str) -> None:
+    """Install the workarounds for all Thespian processes that the command will start. ``node`` stands in titles."""
     global _node
     _node = node
     multiproc.startAdmin = _start_admin

@@ -26,16 +26,14 @@ from logeion.console import probe, tokens
 from logeion.wire.errors import ConfigError
 
 from ..kinds import KINDS
-from ..lanes.lane import socket_path
 from ..lanes.tls import flaws
 from ..messages.exit_codes import EXIT_FAILED
 from ..node.http.access import console_address, shared_token, with_token
 from ..runtime import node_faults, reserve, signals, stdio
-from ..runtime.processes import end_descendants, reap
+from ..runtime.processes import reap
 from ..runtime.shell import FAILURE, ActorSpec, shell_class
-from ..runtime.supervisor_lane import LIFE
-from ..runtime.thespian_traps import forget_system, keep_open, own_logging
 from ..runtime.thespian_traps import install as install_traps
+from ..runtime.thespian_traps import keep_open, own_logging
 from ..settings.config import Config, advertised
 from . import generation
 from .claim import Claim, StartError, check_usable, claim, clear_run, erase
@@ -44,12 +42,11 @@ from .options import Options, check_cluster, check_guarded, check_kind, check_ti
 from .ports import Ports
 from .reloading import can_reload, reload
 from .restarts import Policy, Restarts
+from .root import Root
 from .secured import check_listeners, doubts
 
 log: logging.Logger = logging.getLogger(__name__)
 
-THESPIAN_ADDRESS = "127.0.0.1"
-CREATE_S = 5.0
 # After how long a start is logged as slow, and after how long it has failed: hundreds of partitions take their time on
 # a small machine.
 READY_S, READY_MAX_S = 30.0, 120.0
@@ -197,7 +194,7 @@ class Command:
         self.config = config
         self.directory = directory
         self.began: float = time.monotonic()
-        self._ports = ports
+        self._root = Root(ports)
         self._on_ready = on_ready
         self._nodes = nodes
         self._child = child
@@ -207,10 +204,6 @@ class Command:
         # A pipe whose other end the starter of this command holds. When the starter ends, even by SIGKILL, the pipe
         # closes, and that tells the command to stop.
         self._tie = tied_to_fd
-        self._watch: dict[int, str] = {}
-        self._supervisor = 0
-        self._admin = 0
-        self._system: Any = None
         self._held = held
         keep_open(held.tree)
         self._wake_in, self._wake_out = host.wake_pipe()
@@ -245,7 +238,7 @@ class Command:
                     return 0
                 if reloads and self._held.lost() is None:
                     reload(self._stopped)
-            self._kill_tree()
+            self._root.kill()
             # The other nodes may be down by now.
             self._nodes = 1
             if self._stopped():
@@ -283,13 +276,9 @@ class Command:
 
     def _start(self) -> str:
         """Start Thespian's admin and the Supervisor. Returns the cause if that failed, else an empty text."""
-        from thespian.actors import ActorSystem, ActorSystemException
-
-        from ..runtime import seal
         from .supervisor import Supervisor
 
         node = self.config.node.id
-        seal.install(os.urandom(32), THESPIAN_ADDRESS)
         spec = ActorSpec(
             actor=f"supervisor/{node}",
             kind="supervisor",
@@ -298,35 +287,7 @@ class Command:
             data_dir=str(self.directory),
             config=self.config.encode(),
         )
-        known = set(host.children(os.getpid()))
-        try:
-            self._system = ActorSystem(
-                "multiprocTCPBase",
-                {"Admin Port": self._ports.one(THESPIAN_ADDRESS, "--port")},
-                logDefs={"version": 1},
-                transientUnique=True,
-            )
-            supervisor = self._system.createActor(Supervisor, targetActorRequirements={"spec": spec.encode()})
-            self._supervisor = self._system.ask(supervisor, "start", CREATE_S) or 0
-        except (ActorSystemException, ConfigError, OSError) as error:
-            return f"Thespian did not start: {error}"
-        if not self._supervisor:
-            return f"the supervisor did not answer within {CREATE_S:.0f} s"
-        # The command sends no more messages through Thespian: signals stop the tree.
-        forget_system(self._system)
-        self._system = None
-        reap()
-        admins = [pid for pid in host.children(os.getpid()) if pid not in known]
-        if len(admins) != 1:
-            return f"expected one Thespian admin, found {len(admins)}"
-        self._admin = admins[0]
-        causes = {self._admin: "Thespian's admin ended", self._supervisor: "the supervisor ended"}
-        try:
-            ends = host.watch_ends(tuple(causes), socket_path(self.directory / "run", LIFE))
-            self._watch = {descriptor: causes[pid] for descriptor, pid in ends.items()}
-        except ProcessLookupError:
-            return "the supervisor ended as soon as it had started"
-        return ""
+        return self._root.start(Supervisor, spec)
 
     def _rest(self, seconds: float) -> None:
         """Wait, unless a signal comes."""
@@ -351,7 +312,7 @@ class Command:
             try:
                 ready = _ask_ready(self.directory / "run", self._nodes, self._events_until(deadline))
             except _Interrupted:
-                return "" if self._stopped() else self._ended()
+                return "" if self._stopped() else self._root.ended()
             if ready is not None:
                 self._fill_reserve()
                 probe.note_address(self.directory, console_address(self.config, ready.admin[0]))
@@ -374,7 +335,7 @@ class Command:
         """Yield the seconds of the next wait, until the deadline; raises ``_Interrupted`` when the command must stop or
         the tree has ended."""
         while time.monotonic() <= deadline:
-            if self._stopped() or self._ended():
+            if self._stopped() or self._root.ended():
                 raise _Interrupted
             yield min(0.05, max(0.001, deadline - time.monotonic()))
 
@@ -392,8 +353,8 @@ class Command:
             "registry": self.config.registry_url(),
             "token_file": str(self.directory / tokens.ADMIN),
             "pid": os.getpid(),
-            "admin_pid": self._admin,
-            "supervisor_pid": self._supervisor,
+            "admin_pid": self._root.admin,
+            "supervisor_pid": self._root.supervisor,
             "role": "controller,broker" if ready.node in (self.config.voters() or [ready.node]) else "broker",
             "leads": ready.leads,
             "advertises": self.config.listeners.advertise or ready.listeners[0],
@@ -401,11 +362,6 @@ class Command:
         }
 
     # Watching
-
-    def _ended(self) -> str:
-        """Why the tree is broken: its admin or its Supervisor has ended. Empty while both run."""
-        readable = select.select(list(self._watch), [], [], 0)[0]
-        return self._watch[readable[0]] if readable else ""
 
     def _watch_tree(self, reloads: bool) -> str:
         """Watch the tree until the command must stop, or the tree must be ended.
@@ -416,10 +372,10 @@ class Command:
         from .hangs import Hangs
 
         poll = select.poll()
-        for descriptor in (*self._watch, self._wake_in, *self._ties()):
+        for descriptor in (*self._root.watch, self._wake_in, *self._ties()):
             poll.register(descriptor, select.POLLIN)
         hung_s = self.config.node.hung_ms / 1000
-        hangs = Hangs(self.directory / "run", self._supervisor, hung_s, poll, time.monotonic())
+        hangs = Hangs(self.directory / "run", self._root.supervisor, hung_s, poll, time.monotonic())
         orders = node_faults.Orders(self.config, self.directory / "run", poll)
         try:
             while True:
@@ -438,7 +394,7 @@ class Command:
                     self._endure(outage)
                     if not outage.paused:
                         return ON_PURPOSE
-                cause = self._ended() or hangs.turn({descriptor for descriptor, _ in events}, time.monotonic())
+                cause = self._root.ended() or hangs.turn({descriptor for descriptor, _ in events}, time.monotonic())
                 if cause or self._held.lost() is not None:
                     return cause or "the data directory is gone"
                 self._fill_reserve()
@@ -457,7 +413,7 @@ class Command:
             node_faults.endure(self.config, outage, lambda: signals.freeze(os.getpid()), self._stopped)
             signals.send(host.descendants([os.getpid()]), signal.SIGCONT)
         else:
-            node_faults.endure(self.config, outage, self._kill_tree, self._stopped)
+            node_faults.endure(self.config, outage, self._root.kill, self._stopped)
 
     # Stopping
 
@@ -482,7 +438,7 @@ class Command:
 
     def _drain_waits(self, deadline: float) -> Iterator[float]:
         while time.monotonic() < deadline:
-            if self._stop_signals > 1 or self._ended():
+            if self._stop_signals > 1 or self._root.ended():
                 raise _Interrupted
             yield 0.05
 
@@ -492,15 +448,15 @@ class Command:
         from .hangs import Hangs
 
         with contextlib.suppress(ProcessLookupError):
-            os.kill(self._supervisor, signal.SIGTERM)
+            os.kill(self._root.supervisor, signal.SIGTERM)
         now = time.monotonic()
         deadline = now + STOP_MAX_S
         poll = select.poll()
-        supervisor = {fd for fd, what in self._watch.items() if "supervisor" in what}
+        supervisor = {fd for fd, what in self._root.watch.items() if "supervisor" in what}
         for descriptor in (*supervisor, self._wake_in):
             poll.register(descriptor, select.POLLIN)
         hung_s = self.config.node.hung_ms / 1000 or STOP_S
-        hangs = Hangs(self.directory / "run", self._supervisor, hung_s, poll, now, node=False)
+        hangs = Hangs(self.directory / "run", self._root.supervisor, hung_s, poll, now, node=False)
         readable: set[int] = set()
         while self._stop_signals < 2 and now < deadline and not supervisor & readable:
             if hangs.turn(readable, now):
@@ -510,17 +466,7 @@ class Command:
                 os.read(self._wake_in, 4096)
             now = time.monotonic()
         hangs.close()
-        self._kill_tree()
-
-    def _kill_tree(self) -> None:
-        """End every process below this one, however deep, and wait for them."""
-        end_descendants()
-        for descriptor in self._watch:
-            os.close(descriptor)
-        self._watch.clear()
-        if self._system is not None:
-            forget_system(self._system)
-            self._system = None
+        self._root.kill()
 
 
 def outlives_terminal(number: int) -> bool:

@@ -131,18 +131,27 @@ class Hangs:
     """The watch over the Supervisor and Node.
 
     ``poll`` is what the command waits with. ``hung_s`` 0 switches the watch off. During a stop ``node`` is False: then
-    the Supervisor alone decides whether Node must be killed.
+    the Supervisor alone decides whether Node must be killed. ``name`` is Node's socket; the runner of a job has its
+    Agent there.
     """
 
     def __init__(
-        self, run_dir: Path, supervisor: int, hung_s: float, poll: select.poll, now: float, *, node: bool = True
+        self,
+        run_dir: Path,
+        supervisor: int,
+        hung_s: float,
+        poll: select.poll,
+        now: float,
+        *,
+        node: bool = True,
+        name: str = "node",
     ) -> None:
         self._supervisor = supervisor
         self._watched: list[tuple[str, Line, HangDetector]] = []
         if hung_s:
             self._watched.append(("supervisor", Line(socket_path(run_dir, LIFE), poll), HangDetector(hung_s, now)))
         if hung_s and node:
-            self._watched.append(("node", NodeLine(socket_path(run_dir, "node"), poll), HangDetector(hung_s, now)))
+            self._watched.append((name, NodeLine(socket_path(run_dir, name), poll), HangDetector(hung_s, now)))
 
     def wait_ms(self, now: float) -> int:
         """The milliseconds until ``turn`` has something to do."""
@@ -171,7 +180,7 @@ class Hangs:
             if not hang_detector.owed:
                 hang_detector.asked(now) if line.ask() else hang_detector.answered(now)
                 continue
-            pid = line.pid if name == "node" else self._supervisor
+            pid = self._supervisor if name == "supervisor" else line.pid
             cause = hang_detector.looked(now, look(pid))
             if not cause:
                 continue
@@ -179,13 +188,13 @@ class Hangs:
                 return f"the {name} hangs, {cause}"
             hang_detector.answered(now)
             line.close()
-            self._kill(pid, cause)
+            self._kill(name, pid, cause)
         return ""
 
-    def _kill(self, pid: int, cause: str) -> None:
+    def _kill(self, name: str, pid: int, cause: str) -> None:
         """Kill a Node that hangs, but only a child of the Supervisor: another process may have this pid by now."""
         if host.kill_child(pid, self._supervisor):
-            log.error("node hangs and is killed pid=%d cause=%s", pid, cause)
+            log.error("%s hangs and is killed pid=%d cause=%s", name, pid, cause)
 
 
 def look(pid: int) -> Look:

@@ -4,6 +4,8 @@ It is simple on purpose, and has no threads and no asyncio, because it forks. It
 Thespian's ChildActorExited, and reports it to Node. The Supervisor itself restarts only the fixed actors, which each
 node has: Controller, Node and Gateways. Node decides about the workers. SIGTERM stops all actors in order: first the
 Gateways, then the actors that they talk to. From then on nothing is restarted.
+
+The runner of a job has the same Supervisor with other children (``logeion/runner/supervisor.py``).
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ import logging
 import os
 import signal
 import time
+from collections.abc import Sequence
 from datetime import timedelta
 from typing import Any
 
@@ -96,6 +99,10 @@ class Child:
 class Supervisor(Actor):
     """The Thespian actor. Its requirements hold the ``ActorSpec`` from which those of its children are made."""
 
+    temporary: Sequence[str] = TEMPORARY
+    stop_order: Sequence[tuple[str, ...]] = STOP_ORDER
+    stop_quiet_s: float = STOP_QUIET_S
+
     @staticmethod
     def actorSystemCapabilityCheck(capabilities: object, requirements: object) -> bool:
         return True
@@ -103,10 +110,8 @@ class Supervisor(Actor):
     def __init__(self, capabilities: object = None, requirements: dict[str, bytes] | None = None) -> None:
         assert requirements is not None
         self._spec = ActorSpec.decode(requirements["spec"])
-        config = Config.decode(self._spec.config)
         restore_fault_signals()
-        own_logging(config.log, self._spec.actor)
-        host.set_title(self._spec.title)
+        fixed, self._spares_wanted = self._prepare()
         self._children: dict[str, Child] = {}
         self._restarts: dict[str, int] = {}
         self._incarnation = time.time_ns()
@@ -114,7 +119,6 @@ class Supervisor(Actor):
         # clock was set back, other actors would take these starts for old ones, so Node is told the highest number.
         self._highest = 0
         self._due: dict[str, float] = {}
-        self._spares_wanted = config.spares()
         self._spares_due: float | None = None
         self._stopping = -1
         # The processes of this step of the stop.
@@ -139,9 +143,20 @@ class Supervisor(Actor):
         self._thespian_sigchld = signal.getsignal(signal.SIGCHLD)
         signal.signal(signal.SIGCHLD, self._on_sigchld)
         self._node = f"node/{self._spec.node}"
+        self._fixed = {actor: Restarts(FIXED) for actor in fixed}
+
+    def _prepare(self) -> tuple[list[str], int]:
+        """Give this process its title and its log. Returns the fixed actors, and how many spares to keep."""
+        config = Config.decode(self._spec.config)
+        own_logging(config.log, self._spec.actor)
+        host.set_title(self._spec.title)
         fixed = [f"{kind}/{self._spec.node}" for kind in placed(EACH_NODE) if config.runs(kind)]
         fixed += (f"gateway/{self._spec.node}.{number}" for number in range(2, config.node.gateways + 1))
-        self._fixed = {actor: Restarts(FIXED) for actor in fixed}
+        return fixed, config.spares()
+
+    def _class_of(self, kind: str) -> type:
+        """The Thespian actor that a child of this kind is."""
+        return ActorProcess
 
     def receiveMessage(self, message: Any, sender: ActorAddress) -> ThespianWatch:
         """Handle any message, and return the descriptors to watch. An exception ends the process, because Thespian
@@ -202,7 +217,7 @@ class Supervisor(Actor):
         self._create(spec)
 
     def _create(self, spec: ActorSpec) -> Child:
-        process, address = create_child(self, ActorProcess, {"spec": spec.encode()})
+        process, address = create_child(self, self._class_of(spec.kind), {"spec": spec.encode()})
         child = Child(spec.actor, spec.kind, spec.incarnation, process, address)
         self._children[spec.actor] = child
         return child
@@ -283,7 +298,7 @@ class Supervisor(Actor):
         child = self._children.get(message.actor)
         if child is not None and child.incarnation == message.incarnation:
             return
-        if self._stopping >= 0 or child is not None or spec.kind not in TEMPORARY:
+        if self._stopping >= 0 or child is not None or spec.kind not in self.temporary:
             log.warning("start refused actor=%s incarnation=%s", message.actor, message.incarnation)
             self._node_end.tell(m.ActorExited(actor=message.actor, incarnation=message.incarnation))
             if child is not None:
@@ -364,7 +379,7 @@ class Supervisor(Actor):
         self._node_end.tell(
             m.ActorExited(actor=child.actor, incarnation=child.incarnation, restarts=restarts, status=code or 0)
         )
-        if self._stopping >= 0 or child.kind in TEMPORARY:
+        if self._stopping >= 0 or child.kind in self.temporary:
             return
         if code == EXIT_CONFIG:
             self._give_up("")
@@ -421,15 +436,15 @@ class Supervisor(Actor):
     def _begin_step(self, step: int) -> None:
         self._stopping = step
         now = time.monotonic()
-        leaving = [child for child in self._children.values() if child.kind in STOP_ORDER[step]]
-        self._farewells = {child.actor: Farewell(STOP_QUIET_S, now) for child in leaving}
+        leaving = [child for child in self._children.values() if child.kind in self.stop_order[step]]
+        self._farewells = {child.actor: Farewell(self.stop_quiet_s, now) for child in leaving}
         for child in leaving:
             child.signal(signal.SIGTERM)
         self.wakeupAfter(timedelta(seconds=STOP_LOOK_S), step)
 
     def _next_stop(self) -> None:
-        while not any(c.kind in STOP_ORDER[self._stopping] for c in self._children.values()):
-            if self._stopping + 1 == len(STOP_ORDER):
+        while not any(c.kind in self.stop_order[self._stopping] for c in self._children.values()):
+            if self._stopping + 1 == len(self.stop_order):
                 os._exit(0)
             self._begin_step(self._stopping + 1)
 

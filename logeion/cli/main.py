@@ -23,6 +23,8 @@ COMMANDS = {
     "cluster": ("logeion.cli.admin.cluster", "Show health and nodes; rebalance, drain, restart, upgrade."),
     "group": ("logeion.cli.admin.group", "List, describe, watch, reset and delete consumer groups."),
     "queue": ("logeion.cli.admin.queue", "Show and steer queues (share groups), and send dead letters back."),
+    "run": ("logeion.cli.jobs.run", "Run a consumer program as a job, and keep its instances running."),
+    "job": ("logeion.cli.jobs.job", "List, restart, pause, resume and scale jobs."),
     "transaction": ("logeion.cli.admin.transaction", "List, describe and abort transactions."),
     "schema": ("logeion.cli.schemas.schema", "List, show, register, check, compare and delete schemas."),
     "backup": ("logeion.cli.backups.backup", "Save topics or a whole cluster into a folder, and restore them."),

@@ -62,12 +62,12 @@ def lead_tree() -> None:
     _prctl(PR_SET_CHILD_SUBREAPER, 1)
 
 
-def end_with_parent() -> None:
-    """Have this process killed when its parent ends.
+def end_with_parent(number: int = signal.SIGKILL) -> None:
+    """Have this process killed when its parent ends, or sent another signal.
 
     Only for main threads whose parent's forking thread never ends: the signal comes with the end of that thread.
     """
-    _prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    _prctl(PR_SET_PDEATHSIG, number)
 
 
 _setsid = os.setsid

@@ -97,7 +97,7 @@ def lead_tree() -> None:
     boot_id()
 
 
-def end_with_parent() -> None:
+def end_with_parent(number: int = signal.SIGKILL) -> None:
     """A thread waits for the end of the parent, or of another process above in the same tree."""
     ends = _kin.above[_kin.head :]
     if not ends:
@@ -105,17 +105,17 @@ def end_with_parent() -> None:
     # The thread takes no signals: they must wake the main thread.
     before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     try:
-        threading.Thread(target=_end_with, args=(ends,), name="parent", daemon=True).start()
+        threading.Thread(target=_end_with, args=(ends, number), name="parent", daemon=True).start()
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
-def _end_with(ends: list[int]) -> None:
+def _end_with(ends: list[int], number: int) -> None:
     poll = select.poll()
     for end in ends:
         poll.register(end, select.POLLIN)
     poll.poll()
-    os.kill(os.getpid(), signal.SIGKILL)
+    os.kill(os.getpid(), number)
 
 
 def leave_terminal() -> None:

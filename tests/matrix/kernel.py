@@ -35,9 +35,9 @@ SITE = """\
 import sys
 if sys.orig_argv[1:4] in (["-m", "logeion", "up"], ["-m", "logeion", "serve"]):
     from logeion.actors.runtime.thespian_traps import multiproc
-    from logeion.actors.tree import command
+    from logeion.actors.tree import root
     multiproc.MAX_ADMIN_STARTUP_DELAY *= 10
-    command.CREATE_S *= 10
+    root.CREATE_S *= 10
 """
 INIT = """\
 #!/bin/sh

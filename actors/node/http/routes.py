@@ -11,6 +11,7 @@ from logeion.console.steering_routes import steering_routes
 
 from ..monitor.cluster_api import ClusterApi
 from ..monitor.groups_api import GroupsApi
+from ..monitor.jobs_api import JobsApi
 from ..monitor.measured import Measured
 from ..monitor.queues_api import QueuesApi
 from ..monitor.records_api import RecordsApi
@@ -28,6 +29,7 @@ def application(node: NodeView, guard: Guard) -> Starlette:
     routes = [*files.ROUTES, *cluster.routes, *RecordsApi(monitor, schemas).routes, *schemas.routes]
     routes += GroupsApi(monitor, cluster.logs).routes
     routes += QueuesApi(monitor).routes
+    routes += JobsApi(monitor).routes
     routes += TransactionsApi(monitor, cluster.logs, late).routes
     routes += steering_routes(node.steering)
     routes += host_routes(node.config)

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from logeion.cli.actors.tree import jobs_of
 from logeion.cli.kit.common import connection_options
 from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import on_terminal
@@ -30,7 +31,7 @@ PAGE, MOST = 1000, 100
 @click.option("--once", is_flag=True, help="Print one picture and end.  [default without a terminal]")
 @connection_options
 def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None:
-    """Show the nodes, topics by rate, groups and queues by backlog, and actors by restarts, until q or Ctrl-C."""
+    """Show the nodes, topics by rate, groups and queues by backlog, jobs, and actors by restarts, until q."""
     from logeion.cli.actors.top_lines import Top
     from logeion.cli.kit import screen
 
@@ -43,7 +44,9 @@ def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None
             topics["rows"] += cluster.get("/api/topics", dict[str, Any], limit=PAGE, skip=skip)["rows"]
         groups = cluster.get("/api/groups", dict[str, Any], limit=MOST)
         queues = cluster.get("/api/queues", dict[str, Any], limit=MOST) if overview.get("has_queues") else None
-        return shown.picture(overview, topics, groups, cluster.get("/api/tree", Tree, limit=MOST), queues)
+        return shown.picture(
+            overview, topics, groups, cluster.get("/api/tree", Tree, limit=MOST), queues, jobs_of(cluster)
+        )
 
     if on_terminal() and not once:
         screen.watch("logeion top", fetch, interval_s)

@@ -14,6 +14,7 @@ from rich.text import Text
 from logeion.cli.actors.tree_lines import fault_lines, state_cell, trouble
 from logeion.cli.kit.common import count, size_text
 from logeion.cli.kit.screen import Picture, cell, columns
+from logeion.console.jobs import Job
 from logeion.console.steering import NodeTree, Tree
 
 Answer = dict[str, Any]
@@ -65,7 +66,13 @@ class Top:
         self._before = self._series
 
     def picture(
-        self, overview: Answer, topics: Answer, groups: Answer, tree: Tree, queues: Answer | None = None
+        self,
+        overview: Answer,
+        topics: Answer,
+        groups: Answer,
+        tree: Tree,
+        queues: Answer | None = None,
+        jobs: Sequence[Job] = (),
     ) -> Picture:
         """The next picture."""
         self._before, self._series = self._series, {}
@@ -80,6 +87,7 @@ class Top:
             self._topics(topics),
             Section(("GROUP", ">MEMBERS", ">LAG", "", ""), lagging, groups["total"]),
             *([self._queues(queues)] if queues else []),
+            _jobs(jobs),
             _actors(tree),
         ]
         return partial(_fitted, lines, [section for section in sections if section.rows])
@@ -159,6 +167,20 @@ def _headline(overview: Answer, groups: int) -> Text:
     return Text.assemble(
         health, f": {count(overview['topics'], 'topic')}, {partitions}, {count(groups, 'group')}, {controller}"
     )
+
+
+def _jobs(jobs: Sequence[Job]) -> Section:
+    rows = [
+        [
+            cell(job.name),
+            cell(f"{job.running}/{job.wanted}"),
+            _number(job.restarts),
+            state_cell(job.state),
+            cell(job.problem, "red"),
+        ]
+        for job in jobs
+    ]
+    return Section(("JOB", ">RUNNING", ">RESTARTS", "STATE", ""), rows, len(rows))
 
 
 def _actors(tree: Tree) -> Section:

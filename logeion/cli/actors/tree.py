@@ -11,10 +11,12 @@ from msgspec.structs import replace
 from logeion.cli.kit.common import NOT_FOUND, CliError, connection_options, output_option, print_json
 from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import on_terminal
+from logeion.console.jobs import Job, Jobs
 from logeion.console.steering import ACTORS_MAX, NodeTree, Tree
 
 # How many actors in workers a terminal shows for each node.
 SHOWN = 30
+JOBS_MAX = 1000
 WATCH_S = 1.0
 
 
@@ -28,7 +30,7 @@ WATCH_S = 1.0
 def tree(
     match: str, watch: bool, problems: bool, everything: bool, output: str, bootstrap: str, timeout_s: float
 ) -> None:
-    """Show the actor tree of all nodes, or the actors with MATCH in their ids.
+    """Show the actor tree of all nodes and the jobs, or those with MATCH in their names.
 
     WAITING counts the messages that an actor has not answered yet. If actors are left out, those with problems stay.
     """
@@ -38,21 +40,41 @@ def tree(
     cluster = AnyNode(bootstrap, timeout_s)
     limit = ACTORS_MAX if everything or output == "json" or not on_terminal() else SHOWN
 
-    def fetch() -> Tree:
+    def fetch() -> tuple[Tree, list[Job]]:
         found = cluster.get("/api/tree", Tree, match=match, limit=limit)
         nodes = [_narrowed(node, match, problems) for node in found.nodes]
-        if not (watch or problems or any(node.actors or node.error for node in nodes)):
+        jobs = [job for job in jobs_of(cluster, match) if job.problem or job.restarts or not problems]
+        if not (watch or problems or jobs or any(node.actors or node.error for node in nodes)):
             raise CliError(f"no actor has {match!r} in its id", "`logeion tree` shows all actors", NOT_FOUND)
-        return replace(found, nodes=nodes)
+        return replace(found, nodes=nodes), jobs
+
+    def as_json() -> None:
+        found, jobs = fetch()
+        print_json(msgspec.to_builtins(found) | {"jobs": msgspec.to_builtins(jobs)})
+
+    def picture() -> screen.Picture:
+        found, jobs = fetch()
+        return partial(tree_lines, found, jobs=jobs)
 
     if output == "json" and watch:
-        screen.repeat(lambda: print_json(msgspec.to_builtins(fetch())), WATCH_S)
+        screen.repeat(as_json, WATCH_S)
     elif output == "json":
-        print_json(msgspec.to_builtins(fetch()))
+        as_json()
     elif watch:
-        screen.watch(f"tree {match}", lambda: partial(tree_lines, fetch()), WATCH_S)
+        screen.watch(f"tree {match}", picture, WATCH_S)
     else:
-        screen.show(partial(tree_lines, fetch()))
+        screen.show(picture())
+
+
+def jobs_of(cluster: AnyNode, match: str = "") -> list[Job]:
+    """The jobs that have reported lately. A node of an earlier release knows of none."""
+    try:
+        found = cluster.get("/api/jobs", Jobs, match=match, limit=JOBS_MAX).rows
+    except CliError as error:
+        if error.exit_code != NOT_FOUND:
+            raise
+        return []
+    return [job for job in found if job.runners or job.problem]
 
 
 def _narrowed(node: NodeTree, match: str, problems: bool) -> NodeTree:

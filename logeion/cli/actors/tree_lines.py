@@ -11,12 +11,14 @@ from rich.text import Text
 from logeion.cli.kit.common import count, size_text
 from logeion.cli.kit.screen import cell, columns
 from logeion.cli.kit.units import time_text
+from logeion.console.jobs import Job, RunnerStatus
 from logeion.console.steering import ActorDetail, Fault, NodeTree, Tree
 
 HEADS = ("ACTOR", "STATE", ">EPOCH", ">RESTARTS", ">WAITING", ">MEMORY")
 # The width of all columns but the first, and the least width of the first.
 FIGURES, NAME_MIN = 46, 24
 _COLOURS = {"running": "green", "starting": "yellow", "stopping": "yellow", "paused": "yellow", "fenced": "yellow"}
+_COLOURS |= {"waiting": "yellow", "degraded": "yellow", "finished": "dim", "stopped": "dim"}
 
 _Row = tuple[list[Text], str, str]
 """The cells, the guide lines below the row, and its error."""
@@ -45,9 +47,10 @@ def fault_lines(faults: Sequence[Fault]) -> list[Text]:
     return [cell(f"on purpose: {fault.text} ({rest} left)", "yellow") for fault, rest in zip(faults, left, strict=True)]
 
 
-def tree_lines(tree: Tree, width: int, height: int) -> list[Text]:
+def tree_lines(tree: Tree, width: int, height: int, jobs: Sequence[Job] = ()) -> list[Text]:
     """The tree. An error stands behind its row, or below the row if the terminal is too narrow."""
     rows = [row for node in tree.nodes for row in _node_rows(node)]
+    rows += [row for job in jobs for runner in job.runners for row in _runner_rows(job.name, runner)]
     head, *body = columns(HEADS, [cells for cells, _, _ in rows], max(NAME_MIN, width - FIGURES))
     used = head.cell_len + 2
     lines = [*fault_lines(tree.faults), head + Text("  LAST ERROR" if width - used >= 20 else "", "bold")]
@@ -74,6 +77,16 @@ def _node_rows(node: NodeTree) -> Iterator[_Row]:
             children.setdefault(actor.parent if actor.parent in workers else None, []).append(actor)
     children.get(None, []).sort(key=lambda actor: (actor.kind == "worker", actor.id))
     yield from _actor_rows(children, None, "")
+
+
+def _runner_rows(name: str, runner: RunnerStatus) -> Iterator[_Row]:
+    blank = [Text(), Text()]
+    yield [cell(f"job {name} on {runner.host}", "bold"), state_cell(runner.state), *blank, *blank], "", runner.problem
+    for instance in runner.instances if runner.state != "lost" else ():
+        branch, below = ("└ ", "  ") if instance is runner.instances[-1] else ("├ ", "│ ")
+        first = Text.assemble((branch, "dim"), cell(f"{name}.{runner.host}.{instance.number}"))
+        restarts = cell(instance.restarts, "bold yellow" if instance.restarts else "dim")
+        yield [first, state_cell(instance.state), Text(), restarts, *blank], below, instance.last_error
 
 
 def _actor_rows(children: Mapping[str | None, list[ActorDetail]], parent: str | None, guides: str) -> Iterator[_Row]:

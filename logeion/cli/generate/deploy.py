@@ -13,6 +13,7 @@ from logeion.actors.settings.config import is_any, show_address
 from logeion.addresses import canonical, is_host
 from logeion.cli.generate import layout
 from logeion.cli.generate.adding import add_host
+from logeion.cli.generate.job_unit import OrJob
 from logeion.cli.generate.layout import ADMIN_PORT, KAFKA_PORT, SECURED_PORT, template
 from logeion.cli.generate.secured import CERTS, certify, secured_files
 from logeion.cli.kit.common import F
@@ -54,13 +55,15 @@ def _options(command: F) -> F:
     return command
 
 
-@click.command()
+@click.command(cls=OrJob)
 @_hosts
 @_options
 def systemd(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry_port: int | None) -> None:
     """Write each host's settings, the secrets, a unit and an installer.
 
     HOSTS are the addresses or names by which clients and the other hosts reach them.
+
+    `generate systemd run …` prints the unit of a job instead, and takes the arguments of `logeion run`.
     """
     if add:
         nodes = _add(out, hosts, "install.sh", secure, registry_port)

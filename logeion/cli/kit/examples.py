@@ -59,6 +59,13 @@ queue describe mail
 queue config mail --set share.retry.delay.ms=1000
 queue reset mail --to-earliest  # do all jobs again
 queue redrive mail  # send the dead letters back
+run --name billing -n 4 -- python billing.py
+job ls
+job ls billing  # the instances on all hosts
+job restart billing  # one instance at a time
+job pause billing
+job resume billing
+job scale billing 2  # on each host
 transaction ls --open
 transaction describe billing-1
 transaction abort --hanging  # let blocked readers go on
@@ -110,6 +117,7 @@ log verify logeion-data/orders-0
 generate certs --node a.example --client admin
 generate systemd --secure 10.0.0.1 10.0.0.2 10.0.0.3
 generate systemd --add 10.0.0.4  # one more host
+generate systemd run --name billing -n 4 -- python billing.py
 generate ansible 10.0.0.1 10.0.0.2 10.0.0.3
 generate compose  # three nodes on this machine
 completion bash  # in ~/.bashrc: eval "$(logeion completion bash)"

@@ -28,6 +28,22 @@ class Duration(click.types.FloatParamType):
         return seconds
 
 
+class Size(click.types.IntParamType):
+    """Bytes, from ``500MB``, ``2G`` or a plain number."""
+
+    name: str = "size"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        if not (size := _bytes_of(str(value))):
+            self.fail(f"{value!r} is no size; write it as 500MB or 2GB", param, ctx)
+        return size
+
+
+def _bytes_of(text: str) -> int:
+    found = RATE.fullmatch(text.strip())
+    return int(float(found[1]) * UNITS[found[2].lower()]) if found else 0
+
+
 def time_text(seconds: float) -> str:
     """``35 ms``, ``1.2 s``, ``40 s``, ``5 min``, ``3 h``, ``2 d``."""
     for unit, size in (("d", 86_400), ("h", 3600), ("min", 60)):
@@ -38,8 +54,6 @@ def time_text(seconds: float) -> str:
 
 def rate_of(text: str) -> int:
     """Bytes a second from a text such as ``10MB/s``, or from a plain number as for Kafka's own tool."""
-    found = RATE.fullmatch(text.strip())
-    rate = int(float(found[1]) * UNITS[found[2].lower()]) if found else 0
-    if not rate:
+    if not (rate := _bytes_of(text)):
         raise click.UsageError(f"--throttle {text!r}: write bytes per second, such as 10MB/s, 500kB/s or 10000000")
     return rate

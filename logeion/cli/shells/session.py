@@ -28,7 +28,7 @@ OWN = {
     "exit": "Leave the shell, as Ctrl-D does.",
 }
 # These commands take over their process, or are meant for another shell.
-OUTSIDE = ("up", "serve", "demo", "shell", "completion")
+OUTSIDE = ("up", "serve", "run", "demo", "shell", "completion")
 OFFERED = {name: text for name, (_, text) in COMMANDS.items() if name not in OUTSIDE} | OWN
 OPERATORS = frozenset(("|", "||", "&&", ";", "<", ">", ">>"))
 WATCH_S = 2.0

@@ -11,6 +11,7 @@ import { h, show } from "./dom.js";
 import { eventsPage } from "./events.js";
 import { sentence } from "./format.js";
 import { groupPage, groupsPage } from "./groups.js";
+import { jobPage, jobsPage } from "./jobs.js";
 import { onKey } from "./keys.js";
 import { healthBadge, loadOverview, overviewPage } from "./overview.js";
 import { address, badge, button, link, notice } from "./parts.js";
@@ -33,6 +34,8 @@ const PAGES = new Map(Object.entries({
   queues: queuesPage,
   queue: queuePage,
   transactions: transactionsPage,
+  jobs: jobsPage,
+  job: jobPage,
   actors: actorsPage,
   events: eventsPage,
   chaos: chaosPage,

@@ -1,0 +1,57 @@
+"""``/api/jobs``: the jobs of ``logeion run``, by the newest reports in their status topics."""
+
+from __future__ import annotations
+
+import asyncio
+
+from logeion.console import jobs
+from logeion.console.access import Need
+from logeion.console.routes import Call, Route
+from logeion.console.shapes import Search
+from logeion.console.time_slices import Recent
+
+from ... import messages as m
+from ...lanes.lane import LaneError
+from ...metadata.image import Topic
+from .queries import Listing
+from .service import Monitor
+
+SEARCH_S = 2.0
+JOBS_MAX, AT_ONCE = 1_000, 8
+
+
+class JobsApi:
+    """The route."""
+
+    def __init__(self, monitor: Monitor) -> None:
+        self._monitor = monitor
+        self._jobs = Recent(self._ask_jobs)
+        self._searches = asyncio.Semaphore(AT_ONCE)
+        self.routes: list[Route] = [Route("/api/jobs", Need.READ, self._list)]
+
+    async def _list(self, call: Call) -> object:
+        query = call.query(Listing)
+        return query.page([job for job in await self._jobs.get() if query.match.lower() in job.name.lower()])
+
+    async def _ask_jobs(self) -> list[jobs.Job]:
+        topics = self._monitor.node_state.image.topics.values()
+        named = {name: topic for topic in topics if (name := jobs.job_named(topic.name)) and 0 in topic.partitions}
+        found = await asyncio.gather(*(self._job(name, named[name]) for name in sorted(named)[:JOBS_MAX]))
+        return sorted(found, key=lambda job: (not job.problem, job.state == "stopped"))
+
+    async def _job(self, name: str, topic: Topic) -> jobs.Job:
+        monitor, leader, now_ms = self._monitor, topic.partitions[0].leader, self._monitor.peers.system.now_ms()
+        wanted = Search(partition=0, backward=True, limit=jobs.REPORTS_MAX, cut=jobs.REPORT_BYTES, share=1 / 4)
+        message = m.SearchLog(topic_id=topic.topic_id, search=wanted, time_ms=now_ms - jobs.SHOWN_MS)
+        try:
+            async with self._searches:
+                if leader == monitor.peers.node:
+                    answer = await monitor.search_here(message)
+                else:
+                    answer = await monitor.peers.ask(leader, m.MONITOR, message, m.LogSearched, SEARCH_S)
+        except LaneError as error:
+            return jobs.unknown(name, f"the job's reports cannot be read: {error}")
+        reports = [
+            (one.timestamp, one.key.text, one.value.text) for one in answer.found.records if one.key and one.value
+        ]
+        return jobs.job_of(name, reports, now_ms)

@@ -1,0 +1,216 @@
+"""``logeion job``: list and steer the jobs that ``logeion run`` runs."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncIterator, Callable, Coroutine
+from typing import TYPE_CHECKING, Any
+
+import click
+import msgspec
+
+from logeion.cli.jobs.run import checked_name
+from logeion.cli.kit.common import (
+    NOT_FOUND,
+    TIMEOUT,
+    USAGE,
+    CliError,
+    connection_options,
+    count,
+    output_option,
+    print_json,
+    print_table,
+    run_client,
+)
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import say
+from logeion.console.jobs import INSTANCES_MAX, Job, Pause, Restart, RunnerStatus, Scale, job_named
+
+if TYPE_CHECKING:
+    from logeion.client.net.cluster import Cluster
+    from logeion.runner.topics import JobTopics
+
+LOOK_S = 0.25
+_name = click.argument("name", callback=checked_name)
+
+
+@click.group()
+def job() -> None:
+    """List and steer the jobs that `logeion run` runs."""
+
+
+@contextlib.asynccontextmanager
+async def _opened(cluster: Cluster, name: str) -> AsyncIterator[JobTopics]:
+    from logeion.errors import UnknownTopicOrPartitionError
+    from logeion.runner.topics import JobTopics
+
+    try:
+        async with contextlib.aclosing(JobTopics(cluster, name)) as topics:
+            yield topics
+    except UnknownTopicOrPartitionError as error:
+        raise CliError(f"there is no job {name}", f"`{again('job ls')}` lists the jobs", NOT_FOUND) from error
+
+
+@job.command()
+@click.argument("name", required=False, callback=checked_name)
+@output_option
+@connection_options
+def ls(name: str | None, output: str, bootstrap: str, timeout_s: float) -> None:
+    """List the jobs, or the instances of the job NAME."""
+
+    async def work(cluster: Cluster) -> list[Job]:
+        from logeion.client.admin.admin import Admin
+        from logeion.errors import TopicAuthorizationFailedError
+
+        names = [name] if name else [job_named(topic.name) for topic in await Admin(cluster).topics()]
+        found = []
+        for each in filter(None, names):
+            # The list leaves out the jobs that the user may describe, but not read.
+            with contextlib.suppress(*([] if name else [TopicAuthorizationFailedError])):
+                async with _opened(cluster, each) as topics:
+                    found.append(await topics.job())
+        return found
+
+    jobs = run_client(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json(msgspec.to_builtins(jobs[0] if name else jobs))
+    elif name:
+        rows = [row for runner in jobs[0].runners for row in _instance_rows(name, runner)]
+        print_table(["instance", "state", "pid", "restarts", "last-error"], rows)
+        if jobs[0].problem:
+            say(f"problem: {jobs[0].problem}")
+    else:
+        print_table(["job", "state", "hosts", "running", "restarts", "problem"], map(_job_row, jobs))
+
+
+def _job_row(found: Job) -> list[object]:
+    hosts = sum(runner.alive for runner in found.runners)
+    return [found.name, found.state, hosts, f"{found.running}/{found.wanted}", found.restarts, found.problem or None]
+
+
+def _instance_rows(name: str, runner: RunnerStatus) -> list[list[object]]:
+    return [
+        [
+            f"{name}.{runner.host}.{instance.number}",
+            "lost" if runner.state == "lost" else instance.state,
+            instance.pid or None,
+            instance.restarts,
+            instance.last_error or None,
+        ]
+        for instance in runner.instances
+    ]
+
+
+def _steer(
+    name: str,
+    bootstrap: str,
+    timeout_s: float,
+    work: Callable[[JobTopics, list[RunnerStatus]], Coroutine[Any, Any, None]],
+) -> None:
+    """Run ``work`` with the job's topics and the runners that are alive."""
+
+    async def opened(cluster: Cluster) -> None:
+        async with _opened(cluster, name) as topics:
+            await work(topics, [runner for runner in (await topics.job()).runners if runner.alive])
+
+    run_client(bootstrap, timeout_s, opened)
+
+
+async def _until(
+    topics: JobTopics, runner: RunnerStatus, timeout_s: float | None, done: Callable[[RunnerStatus], bool]
+) -> RunnerStatus:
+    """The first report of this runner that says ``done``. Raises CliError."""
+    began = time.monotonic()
+    while True:
+        now = next((other for other in (await topics.job()).runners if other.key == runner.key), None)
+        if now is not None and done(now):
+            return now
+        if now is None or not now.alive:
+            raise CliError(f"the runner on {runner.host} has ended", "see that runner's output")
+        if timeout_s is not None and time.monotonic() - began > timeout_s:
+            message = f"the runner on {runner.host} has not carried out the order within {timeout_s:g} s"
+            raise CliError(message, now.problem or "the order stands; --timeout SECONDS waits longer", TIMEOUT)
+        await asyncio.sleep(LOOK_S)
+
+
+def _some(name: str, runners: list[RunnerStatus]) -> list[RunnerStatus]:
+    if not runners:
+        raise CliError(f"no host runs the job {name}", f"start it with `logeion run --name {name} -- COMMAND`")
+    return runners
+
+
+@job.command()
+@_name
+@connection_options
+def restart(name: str, bootstrap: str, timeout_s: float) -> None:
+    """Restart the instances one at a time, also those that have failed. Stops if a restarted instance crashes."""
+
+    async def on_host(topics: JobTopics, runner: RunnerStatus) -> None:
+        number = runner.restart + 1
+        await topics.order(Restart(runner.host, runner.run, number))
+        await _until(topics, runner, timeout_s, lambda now: now.restart >= number)
+        # The runner has its own limits for each instance.
+        after = await _until(topics, runner, None, lambda now: not now.restarting)
+        if after.restart_error:
+            raise CliError(f"{runner.host}: {after.restart_error}", "mend the program, and restart again")
+        say(f"restarted {count(after.wanted, 'instance')} on {runner.host}")
+
+    async def work(topics: JobTopics, runners: list[RunnerStatus]) -> None:
+        if any(runner.state == "paused" for runner in runners):
+            raise CliError(f"the job {name} is paused", f"`{again(f'job resume {name}')}` starts its instances")
+        for runner in _some(name, runners):
+            await on_host(topics, runner)
+
+    _steer(name, bootstrap, timeout_s, work)
+
+
+def _pause(name: str, paused: bool, bootstrap: str, timeout_s: float) -> None:
+    def done(now: RunnerStatus) -> bool:
+        busy = any(instance.state in ("waiting", "starting", "running", "stopping") for instance in now.instances)
+        return now.state == "paused" and not busy if paused else now.state == "running"
+
+    async def work(topics: JobTopics, runners: list[RunnerStatus]) -> None:
+        await topics.order(Pause(paused))
+        for runner in runners:
+            await _until(topics, runner, timeout_s, done)
+        say(f"{'paused' if paused else 'resumed'} {name} on {count(len(runners), 'host')}")
+
+    _steer(name, bootstrap, timeout_s, work)
+
+
+@job.command()
+@_name
+@connection_options
+def pause(name: str, bootstrap: str, timeout_s: float) -> None:
+    """Stop all instances until `job resume`. A runner that starts meanwhile is paused too."""
+    _pause(name, True, bootstrap, timeout_s)
+
+
+@job.command()
+@_name
+@connection_options
+def resume(name: str, bootstrap: str, timeout_s: float) -> None:
+    """Start the instances of a paused job."""
+    _pause(name, False, bootstrap, timeout_s)
+
+
+@job.command()
+@_name
+@click.argument("instances", type=click.IntRange(1, INSTANCES_MAX))
+@connection_options
+def scale(name: str, instances: int, bootstrap: str, timeout_s: float) -> None:
+    """Run so many INSTANCES on each host. This holds until `logeion run` is started with another -n."""
+
+    async def work(topics: JobTopics, runners: list[RunnerStatus]) -> None:
+        for runner in _some(name, runners):
+            if instances > runner.most:
+                message = f"the runner on {runner.host} allows at most {count(runner.most, 'instance')}"
+                raise CliError(message, f"start `logeion run` with --max-instances {instances}", USAGE)
+        await topics.order(Scale(instances, sorted({runner.given for runner in runners})))
+        for runner in runners:
+            await _until(topics, runner, timeout_s, lambda now: now.wanted == len(now.instances) == instances)
+        say(f"scaled {name} to {count(instances, 'instance')} on each of {count(len(runners), 'host')}")
+
+    _steer(name, bootstrap, timeout_s, work)

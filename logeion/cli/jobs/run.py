@@ -1,0 +1,132 @@
+"""``logeion run``: run the instances of a job on this host."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import shutil
+import socket
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import click
+
+from logeion.cli.kit.common import CliError, F, check_system, connection_options, new_cluster
+from logeion.cli.kit.paths import UserPath, user_path
+from logeion.cli.kit.units import Duration, Size
+from logeion.console.jobs import INSTANCES_MAX, NAME
+
+DAY_S = 86_400.0
+# What follows the first word of COMMAND belongs to COMMAND, also without ``--``.
+SETTINGS = {"allow_interspersed_args": False}
+
+
+def checked_name(context: click.Context, parameter: click.Parameter, name: str | None) -> str | None:
+    """The name of a job or a host."""
+    if name is not None and not NAME.fullmatch(name):
+        raise click.BadParameter(f"{name!r}: write up to 100 letters, digits, '_' and '-', without dots")
+    return name
+
+
+def run_options(command: F) -> F:
+    """The options of ``logeion run``, which ``generate systemd run`` takes too."""
+    instances = click.IntRange(1, INSTANCES_MAX)
+    options: list[Callable[[F], F]] = [
+        click.option("--name", required=True, callback=checked_name, help="The job's name, the same on all its hosts."),
+        click.option(
+            "-n", "--instances", type=instances, default=1, show_default=True, help="How many run on this host."
+        ),
+        click.option("--max-instances", type=instances, help="The limit of `job scale`.  [default: -n]"),
+        click.option(
+            "--max-restarts", type=click.IntRange(0, 10_000), default=10, show_default=True,
+            help="An instance that ends more often within a minute is given up.",
+        ),
+        click.option(
+            "--hung-after", type=Duration(0, 30 * DAY_S),
+            help="Kill an instance whose progress stops for so long; 0: never.  [default: max_poll_interval_ms]",
+        ),
+        click.option("--max-memory", type=Size(), help="Kill an instance that holds more, such as 500MB."),
+        click.option(
+            "--stop-timeout", type=Duration(0, DAY_S), default="30s", show_default=True,
+            help="The time from SIGTERM to SIGKILL.",
+        ),
+        click.option("--host", callback=checked_name, help="This host's name in ids.  [default: its host name]"),
+        click.option(
+            "--state-dir", type=UserPath(file_okay=False, path_type=Path),
+            help="Where the instances have their folders.  [default: ~/.local/state/logeion]",
+        ),
+        connection_options,
+        click.argument("command", nargs=-1, required=True),
+    ]  # fmt: skip
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+def most_of(options: dict[str, Any]) -> int:
+    """The limit of ``job scale``. Raises a usage error."""
+    most: int = options["max_instances"] or options["instances"]
+    if most < options["instances"]:
+        raise click.UsageError(f"--max-instances {most} is less than -n {options['instances']}")
+    return most
+
+
+def program_of(command: tuple[str, ...]) -> str:
+    """The path of the command's program. Raises a usage error."""
+    if (found := shutil.which(command[0])) is None:
+        raise click.UsageError(f"{command[0]!r} is no program that can be run; for a script write: -- python SCRIPT")
+    return found
+
+
+@click.command(context_settings=SETTINGS)
+@run_options
+def run(name: str, command: tuple[str, ...], bootstrap: str, timeout_s: float, **options: Any) -> None:
+    """Run COMMAND several times on this host, and keep it running until Ctrl-C or SIGTERM.
+
+    An instance that crashes or hangs is started again, and its group does not wait for a timeout. An instance that
+    exits with 0 has finished. Run the same command on more hosts, and steer them all with `logeion job`.
+    """
+    check_system()
+    # Taken before the imports below, which add variables of their own.
+    environment = dict(os.environ)
+    most = most_of(options)
+    program_of(command)
+
+    from logeion.actors.tree.claim import StartError
+    from logeion.client.net.cluster import Cluster
+    from logeion.errors import ConfigError
+    from logeion.runner.command import Runner
+    from logeion.runner.machine import Limits
+    from logeion.runner.plan import Plan
+
+    try:
+        # Not connected yet. The Agent connects, and waits for a cluster that is down.
+        cluster = new_cluster(bootstrap, timeout_s)
+    except ConfigError as error:
+        raise click.UsageError(str(error)) from error
+    host = options["host"] or "-".join(NAME.findall(socket.gethostname()))[:100] or "host"
+    home = options["state_dir"] or user_path(os.environ.get("XDG_STATE_HOME") or "~/.local/state") / "logeion"
+    plan = Plan(
+        name=name,
+        host=host,
+        run=secrets.token_hex(8),
+        command=command,
+        environment=environment,
+        folder=(home / f"{name}.{host}").absolute(),
+        limits=Limits(
+            instances=options["instances"],
+            most=most,
+            max_restarts=options["max_restarts"],
+            hung_s=options["hung_after"],
+            memory=options["max_memory"] or 0,
+            stop_s=options["stop_timeout"],
+        ),
+        bootstrap=bootstrap,
+        connect=partial(Cluster, bootstrap, client_id=cluster.client_id, security=cluster.security),
+    )
+    try:
+        Runner(plan).run()
+    except StartError as error:
+        raise CliError(str(error), error.hint.replace("--data", "--state-dir")) from error

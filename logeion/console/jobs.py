@@ -1,0 +1,197 @@
+"""What the runners of a job and its operators tell each other, through two topics. New releases only add fields. Pure.
+
+Each job has topics of its own, so that ACLs say who may report for the job, who may see it, and who may steer it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Iterable
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+from msgspec.structs import replace
+
+STATUS_PREFIX, ORDERS_PREFIX = "_job-status.", "_job-orders."
+# Names have no dots, so that an instance's id can be told from all others inside a longer id.
+NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,99}")
+INSTANCES_MAX, ERROR_MAX = 128, 200
+# A runner reports at least this often. It counts as lost after the second time, and is not shown after the third.
+REPORT_MS, LOST_MS, SHOWN_MS = 5_000, 20_000, 300_000
+# A reader looks at so many of the newest reports, and at so many bytes of each.
+REPORTS_MAX, REPORT_BYTES = 500, 65_536
+
+Count = Annotated[int, Meta(ge=0, le=2**53)]
+Words = Annotated[str, Meta(max_length=ERROR_MAX, pattern=r"\A[ -~]*\Z")]
+State = Literal["waiting", "starting", "running", "stopping", "paused", "finished", "failed"]
+JobState = Literal["running", "degraded", "paused", "stopped", "unknown"]
+
+
+class InstanceStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """One instance. ``pid`` is that of the user's program, and 0 while none runs."""
+
+    number: Count
+    state: State
+    pid: Count = 0
+    restarts: Count = 0
+    last_error: Words = ""
+
+
+class RunnerStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The report of one ``logeion run``. ``run`` is drawn anew each time that the command starts.
+
+    ``given`` is the command's ``-n``. ``restart`` is the number of the last restart that the runner was told,
+    ``restarting`` whether that still goes on, and ``restart_error`` why it was given up. The reader sets ``at_ms``.
+    """
+
+    host: Annotated[str, Meta(pattern=rf"\A{NAME.pattern}\Z")]
+    run: Words
+    state: Literal["running", "paused", "stopped", "lost"] = "running"
+    given: Count = 1
+    wanted: Count = 1
+    most: Count = 1
+    instances: Annotated[list[InstanceStatus], Meta(max_length=INSTANCES_MAX)] = []
+    restart: Count = 0
+    restarting: bool = False
+    restart_error: Words = ""
+    problem: Words = ""
+    at_ms: int = 0
+
+    @property
+    def key(self) -> str:
+        """The key of the report's record."""
+        return f"{self.host}/{self.run}"
+
+    @property
+    def alive(self) -> bool:
+        """Whether the runner takes orders."""
+        return self.state in ("running", "paused")
+
+
+class Job(msgspec.Struct, frozen=True, kw_only=True):
+    """A job on all its hosts. The figures count the instances of the runners that are alive."""
+
+    name: str
+    state: JobState
+    running: int
+    wanted: int
+    restarts: int
+    problem: str
+    runners: list[RunnerStatus]
+
+
+class Jobs(msgspec.Struct, frozen=True):
+    """The answer of ``/api/jobs``."""
+
+    total: int
+    rows: list[Job]
+
+
+class Pause(msgspec.Struct, frozen=True, tag="pause"):
+    """Run no instances, or run them again. The newest of these orders holds, also for runners that start later."""
+
+    paused: bool
+
+
+class Scale(msgspec.Struct, frozen=True, tag="scale"):
+    """Run so many instances on each host. The newest holds, for runners whose ``-n`` is among ``instead_of``."""
+
+    instances: Count
+    instead_of: list[int]
+
+
+class Restart(msgspec.Struct, frozen=True, tag="restart"):
+    """Restart the instances one at a time. Only this run of the command obeys, and only once."""
+
+    host: str
+    run: str
+    number: Count
+
+
+Order = Pause | Scale | Restart
+
+
+def key_of(order: Order) -> bytes:
+    """The key of the order's record. The newest record of each key counts."""
+    return (f"restart/{order.host}" if isinstance(order, Restart) else type(order).__name__.lower()).encode()
+
+
+def order_of(value: bytes | None) -> Order | None:
+    """The order in a record; None for anything else."""
+    with contextlib.suppress(msgspec.DecodeError, UnicodeError, RecursionError):
+        order: Order = msgspec.json.decode(value or b"", type=Order)
+        return order
+    return None
+
+
+def words(text: str) -> str:
+    """Any text as it may stand in a report."""
+    return re.sub(r"[^ -~]", "?", " ".join(text.split()))[:ERROR_MAX]
+
+
+def job_named(topic: str) -> str | None:
+    """The job whose reports this topic has."""
+    name = topic.removeprefix(STATUS_PREFIX)
+    return name if name != topic and NAME.fullmatch(name) else None
+
+
+def job_of(name: str, reports: Iterable[tuple[int, str, str]], now_ms: int) -> Job:
+    """The job by its status topic's records: time, key and value, the newest first. Other records are skipped."""
+    runners: dict[str, RunnerStatus] = {}
+    newest: dict[str, str] = {}
+    replaced: dict[str, set[str]] = {}
+    for at_ms, key, value in reports:
+        host = key.partition("/")[0]
+        if host not in newest:
+            if at_ms > now_ms - SHOWN_MS and (status := _status_of(value)) is not None and status.key == key:
+                lost = status.alive and at_ms < now_ms - LOST_MS
+                runners[host] = replace(status, at_ms=at_ms, state="lost" if lost else status.state)
+                newest[host], replaced[host] = key, set()
+        elif key != newest[host]:
+            if at_ms > now_ms - LOST_MS:
+                replaced[host].add(key)
+        elif replaced[host]:
+            # Another run has reported between two reports of this one.
+            runners[host] = replace(runners[host], problem="two runners have this name: give each its own --host")
+    return _summed(name, [runners[host] for host in sorted(runners)])
+
+
+def unknown(name: str, why: str) -> Job:
+    """A job whose reports cannot be read now."""
+    return Job(name=name, state="unknown", running=0, wanted=0, restarts=0, problem=why, runners=[])
+
+
+def _status_of(value: str) -> RunnerStatus | None:
+    with contextlib.suppress(msgspec.DecodeError, UnicodeError, RecursionError):
+        return msgspec.json.decode(value, type=RunnerStatus)
+    return None
+
+
+def _summed(name: str, runners: list[RunnerStatus]) -> Job:
+    alive = [runner for runner in runners if runner.alive]
+    instances = [instance for runner in alive for instance in runner.instances]
+    running = sum(instance.state == "running" for instance in instances)
+    wanted = sum(runner.wanted for runner in alive) - sum(instance.state == "finished" for instance in instances)
+    problems = [f"{runner.host}: {text}" for runner in runners for text in _problems(runner)]
+    state: JobState = "running" if running >= wanted else "degraded"
+    if all(runner.state == "paused" for runner in alive):
+        state = "paused" if alive else "stopped"
+    return Job(
+        name=name,
+        state=state,
+        running=running,
+        wanted=wanted,
+        restarts=sum(instance.restarts for instance in instances),
+        problem=next(iter(problems), ""),
+        runners=runners,
+    )
+
+
+def _problems(runner: RunnerStatus) -> list[str]:
+    if runner.state == "lost":
+        return ["the runner has stopped reporting"]
+    down = [instance for instance in runner.instances if instance.state in ("failed", "waiting")]
+    errors = [f"instance {instance.number} {instance.last_error}" for instance in down if instance.last_error]
+    return [text for text in (runner.problem, *errors, runner.restart_error) if text]

@@ -1,0 +1,60 @@
+// The jobs of `logeion run`, and the instances of each.
+
+import { get } from "./api.js";
+import { h } from "./dom.js";
+import { count } from "./format.js";
+import { badge, card, empty, filter, link, listing, notice, pager, table } from "./parts.js";
+
+const TONES = { running: "good", finished: "plain", stopped: "plain", failed: "bad", lost: "bad", unknown: "bad" };
+const state = (text) => badge(text, TONES[text] ?? "warn");
+
+export function jobsPage(visit) {
+  async function draw() {
+    const list = await get("jobs", listing(visit));
+    const none = visit.parameters.match
+      ? empty("No job has this in its name.")
+      : empty("No job runs.", "logeion run --name billing -n 4 -- python billing.py");
+    return card("Jobs", list.total ? [jobTable(list.rows), pager(visit, list)] : none);
+  }
+  return { title: "Jobs", tools: filter(visit, "Filter jobs"), draw };
+}
+
+export function jobPage({ parameters: { name } }) {
+  async function draw() {
+    const job = (await get("jobs", { match: name, limit: 1000 })).rows.find((row) => row.name === name);
+    if (!job) return notice("warn", "There is no job of this name.");
+    const rows = job.runners.flatMap((runner) => runner.instances.map((instance) => ({
+      ...instance,
+      id: `${job.name}.${runner.host}.${instance.number}`,
+      state: runner.state === "lost" ? "lost" : instance.state,
+    })));
+    return [
+      job.problem !== "" && notice("bad", job.problem),
+      card("Instances", rows.length ? instanceTable(rows) : empty("No host runs this job.")),
+      notice("plain", "To steer the job:", h("code", `logeion job restart|pause|resume|scale ${job.name}`)),
+    ];
+  }
+  return { title: name, trail: [["Jobs", "jobs"]], draw };
+}
+
+function jobTable(rows) {
+  const alive = (runner) => runner.state === "running" || runner.state === "paused";
+  return table(rows, (row) => row.name, [
+    ["Job", (row) => link(row.name, "job", { name: row.name }), "name"],
+    ["State", (row) => state(row.state)],
+    ["Running", (row) => `${count(row.running)} of ${count(row.wanted)}`, "number"],
+    ["Hosts", (row) => count(row.runners.filter(alive).length), "number.wide"],
+    ["Restarts", (row) => count(row.restarts), "number"],
+    ["Problem", (row) => row.problem, "wide"],
+  ]);
+}
+
+function instanceTable(rows) {
+  return table(rows, (row) => row.id, [
+    ["Instance", (row) => row.id, "name"],
+    ["State", (row) => state(row.state)],
+    ["Pid", (row) => row.pid || "", "number.wide"],
+    ["Restarts", (row) => count(row.restarts), "number"],
+    ["Last error", (row) => row.last_error, "wide"],
+  ]);
+}

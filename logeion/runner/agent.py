@@ -1,0 +1,265 @@
+"""The Agent: the shell around the runner's machine. It has Keepers started, reports, and takes orders.
+
+The instances outlive the Agent. A new Agent asks the Supervisor which of them run, and reads the last report.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import signal
+import time
+from collections.abc import Coroutine
+from typing import Any
+
+from msgspec.structs import replace
+
+from logeion import host
+from logeion.actors import messages as m
+from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
+from logeion.actors.lanes.stream import Frame
+from logeion.actors.runtime.shell import ActorSpec
+from logeion.actors.runtime.supervisor_lane import SupervisorEnd
+from logeion.client.errors import said
+from logeion.client.net.retries import advise
+from logeion.console.jobs import REPORT_MS, RunnerStatus, words
+from logeion.wire.errors import LogeionError
+
+from . import remains
+from .machine import GRACE_S, Clear, Effect, RunnerMachine, Say, Start, Stop
+from .plan import AGENT, KEEPER, Note, Plan, read, write
+from .process import RunnerActor
+from .topics import JobTopics
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# How often the Agent looks at its instances, at their memory, and for orders.
+TICK_S, MEMORY_S, ORDERS_S = 0.2, 1.0, 0.5
+# How long one call to the cluster may take, and how long the clearing up after a death.
+CALL_S, CLEAR_S = 4.0, 5.0
+# What a stop may take after the instances have ended: to clear up, and to send the last report.
+FAREWELL_S = 30.0
+
+
+class Agent(RunnerActor):
+    """The Agent's process."""
+
+    def work(self) -> None:
+        introduce(self.spec.hello())
+        asyncio.run(self._live())
+        # All is done, so the tree is to end. Otherwise the Supervisor would start another Agent.
+        os.kill(os.getppid(), signal.SIGTERM)
+
+    async def _live(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            await AgentShell(self.plan, self.spec, tasks).live(self.signals)
+
+
+class AgentShell:
+    """An exception in any of the ``tasks`` ends the Agent."""
+
+    def __init__(self, plan: Plan, spec: ActorSpec, tasks: asyncio.TaskGroup) -> None:
+        self._plan, self._spec, self._group = plan, spec, tasks
+        self._loop = asyncio.get_running_loop()
+        self._cluster = plan.connect()
+        self._cluster.deadline_s = self._cluster.request_timeout_s = CALL_S
+        self._topics = JobTopics(self._cluster, plan.name)
+        self._remains = remains.Remains(self._cluster)
+        self._heard: asyncio.Queue[m.AnyMessage] = asyncio.Queue()
+        self._supervisor = SupervisorEnd(self._loop, plan.run_dir, self._heard.put_nowait)
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._turn, self._news = asyncio.Event(), asyncio.Event()
+        self._pipes: set[int] = set()
+        self._keepers: dict[int, int] = {}
+        # What does not work, by what the Agent tried to do.
+        self._problems: dict[str, str] = {}
+
+    async def live(self, signals: int) -> None:
+        """Run until the machine has nothing more to do."""
+        LaneListener(self._loop, socket_path(self._plan.run_dir, AGENT), _answer_pings)
+        self._machine = machine = await self._adopt()
+        self._status = machine.status()
+        self._loop.add_reader(signals, self._on_signal, signals)
+        for work in (self._listen(), self._obey(), self._report(), self._measure()):
+            self._spawn(work)
+        while True:
+            self._turn.clear()
+            for effect in machine.step(self._loop.time()):
+                self._do(effect)
+            self._note_status()
+            if machine.over:
+                break
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._turn.wait(), TICK_S)
+        for task in self._tasks:
+            task.cancel()
+        if "report" not in self._problems:
+            await self._tried("report", self._topics.report(self._status))
+        await self._topics.aclose()
+        await self._cluster.close()
+
+    async def _adopt(self) -> RunnerMachine:
+        self._supervisor.tell(m.ListActors(number=1))
+        while not (isinstance(listed := await self._heard.get(), m.ActorsListed) and listed.number):
+            continue
+        plan, limits = self._plan, self._plan.limits
+        earlier = read(plan.status_file, RunnerStatus)
+        if earlier is None or earlier.run != plan.run:
+            count = limits.instances
+            earlier = RunnerStatus(host=plan.host, run=plan.run, given=count, wanted=count, most=limits.most)
+        keepers = {_number(entry.actor): entry for entry in listed.actors if entry.kind == KEEPER}
+        for number, entry in keepers.items():
+            self._keepers[number] = entry.pid
+            self._open_pipe(number)
+        living = {number: entry.incarnation for number, entry in keepers.items()}
+        return RunnerMachine(limits, earlier, living, self._loop.time(), max(time.time_ns(), listed.highest))
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        task = self._group.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def _on_signal(self, signals: int) -> None:
+        if signal.SIGTERM in os.read(signals, 4096):
+            self._machine.stop()
+            self._turn.set()
+
+    # The instances
+
+    def _do(self, effect: Effect) -> None:
+        match effect:
+            case Start(number, incarnation):
+                self._open_pipe(number)
+                remains.forget_groups(self._plan.state_dir(number))
+                spec = replace(self._spec, actor=f"{KEEPER}/{number}", kind=KEEPER).encode()
+                start = m.StartActor(actor=f"{KEEPER}/{number}", kind=KEEPER, incarnation=incarnation, spec=spec)
+                self._supervisor.tell(start)
+            case Stop(number, incarnation, force):
+                self._supervisor.tell(m.StopActor(actor=f"{KEEPER}/{number}", incarnation=incarnation, force=force))
+            case Clear():
+                self._spawn(self._clear(effect))
+            case Say(text, bad):
+                log.log(logging.WARNING if bad else logging.INFO, "%s", text)
+
+    async def _listen(self) -> None:
+        while True:
+            match message := await self._heard.get():
+                case m.ActorStarted():
+                    self._keepers[_number(message.actor)] = message.pid
+                case m.ActorExited() if message.actor != AGENT:
+                    number = _number(message.actor)
+                    self._keepers.pop(number, None)
+                    status = self._note(number, message.incarnation).status
+                    self._machine.exited(number, message.incarnation, status, self._loop.time())
+            self._turn.set()
+
+    def _note(self, number: int, incarnation: int) -> Note:
+        note = read(self._plan.note(number), Note)
+        return note if note is not None and note.incarnation == incarnation else Note(incarnation, 0)
+
+    def _open_pipe(self, number: int) -> None:
+        if number not in self._pipes:
+            self._pipes.add(number)
+            with contextlib.suppress(FileExistsError):
+                os.mkfifo(self._plan.pipe(number), 0o600)
+            # Opened for writing too: otherwise the pipe would be readable for ever after each writer's end.
+            pipe = os.open(self._plan.pipe(number), os.O_RDWR | os.O_NONBLOCK)
+            self._loop.add_reader(pipe, self._on_progress, number, pipe)
+
+    def _on_progress(self, number: int, pipe: int) -> None:
+        with contextlib.suppress(BlockingIOError):
+            self._machine.heard(number, os.read(pipe, 65_536), self._loop.time())
+
+    async def _measure(self) -> None:
+        while self._plan.limits.memory:
+            await asyncio.sleep(MEMORY_S)
+            for number, keeper in list(self._keepers.items()):
+                self._machine.measured(number, host.memory(host.descendants(host.children(keeper))))
+
+    async def _clear(self, effect: Clear) -> None:
+        instance_id, due = self._plan.instance_id(effect.number), self._loop.time() + GRACE_S
+        named = remains.named_groups(self._plan.state_dir(effect.number))
+        dead: list[remains.DeadMember] = []
+        done = await asyncio.gather(
+            self._tried("abort transactions", self._remains.abort_transactions(instance_id)),
+            self._tried("find members", self._remains.find_members(instance_id, named, dead)),
+        )
+        reached = all(done) or await self._tried("reach the cluster", self._cluster.start())
+        if not effect.returns:
+            await self._remove(dead)
+        self._machine.cleared(effect.number, reached=reached)
+        self._turn.set()
+        if effect.returns:
+            await asyncio.sleep(due - self._loop.time())
+            await self._remove([member for member in dead if not member.kept])
+
+    async def _remove(self, dead: list[remains.DeadMember]) -> None:
+        await asyncio.gather(*(self._tried("remove a member", self._remains.remove(one)) for one in dead))
+
+    # The job's topics
+
+    async def _obey(self) -> None:
+        async def take_orders() -> None:
+            try:
+                self._machine.ordered(await self._topics.orders(self._plan.host))
+            except LogeionError as error:
+                if not advise(error).retry:
+                    self._machine.ordered(None)
+                raise
+
+        while True:
+            await self._tried("take orders", take_orders())
+            self._turn.set()
+            await asyncio.sleep(ORDERS_S)
+
+    def _note_status(self) -> None:
+        for number, instance in self._machine.instances.items():
+            if instance.incarnation and not instance.pid:
+                instance.pid = self._note(number, instance.incarnation).pid
+                if instance.pid:
+                    log.info("instance %d has started pid=%d", number, instance.pid)
+        status = replace(self._machine.status(), problem=self._problems.get("take orders", ""))
+        if status != self._status:
+            self._status = status
+            write(self._plan.status_file, status)
+            self._news.set()
+
+    async def _report(self) -> None:
+        while True:
+            self._news.clear()
+            if not await self._tried("report", self._topics.report(self._status)):
+                await asyncio.sleep(REPORT_MS / 5000)
+                continue
+            await asyncio.sleep(TICK_S)
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._news.wait(), REPORT_MS / 1000)
+
+    async def _tried(self, what: str, call: Coroutine[Any, Any, None]) -> bool:
+        """Whether a call to the cluster has worked. Of failures in a row, only the first is logged."""
+        try:
+            async with asyncio.timeout(CLEAR_S):
+                await call
+        except (LogeionError, TimeoutError) as error:
+            problem = f"cannot {what}: {said(error) or 'the cluster takes too long'}"
+            if what not in self._problems:
+                log.warning("%s", problem)
+            self._problems[what] = words(problem)
+            return False
+        if self._problems.pop(what, None):
+            log.info("can %s again", what)
+        return True
+
+
+def _number(actor: str) -> int:
+    return int(actor.partition("/")[2])
+
+
+def _answer_pings(lane: Lane) -> None:
+    """The command asks for signs of life."""
+
+    def answer(lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        lane.reply(request, m.Pong())
+
+    lane.on_message = answer

@@ -1,0 +1,116 @@
+"""The process of ``logeion run``: it starts the runner's tree, starts it anew if it breaks, and stops it.
+
+It has one thread and no asyncio, because all other processes are forked from it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import logging
+import os
+import select
+import signal
+import time
+
+from logeion import host
+from logeion.actors.runtime import signals, stdio, thespian_traps
+from logeion.actors.runtime.processes import reap
+from logeion.actors.runtime.shell import ActorSpec
+from logeion.actors.settings.config import LogSection
+from logeion.actors.tree.claim import StartError, claim, clear_run
+from logeion.actors.tree.command import TREES, outlives_terminal
+from logeion.actors.tree.hangs import Hangs
+from logeion.actors.tree.ports import Ports
+from logeion.actors.tree.restarts import Restarts
+from logeion.actors.tree.root import Root
+from logeion.console.jobs import RunnerStatus
+
+from .plan import AGENT, Plan, read
+from .supervisor import RunnerSupervisor
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# After so long without a sign of life, the Supervisor or the Agent counts as hung.
+HUNG_S = 10.0
+
+
+class Runner:
+    """One ``logeion run``."""
+
+    def __init__(self, plan: Plan) -> None:
+        self._plan = plan
+        self._root = Root(Ports())
+        self._stop_signals = 0
+        self._wake, self._waker = host.wake_pipe()
+
+    def run(self) -> None:
+        """Return after a signal, or when all instances have finished. Raises ``StartError`` for any other end."""
+        plan = Plan.current = self._plan
+        stdio.install()
+        Plan.output = os.dup(1)
+        held = claim(plan.folder, fresh=False)
+        for descriptor in (held.tree, plan.output):
+            thespian_traps.keep_open(descriptor)
+        thespian_traps.own_logging(LogSection(), f"{plan.name}/command")
+        logging.getLogger("Thespian").setLevel(logging.WARNING)
+        host.lead_tree()
+        thespian_traps.install(plan.name)
+        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+            if not outlives_terminal(number):
+                signal.signal(number, self._on_signal)
+        signal.set_wakeup_fd(self._waker)
+        log.info("job starts host=%s instances=%d folder=%s", plan.host, plan.limits.instances, plan.folder)
+        gc.freeze()
+        trees = Restarts(TREES)
+        while True:
+            try:
+                cause = self._start() or self._watch()
+            finally:
+                self._root.kill()
+            if self._stop_signals or self._is_done():
+                return
+            if (pause := trees.exited(time.monotonic())) is None:
+                raise StartError(f"{trees.cause('the tree of processes')}; last: {cause}", "see the log lines above")
+            log.error("tree ended, starting another cause=%s", cause)
+            clear_run(plan.run_dir)
+            select.select([self._wake], [], [], pause)
+
+    def _on_signal(self, *_: object) -> None:
+        self._stop_signals += 1
+
+    def _start(self) -> str:
+        folder = str(self._plan.folder)
+        spec = ActorSpec(actor="supervisor", kind="supervisor", node=0, incarnation=0, data_dir=folder, config=b"")
+        return self._root.start(RunnerSupervisor, spec)
+
+    def _watch(self) -> str:
+        """Wait for the tree's end, and return its cause. One signal asks the tree to end, a second ends the wait."""
+        root, poll, asked = self._root, select.poll(), False
+        for descriptor in (*root.watch, self._wake):
+            poll.register(descriptor, select.POLLIN)
+        with contextlib.closing(
+            Hangs(self._plan.run_dir, root.supervisor, HUNG_S, poll, time.monotonic(), name=AGENT)
+        ) as hangs:
+            while self._stop_signals < 2:
+                if self._stop_signals and not asked:
+                    asked = True
+                    log.info("job stops; a second signal kills the instances")
+                    signals.send([root.supervisor], signal.SIGTERM)
+                readable = {descriptor for descriptor, _ in poll.poll(hangs.wait_ms(time.monotonic()))}
+                with contextlib.suppress(BlockingIOError):
+                    os.read(self._wake, 4096)
+                reap()
+                if cause := root.ended() or hangs.turn(readable, time.monotonic()):
+                    return cause
+        return ""
+
+    def _is_done(self) -> bool:
+        """Whether all instances have finished. Raises ``StartError`` if the others have failed."""
+        status = read(self._plan.status_file, RunnerStatus)
+        if status is None or (status.run, status.state) != (self._plan.run, "stopped"):
+            return False
+        for instance in status.instances:
+            if instance.state == "failed":
+                raise StartError(f"instance {instance.number} {instance.last_error}", "see the program's output above")
+        return len(status.instances) >= status.wanted

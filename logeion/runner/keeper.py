@@ -1,0 +1,89 @@
+"""The Keeper: the parent of one instance. When the Keeper ends, no process of the instance is left.
+
+It adopts the instance's orphans, so it finds also those that have left their process group. If the Keeper itself is
+killed, the Supervisor does that. If both are killed at once, a guard in the instance's process group ends the group.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import signal
+import subprocess
+
+from logeion import host
+from logeion.actors.runtime import signals
+from logeion.actors.runtime.processes import end_descendants, reap
+from logeion.client import instance
+
+from .plan import Note, write
+from .process import RunnerActor
+
+# The guard reads a pipe that only the Keeper holds open.
+GUARD = ("/bin/sh", "-c", "trap '' HUP INT TERM; read end; kill -s KILL 0")
+# What a shell answers for a command that cannot be run.
+EXIT_NOT_RUN = 127
+# How often a stop looks whether the processes of the instance have ended.
+LOOK_S = 0.05
+
+
+class Keeper(RunnerActor):
+    """SIGTERM is passed on to the instance. SIGHUP says that the Supervisor has ended, and kills the instance."""
+
+    def prepare(self) -> None:
+        plan = self.plan
+        self._number = number = int(self.spec.actor.partition("/")[2])
+        host.end_with_parent(signal.SIGHUP)
+        host.lead_tree()
+        self._guard = subprocess.Popen(GUARD, stdin=subprocess.PIPE, process_group=0)
+        own = {
+            instance.JOB: plan.name,
+            instance.INSTANCE: plan.instance_id(number),
+            instance.STATE_DIR: str(plan.state_dir(number)),
+            instance.PROGRESS: str(plan.pipe(number)),
+            instance.BOOTSTRAP: plan.bootstrap,
+        }
+        try:
+            plan.state_dir(number).mkdir(exist_ok=True)
+            self._program = subprocess.Popen(
+                plan.command, stdout=plan.output, env={**plan.environment, **own}, process_group=self._guard.pid
+            )
+        except OSError:
+            write(plan.note(number), Note(self.spec.incarnation, 0, EXIT_NOT_RUN))
+            raise
+        write(plan.note(number), Note(self.spec.incarnation, self._program.pid))
+
+    def work(self) -> None:
+        status, stopping = None, False
+        # A wrapper script ends at once by SIGTERM. The processes that it has started get their time all the same.
+        while status is None or (stopping and self._others()):
+            select.select([self.signals], [], [], LOOK_S if stopping else None)
+            received = b""
+            with contextlib.suppress(BlockingIOError):
+                received = os.read(self.signals, 4096)
+            status = dict(reap()).get(self._program.pid, status)
+            if signal.SIGHUP in received:
+                break
+            if signal.SIGTERM in received and not stopping:
+                stopping = True
+                self._ask_to_end(ended=status is not None)
+        end_descendants()
+        # An exit code after a SIGTERM does not say that the program's work is done.
+        told = -signal.SIGTERM if stopping else status
+        write(self.plan.note(self._number), Note(self.spec.incarnation, self._program.pid, told))
+
+    def _ask_to_end(self, *, ended: bool) -> None:
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.killpg(self._guard.pid, signal.SIGTERM)
+        with contextlib.suppress(ProcessLookupError):
+            if not ended and os.getpgid(self._program.pid) != self._guard.pid:
+                signals.send([self._program.pid], signal.SIGTERM)
+
+    def _others(self) -> bool:
+        """Whether the instance's process group has more than the guard."""
+        for pid in set(host.descendants(host.children(os.getpid()))) - {self._guard.pid}:
+            with contextlib.suppress(ProcessLookupError):
+                if os.getpgid(pid) == self._guard.pid:
+                    return True
+        return False

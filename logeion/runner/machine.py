@@ -1,0 +1,327 @@
+"""When the instances of one runner start and stop. Pure.
+
+The Agent tells this machine what has happened, and then asks for the next ``step``. Times are monotonic seconds.
+"""
+
+from __future__ import annotations
+
+import math
+import signal
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+import msgspec
+
+from logeion.actors.tree.restarts import Policy, Restarts
+from logeion.client.instance import EXIT_FAILED
+from logeion.console.jobs import InstanceStatus, Order, Pause, Restart, RunnerStatus, Scale, State, words
+
+from .progress import Watch
+
+# How long the group waits for a dead member's successor.
+GRACE_S = 1.0
+# An instance counts as running after so long. If its predecessor reported progress it must do so, too, or last longer.
+SETTLE_S, SILENT_SETTLE_S = 3.0, 60.0
+LOOP_S = 60.0
+
+
+class Limits(msgspec.Struct, frozen=True, kw_only=True):
+    """The options of the command. ``hung_s`` None leaves the limit to the program; 0 turns a limit off."""
+
+    instances: int = 1
+    most: int = 1
+    max_restarts: int = 10
+    hung_s: float | None = None
+    memory: int = 0
+    stop_s: float = 30.0
+
+
+@dataclass(frozen=True)
+class Start:
+    """Start this instance."""
+
+    number: int
+    incarnation: int
+
+
+@dataclass(frozen=True)
+class Stop:
+    """Ask this instance to end, or kill it."""
+
+    number: int
+    incarnation: int
+    force: bool = False
+
+
+@dataclass(frozen=True)
+class Clear:
+    """End what this instance has left in the cluster, and answer by ``cleared``. It ``returns`` within the grace."""
+
+    number: int
+    returns: bool
+
+
+@dataclass(frozen=True)
+class Say:
+    """Log this line."""
+
+    text: str
+    bad: bool = False
+
+
+Effect = Start | Stop | Clear | Say
+
+
+@dataclass
+class Instance:
+    """One instance, over all its starts. ``incarnation`` is 0 while it has no process."""
+
+    number: int
+    exits: Restarts
+    watch: Watch
+    state: State = "waiting"
+    incarnation: int = 0
+    pid: int = 0
+    restarts: int = 0
+    last_error: str = ""
+    # Why the runner has killed the present process.
+    killed: str = ""
+    # When the state began, and the earliest time of the next start.
+    since: float = 0.0
+    due: float = -math.inf
+    # Whether the cluster has nothing of an earlier process, and whether the Agent is seeing to that.
+    clean: bool = False
+    clearing: bool = False
+    spoke_before: bool = False
+
+
+@dataclass
+class Rollout:
+    """A restart of one instance after the other: those that are left, and those that were begun."""
+
+    left: list[int]
+    begun: list[int] = field(default_factory=list)
+
+
+class RunnerMachine:
+    """``earlier`` is the last report of an Agent of the same run. ``living`` has the incarnations that still run."""
+
+    def __init__(
+        self, limits: Limits, earlier: RunnerStatus, living: Mapping[int, int], now: float, incarnation: int
+    ) -> None:
+        self.instances: dict[int, Instance] = {}
+        self.stopping: bool = False
+        self._limits, self._earlier, self._incarnation = limits, earlier, incarnation
+        self._paused, self._wanted = earlier.state == "paused", earlier.wanted
+        # Nothing starts before the orders are known: the job may be paused.
+        self._informed = bool(living)
+        self._restart, self._restart_error = earlier.restart, earlier.restart_error
+        if earlier.restarting:
+            self._restart_error = "the restart was cut short: the runner's agent has ended"
+        self._rollout: Rollout | None = None
+        self._effects: list[Effect] = []
+        for known in earlier.instances:
+            instance = self._instance(known.number)
+            instance.restarts, instance.last_error = known.restarts, known.last_error
+            if known.state in ("failed", "finished"):
+                instance.state = known.state
+            elif known.pid and known.number not in living:
+                instance.restarts, instance.last_error = known.restarts + 1, "ended with the runner's actors"
+        for number, its_incarnation in living.items():
+            instance = self._instance(number)
+            instance.state, instance.incarnation, instance.since = "starting", its_incarnation, now
+
+    def _instance(self, number: int) -> Instance:
+        if number not in self.instances:
+            self.instances[number] = Instance(number, self._no_exits(), Watch(self._limits.hung_s))
+        return self.instances[number]
+
+    def _no_exits(self) -> Restarts:
+        most = self._limits.max_restarts
+        return Restarts(Policy(intensity=most, period_s=LOOP_S, free=most * 3 // 10))
+
+    # What happens
+
+    def ordered(self, orders: Iterable[Order] | None) -> None:
+        """These are the newest orders of each kind. None: the runner may not read them, and goes on as it is."""
+        self._informed = True
+        if orders is None:
+            return
+        paused, wanted = False, self._limits.instances
+        for order in orders:
+            match order:
+                case Pause():
+                    paused = order.paused
+                case Scale() if self._limits.instances in order.instead_of:
+                    wanted = max(1, min(order.instances, self._limits.most))
+                case Restart() if order.run == self._earlier.run and order.number > self._restart:
+                    self._restart, self._restart_error = order.number, ""
+                    # Those that do not work come first.
+                    self._rollout = Rollout(sorted(self.instances, key=lambda n: self.instances[n].state == "running"))
+                    self._effects.append(Say("an operator restarts the instances"))
+        if paused != self._paused:
+            self._effects.append(Say(f"an operator has {'paused' if paused else 'resumed'} the job"))
+        if wanted != self._wanted:
+            self._effects.append(Say(f"an operator has scaled the job instances={wanted}"))
+        self._paused, self._wanted = paused, wanted
+
+    def exited(self, number: int, incarnation: int, status: int | None, now: float) -> None:
+        """An instance has ended, with an exit code or minus a signal. None: its Keeper could not tell."""
+        instance = self.instances.get(number)
+        if instance is None or instance.incarnation != incarnation:
+            return
+        asked, killed = instance.state == "stopping", instance.killed
+        instance.spoke_before = instance.spoke_before or instance.watch.spoke
+        instance.state, instance.incarnation, instance.pid, instance.killed = "waiting", 0, 0, ""
+        instance.clean = False
+        if asked:
+            return
+        if status == 0:
+            instance.state = "finished"
+            self._effects.append(Say(f"instance {number} has finished"))
+            return
+        cause = killed or _cause(status)
+        pause = None if status == EXIT_FAILED else instance.exits.exited(now)
+        if pause is None:
+            instance.state = "failed"
+            why = "another start cannot help" if status == EXIT_FAILED else instance.exits.cause("it")
+            cause = f"{cause}, and is given up: {why}"
+        else:
+            instance.restarts, instance.due = instance.restarts + 1, now + pause
+        instance.last_error = words(cause)
+        self._effects.append(
+            Say(f"instance {number} {cause}" + (f"; next start in {pause:g} s" if pause else ""), True)
+        )
+        if self._rollout is not None and number in self._rollout.begun:
+            self._rollout, self._restart_error = None, words(f"the restart was given up: instance {number} {cause}")
+
+    def cleared(self, number: int, *, reached: bool) -> None:
+        """``Clear`` is done. An instance waits until the cluster can be reached, so an outage makes no crash loop."""
+        instance = self.instances[number]
+        instance.clearing = False
+        instance.clean = reached or not self._needed(instance)
+
+    def heard(self, number: int, data: bytes, now: float) -> None:
+        """These bytes have come on an instance's progress pipe."""
+        if (instance := self.instances.get(number)) is not None and instance.incarnation:
+            instance.watch.heard(data, now)
+
+    def measured(self, number: int, memory: int) -> None:
+        """An instance's processes hold so many bytes."""
+        if 0 < self._limits.memory < memory:
+            self._kill(self.instances[number], f"took {memory // 10**6} MB, more than --max-memory")
+
+    def stop(self) -> None:
+        """End all instances, for good."""
+        self.stopping = True
+
+    # What to do
+
+    def step(self, now: float) -> list[Effect]:
+        """What is to be done now."""
+        for number in range(self._wanted):
+            self._instance(number)
+        self._roll(now)
+        for instance in list(self.instances.values()):
+            if instance.incarnation:
+                self._look_at(instance, now)
+            elif self._informed:
+                self._effects += self._bring_up(instance, now)
+        effects, self._effects = self._effects, []
+        return effects
+
+    def _needed(self, instance: Instance) -> bool:
+        over = instance.state in ("failed", "finished")
+        return instance.number < self._wanted and not (over or self._paused or self.stopping)
+
+    def _look_at(self, instance: Instance, now: float) -> None:
+        age = now - instance.since
+        if instance.state == "stopping":
+            if age >= self._limits.stop_s:
+                self._kill(instance, f"has not ended within {self._limits.stop_s:g} s")
+        elif not self._needed(instance):
+            self._ask_to_end(instance, now)
+        elif hung := instance.watch.hung(now):
+            self._kill(instance, hung)
+        elif age >= (SILENT_SETTLE_S if instance.spoke_before and not instance.watch.spoke else SETTLE_S):
+            instance.state = "running"
+
+    def _bring_up(self, instance: Instance, now: float) -> Iterator[Effect]:
+        needed = self._needed(instance)
+        if instance.state in ("waiting", "paused"):
+            instance.state = "paused" if self._paused else "waiting"
+        if instance.clearing:
+            return
+        if not instance.clean:
+            instance.clearing = True
+            yield Clear(instance.number, needed and instance.due - now < GRACE_S)
+        elif instance.number >= self._wanted:
+            del self.instances[instance.number]
+        elif needed and now >= instance.due:
+            self._incarnation += 1
+            instance.state, instance.incarnation, instance.since = "starting", self._incarnation, now
+            instance.watch = Watch(self._limits.hung_s)
+            yield Start(instance.number, instance.incarnation)
+
+    def _ask_to_end(self, instance: Instance, now: float) -> None:
+        if instance.state != "stopping":
+            instance.state, instance.since = "stopping", now
+            self._effects.append(Stop(instance.number, instance.incarnation))
+
+    def _kill(self, instance: Instance, cause: str) -> None:
+        if instance.incarnation and not instance.killed:
+            instance.killed = cause
+            self._effects.append(Say(f"instance {instance.number} {cause}, and is killed", True))
+            self._effects.append(Stop(instance.number, instance.incarnation, force=True))
+
+    def _roll(self, now: float) -> None:
+        while (rollout := self._rollout) is not None:
+            last = self.instances.get(rollout.begun[-1]) if rollout.begun else None
+            if last is not None and last.state != "running" and self._needed(last):
+                return
+            if not rollout.left:
+                self._rollout = None
+            elif (instance := self.instances.get(rollout.left.pop(0))) is not None:
+                rollout.begun.append(instance.number)
+                instance.exits, instance.due = self._no_exits(), -math.inf
+                if instance.incarnation:
+                    self._ask_to_end(instance, now)
+                else:
+                    instance.state = "waiting"
+
+    # How things are
+
+    @property
+    def over(self) -> bool:
+        """Whether the runner has nothing more to do: it was told to stop, or all instances have finished or failed."""
+        instances = self.instances.values()
+        if not self._informed:
+            return self.stopping
+        if any(instance.incarnation or not instance.clean for instance in instances):
+            return False
+        return self.stopping or (bool(instances) and all(one.state in ("failed", "finished") for one in instances))
+
+    def status(self) -> RunnerStatus:
+        """The runner's report. That of a stopped runner has only the instances that have finished or failed."""
+        over = self.over
+        return msgspec.structs.replace(
+            self._earlier,
+            state="stopped" if over else "paused" if self._paused else "running",
+            wanted=self._wanted,
+            instances=[
+                InstanceStatus(number=n, state=one.state, pid=one.pid, restarts=one.restarts, last_error=one.last_error)
+                for n, one in sorted(self.instances.items())
+                if not over or one.state in ("failed", "finished")
+            ],
+            restart=self._restart,
+            restarting=self._rollout is not None,
+            restart_error=self._restart_error,
+        )
+
+
+def _cause(status: int | None) -> str:
+    if status is None:
+        return "has lost its keeper"
+    if status > 0:
+        return f"exited with {status}"
+    return f"was ended by {next((one.name for one in signal.Signals if one == -status), f'signal {-status}')}"

@@ -1,0 +1,66 @@
+"""The Thespian side of the Agent and of a Keeper. Thespian has the main thread, and the actor works in a second."""
+
+from __future__ import annotations
+
+import abc
+import logging
+import os
+import signal
+import threading
+from typing import Any
+
+from logeion import host
+from logeion.actors.messages.exit_codes import EXIT_CRASH
+from logeion.actors.runtime.shell import ActorSpec
+from logeion.actors.runtime.thespian_traps import own_logging, restore_fault_signals
+from logeion.actors.runtime.thespian_types import Actor
+from logeion.actors.settings.config import LogSection
+
+from .plan import Plan
+
+log: logging.Logger = logging.getLogger(__name__)
+
+
+class RunnerActor(Actor, abc.ABC):
+    """The process ends when ``work`` does. Each signal is a byte with its number, to be read from ``signals``."""
+
+    @staticmethod
+    def actorSystemCapabilityCheck(capabilities: object, requirements: object) -> bool:
+        return True
+
+    def __init__(self, capabilities: object = None, requirements: dict[str, bytes] | None = None) -> None:
+        assert requirements is not None
+        self.spec: ActorSpec = ActorSpec.decode(requirements["spec"])
+        self.plan: Plan = Plan.current
+        restore_fault_signals()
+        own_logging(LogSection(), f"{self.plan.name}/{self.spec.kind}")
+        host.set_title(self.plan.title(self.spec.actor.replace("/", " ")))
+        reading, waker = host.wake_pipe()
+        self.signals: int = reading
+        signal.set_wakeup_fd(waker, warn_on_full_buffer=False)
+        for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD):
+            signal.signal(number, lambda *_: None)
+        try:
+            self.prepare()
+        except OSError as error:
+            log.error("cannot start actor=%s error=%s", self.spec.actor, error)
+            os._exit(EXIT_CRASH)
+        threading.Thread(target=self._run, name="work", daemon=True).start()
+
+    def receiveMessage(self, message: Any, sender: Any) -> None:
+        """Thespian's own messages need no answer."""
+
+    def prepare(self) -> None:
+        """What must be done in the main thread. Raises ``OSError``."""
+
+    @abc.abstractmethod
+    def work(self) -> None:
+        """The actor's life."""
+
+    def _run(self) -> None:
+        try:
+            self.work()
+        except BaseException as error:
+            log.critical("actor ends actor=%s error=%s", self.spec.actor, error, exc_info=error)
+            os._exit(EXIT_CRASH)
+        os._exit(0)

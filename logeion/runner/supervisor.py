@@ -1,0 +1,49 @@
+"""The Supervisor of a runner. It restarts the Agent, and starts Keepers for the Agent as it starts workers for Node."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import time
+
+from logeion import host
+from logeion.actors.runtime import signals
+from logeion.actors.runtime.processes import END_S
+from logeion.actors.runtime.thespian_traps import own_logging
+from logeion.actors.settings.config import LogSection
+from logeion.actors.tree.supervisor import Child, Supervisor
+
+from .agent import FAREWELL_S, Agent
+from .keeper import Keeper
+from .plan import AGENT, KEEPER, Plan
+
+
+class RunnerSupervisor(Supervisor):
+    """The Agent stops first: it ends the instances itself, and clears up after them."""
+
+    temporary = (KEEPER,)
+    stop_order = ((AGENT,), (KEEPER,))
+
+    def _prepare(self) -> tuple[list[str], int]:
+        plan = Plan.current
+        own_logging(LogSection(level="warning"), f"{plan.name}/supervisor")
+        host.set_title(plan.title("supervisor"))
+        host.lead_tree()
+        self.stop_quiet_s = plan.limits.stop_s + FAREWELL_S
+        return [AGENT], 0
+
+    def _class_of(self, kind: str) -> type:
+        return Agent if kind == AGENT else Keeper
+
+    def _exited(self, child: Child) -> None:
+        """A Keeper that was killed leaves its instance to this process. That must end before the next one starts."""
+        deadline = time.monotonic() + END_S
+        ours = {known.pid for known in self._children.values()}
+        while (orphans := set(host.children(os.getpid())) - ours) and time.monotonic() < deadline:
+            signals.send(host.descendants(orphans), signal.SIGKILL)
+            time.sleep(0.002)
+            for pid in orphans:
+                with contextlib.suppress(ChildProcessError):
+                    os.waitpid(pid, os.WNOHANG)
+        super()._exited(child)

@@ -1,0 +1,242 @@
+"""``logeion run`` around real programs: crashes, hangs, what a death leaves in the cluster, and kills of the runner."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+from pathlib import Path
+
+import pytest
+
+import logeion
+from logeion.actors.runtime import signals
+from logeion.errors import GroupIdNotFoundError
+from tests.harness.broker import Broker, running_broker
+from tests.harness.command import READY_S, gone, run_logeion
+from tests.harness.jobs import JobRunner, python, running_job
+from tests.harness.polling import until
+from tests.harness.ports import free_ports
+from tests.harness.tools import AS_ON_A_MAC
+
+# Each first start dies in its own way. The second one finishes.
+MORTAL = """
+import ctypes, os, pathlib, resource, time, logeion
+mark = pathlib.Path(os.environ["LOGEION_STATE_DIR"], "mark")
+if mark.exists():
+    raise SystemExit(print(os.environ["LOGEION_INSTANCE"], "is done"))
+mark.touch()
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+match os.environ["LOGEION_INSTANCE"][-1]:
+    case "0":
+        ctypes.string_at(0)
+    case "1":
+        resource.setrlimit(resource.RLIMIT_AS, (2**30, 2**30))
+        bytearray(2**31)
+    case "2":
+        held = b"x" * 200_000_000
+    case "3":
+        os.system('echo alive 0.1 > "$LOGEION_PROGRESS"')
+    case "4":
+        settings = {"auto_offset_reset": "earliest", "max_poll_interval_ms": 1000}
+        logeion.Consumer("mortal", group_id="mortal", **settings).poll(None)
+time.sleep(3600)
+"""
+# No timeout comes to the test's help. With the file "slow", a start does not get as far as the group.
+OURS = """
+import os, sys, time, logeion
+from logeion.client import instance
+name, settings = os.environ["LOGEION_JOB"], {"session_timeout_ms": 1_800_000}
+while os.path.exists("slow"):
+    instance.Progress("start").alive()
+    time.sleep(0.05)
+if "consumer" in sys.argv:
+    settings = {"group_protocol": "consumer"}
+if "keep" in sys.argv:
+    instance.keep_partitions(name)
+with logeion.connect() as client, client.producer(transactional_id="tx", transaction_timeout_ms=900_000) as producer:
+    producer.begin_transaction()
+    producer.send(name, b"open")
+    for record in client.consume(name, group=name, **settings):
+        pass
+"""
+FOREIGN = """
+import os, confluent_kafka
+name, own = os.environ["LOGEION_JOB"], os.environ["LOGEION_INSTANCE"]
+brokers = {"bootstrap.servers": os.environ["LOGEION_BOOTSTRAP"]}
+producer = confluent_kafka.Producer(brokers | {"transactional.id": f"tx.{own}", "transaction.timeout.ms": 900_000})
+producer.init_transactions()
+producer.begin_transaction()
+producer.produce(name, b"open")
+producer.flush()
+timeouts = {"session.timeout.ms": 1_800_000, "max.poll.interval.ms": 1_800_000, "heartbeat.interval.ms": 500}
+consumer = confluent_kafka.Consumer(brokers | timeouts | {"group.id": name, "group.instance.id": own})
+consumer.subscribe([name])
+while True:
+    consumer.poll(1)
+"""
+# A child, and a grandchild that has left its parent, its process group and its session.
+FAMILY = ["sh", "-c", "sleep 3601 & (setsid sleep 3602 &); wait"]
+
+
+def members(client: logeion.Client, group: str) -> dict[str | None, tuple[str, int]]:
+    """By instance id: the member's id, and how many partitions it has."""
+    with contextlib.suppress(GroupIdNotFoundError):
+        return {one.instance_id: (one.member_id, len(one.partitions)) for one in client.admin.group(group).members}
+    return {}
+
+
+def shared(client: logeion.Client, runner: JobRunner, *counts: int) -> dict[str | None, tuple[str, int]]:
+    """The members of the job's group, once they have so many partitions."""
+
+    def found() -> object:
+        now = members(client, runner.name)
+        return sorted(count for _, count in now.values()) == sorted(counts) and now
+
+    return until(found, 30, lambda: f"{members(client, runner.name)}\n{runner.tail()}")
+
+
+def open_transactions(client: logeion.Client, name: str) -> list[str]:
+    ids = [entry.transactional_id for entry in client.admin.transactions(states=["Ongoing"])]
+    return [one for one in ids if one.startswith(f"tx.{name}.")]
+
+
+def test_a_dead_worker_does_not_stay_dead(broker: Broker, client: logeion.Client, tmp_path: Path) -> None:
+    client.admin.create_topic("mortal")
+    with client.producer() as producer:
+        producer.send("mortal", b"hang")
+    with running_job(tmp_path, broker.bootstrap, "mortal", python(MORTAL), "-n5", "--max-memory=150MB") as runner:
+        assert runner.wait() == 0, runner.tail()
+        status = runner.status()
+    assert status is not None and {(one.state, one.restarts) for one in status.instances} == {("finished", 1)}
+    causes = ("SIGSEGV", "exited with 1", "more than --max-memory", "no progress for 0.1 s", "in group mortal")
+    for cause, instance in zip(causes, status.instances, strict=True):
+        assert cause in instance.last_error and f"mortal.here.{instance.number} is done" in runner.log.read_text()
+
+
+def test_a_runner_whose_instances_have_all_failed_fails(broker: Broker, tmp_path: Path) -> None:
+    (tmp_path / "script").write_text("no program")
+    (tmp_path / "script").chmod(0o755)
+    with running_job(tmp_path, broker.bootstrap, "loop", ["./script"], "--max-restarts=2") as runner:
+        assert runner.wait() == 1
+    assert "error: instance 0 exited with 127, and is given up: it ended 3 times within 60 s" in runner.tail()
+    assert "Exec format error" in runner.log.read_text()
+
+
+@pytest.mark.parametrize("name", ["classic", "foreign"])
+def test_the_group_and_the_readers_do_not_wait_for_a_dead_instance(
+    name: str, broker: Broker, client: logeion.Client, tmp_path: Path
+) -> None:
+    client.admin.create_topic(name, partitions=4)
+    command = python(FOREIGN if name == "foreign" else OURS)
+    with running_job(tmp_path, broker.bootstrap, name, command, "-n2", "--max-restarts=0") as runner:
+        shared(client, runner, 2, 2)
+        until(lambda: len(open_transactions(client, name)) == 2, 30)
+        os.kill(runner.instance(0).pid, signal.SIGKILL)
+        assert list(shared(client, runner, 4)) == [f"{name}.here.1"]
+        assert open_transactions(client, name) == [f"tx.{name}.here.1"]
+    assert members(client, name) == {} and open_transactions(client, name) == []
+
+
+@pytest.mark.parametrize("name", ["consumer", "keep"])
+def test_a_successor_takes_the_dead_members_place_and_a_slow_one_loses_it_unless_it_keeps_state(
+    name: str, broker: Broker, client: logeion.Client, tmp_path: Path
+) -> None:
+    client.admin.create_topic(name, partitions=2)
+    with running_job(tmp_path, broker.bootstrap, name, python(OURS, name)) as runner:
+        first = shared(client, runner, 2)
+        os.kill(runner.instance(0).pid, signal.SIGKILL)
+        until(lambda: shared(client, runner, 2) != first, 30)
+        second = shared(client, runner, 2)
+        (tmp_path / "slow").touch()
+        os.kill(runner.instance(0, restarts=1).pid, signal.SIGKILL)
+        if name == "keep":
+            runner.instance(0, "running", restarts=2)
+            assert members(client, name) == second
+        else:
+            until(lambda: not members(client, name), 30)
+        assert runner.instance(0, restarts=2).restarts == 2
+
+
+def test_two_members_of_one_program_have_two_ids_and_a_closed_one_leaves(
+    broker: Broker, client: logeion.Client, tmp_path: Path
+) -> None:
+    program = """
+import os, logeion
+child = os.fork()
+with logeion.Consumer("twins", group_id="twins", session_timeout_ms=1_800_000) as consumer:
+    while child or not os.path.exists("close"):
+        consumer.poll(0.05)
+"""
+    client.admin.create_topic("twins", partitions=2)
+    with running_job(tmp_path, broker.bootstrap, "twins", python(program)) as runner:
+        assert set(shared(client, runner, 1, 1)) == {"twins.here.0", "twins.here.0-2"}
+        (tmp_path / "close").touch()
+        shared(client, runner, 2)
+        assert runner.instance(0).restarts == 0
+
+
+def family(runner: JobRunner, restarts: int = 0) -> dict[int, str]:
+    """The processes of the one instance."""
+    runner.instance(0, restarts=restarts)
+
+    def whole() -> object:
+        found = {pid: title for pid, title in runner.processes().items() if title.startswith(("sh ", "sleep "))}
+        return {"sleep 3601", "sleep 3602"} <= set(found.values()) and found
+
+    return until(whole, READY_S, runner.processes)
+
+
+def test_no_process_outlives_a_killed_actor_and_the_instance_outlives_the_agent(broker: Broker, tmp_path: Path) -> None:
+    with running_job(tmp_path, broker.bootstrap, "actors", FAMILY) as runner:
+        before, agent = family(runner), runner.actor("agent")
+        os.kill(agent, signal.SIGKILL)
+        until(lambda: runner.actor("agent") != agent, READY_S)
+        runner.instance(0, "running")
+        assert family(runner) == before
+        for restarts, victim in enumerate(("program", "keeper 0", "supervisor", "admin"), 1):
+            os.kill(runner.instance(0).pid if victim == "program" else runner.actor(victim), signal.SIGKILL)
+            runner.instance(0, restarts=restarts)
+            gone(before, 0)
+            before = family(runner, restarts)
+        second = run_logeion(
+            "run", "--name=actors", "--host=here", f"--state-dir={tmp_path}/state", "-b", broker.bootstrap, "true"
+        )
+        assert second.returncode == 1 and "is in use" in second.stderr and "--state-dir" in second.stderr
+
+
+@pytest.mark.parametrize("victims", ["command", "all", "command on a Mac"])
+def test_no_process_outlives_a_killed_runner(victims: str, broker: Broker, tmp_path: Path) -> None:
+    # Without any of the runner's processes, and on a Mac, only the instance's process group can be ended.
+    command = FAMILY if victims == "command" else ["sh", "-c", "sleep 3601 & (sleep 3602 &); wait"]
+    environment = AS_ON_A_MAC if "Mac" in victims else {}
+    with running_job(tmp_path, broker.bootstrap, "killed", command, environment=environment) as runner:
+        if "Mac" in victims:
+            runner.instance(0, "running")
+        else:
+            family(runner)
+        own = [pid for pid, title in runner.processes().items() if title.startswith("logeion[")]
+        pids = [runner.pid, *own] if victims == "all" else [runner.pid]
+        signals.send(pids, signal.SIGSTOP)
+        signals.send(pids, signal.SIGKILL)
+        assert runner.wait() == -signal.SIGKILL
+
+
+def test_a_stop_gives_the_children_of_a_script_their_time_and_kills_after_its_limit(
+    broker: Broker, tmp_path: Path
+) -> None:
+    child = "trap 'sleep 0.2; touch ended' TERM; touch began; while :; do sleep 0.1; done"
+    with running_job(
+        tmp_path, broker.bootstrap, "stop", ["sh", "-c", 'sh -c "$0" & wait', child], "--stop-timeout=3s"
+    ) as runner:
+        until((tmp_path / "began").exists, READY_S)
+    assert (tmp_path / "ended").exists() and "has not ended within 3 s" in runner.log.read_text()
+
+
+def test_a_runner_waits_for_its_cluster(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    with running_job(tmp_path, f"127.0.0.1:{port}", "early", ["touch", "began"]) as runner:
+        until(lambda: "cannot take orders: cannot connect" in runner.log.read_text(), READY_S, runner.tail)
+        assert not (tmp_path / "began").exists()
+        with running_broker(tmp_path / "broker", "--port", str(port)):
+            assert runner.wait() == 0 and (tmp_path / "began").exists()
