@@ -4,16 +4,23 @@ from __future__ import annotations
 
 from typing import Any, cast
 
-from logeion.wire.apis import HeartbeatResponse, JoinGroupResponse, SyncGroupResponse
+from logeion.wire.apis import (
+    DescribeGroupsRequest,
+    DescribeGroupsResponse,
+    HeartbeatResponse,
+    JoinGroupResponse,
+    SyncGroupResponse,
+)
 from logeion.wire.errors import KafkaError, TopicAuthorizationFailedError, for_code
 
 from .. import clock
 from ..net.cluster import Cluster
+from .assignors import decode_assignment
 from .classic_membership import ClassicMembership
 from .consumer import Consumer
 from .member import Member
 
-JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP = 11, 12, 13, 14
+JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP, DESCRIBE_GROUPS = 11, 12, 13, 14, 15
 # How often to look for new partitions of existing topics, and for topics that do not exist yet.
 METADATA_AGE_S = 30.0
 MISSING_AGE_S = 2.0
@@ -30,6 +37,7 @@ class ClassicMember(Member):
         super().__init__(cluster, membership, consumer, heartbeat_s=heartbeat_s, **options)
         self._counts: dict[str, int] = {}
         self._news = False
+        self._may_inherit = membership.cooperative and membership.instance_id is not None
 
     async def _round(self) -> None:
         member = self._membership
@@ -45,8 +53,27 @@ class ClassicMember(Member):
         if surplus and member.cooperative:
             member.rejoin()  # joining again tells the group which partitions were released
             return
+        if self._may_inherit and await self._inherited_half_a_rebalance():
+            member.rejoin()
+            return
         self._tries = 0
         await self._stay()
+
+    async def _inherited_half_a_rebalance(self) -> bool:
+        """Whether partitions lack an owner. Raises KafkaError.
+
+        A member that releases partitions starts a second rebalance. If it ends before that, a static successor takes
+        its place without any rebalance, and nobody would ever get those partitions.
+        """
+        member = self._membership
+        request = DescribeGroupsRequest(groups=[member.group])
+        (group,) = cast(DescribeGroupsResponse, await self._ask(DESCRIBE_GROUPS, request)).groups
+        if group.error_code:
+            raise for_code(group.error_code)(f"describing group {member.group!r}")
+        partitions = sum([await self._count(topic, fresh=False) for topic in member.topics])
+        self._may_inherit = False
+        owned = {tp for other in group.members for tp in decode_assignment(bytes(other.member_assignment))}
+        return group.group_state == "Stable" and sum(tp.topic in member.topics for tp in owned) < partitions
 
     async def _settle(self) -> None:
         """Starts reading new partitions. ``on_assigned`` is called after each join, even if there are none."""

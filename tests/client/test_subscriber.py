@@ -172,6 +172,30 @@ def test_a_static_member_that_comes_back_in_time_moves_nothing(
                 assert again.assignment == had and moved == before
 
 
+@pytest.mark.not_on_tansu("it has no static members")
+def test_a_static_member_ends_the_cooperative_rebalance_that_its_predecessor_left_half_done(
+    bootstrap: str, orders: Topic[str, Order]
+) -> None:
+    settings: dict[str, Any] = {
+        "group": orders.name,
+        "auto_offset_reset": "earliest",
+        **PROTOCOLS["cooperative-sticky"],
+    }
+    with logeion.connect(bootstrap) as client:
+        fill(client, orders, range(40))
+
+        def shares() -> list[int]:
+            return sorted(len(member.partitions) for member in client.admin.group(orders.name).members)
+
+        first = client.consume(orders, group_instance_id="one", **settings)
+        next(iter(first))  # with a record in hand it gives up no partition
+        with client.consume(orders, **settings) as other:
+            until(lambda: not other.poll(0.05) and shares() == [0, 2], 30, shares)
+            first.close()
+            with client.consume(orders, group_instance_id="one", **settings) as again:
+                until(lambda: [other.poll(0.05), again.poll(0.05)] and shares() == [2, 2], 30, shares)
+
+
 @pytest.mark.not_on_tansu("groups wait for half of the default session")
 @pytest.mark.parametrize("protocol", ["range", NEWER])
 def test_a_loop_that_stays_away_is_told_that_others_have_its_partitions(
