@@ -14,6 +14,7 @@ from ..lanes.port_file import PortFile
 from ..runtime.shell import Shell
 from ..runtime.usage import usage
 from .dialler import Dialler
+from .port.console_port import ConsolePort
 from .port.kafka_port import Port
 from .state import GatewayState
 
@@ -24,6 +25,7 @@ class GatewayShell(Shell):
     """Binds the Kafka port, follows the metadata log, and dials the partitions that Node names."""
 
     serves_clients = True
+    _console_port: ConsolePort | None = None
 
     async def start(self) -> None:
         """Bind the port, and serve clients once the metadata log has been read."""
@@ -60,12 +62,16 @@ class GatewayShell(Shell):
         states = ((image.partition(*key), epoch) for key, epoch in leaders.items())
         return bool(leaders) and all(state is not None and state.leader_epoch >= epoch for state, epoch in states)
 
+    @property
+    def _first(self) -> bool:
+        """Whether this is the first Gateway of its node."""
+        return "." not in self.spec.actor.partition("/")[2]
+
     async def bind_port(self) -> list[socket.socket]:
         """The sockets of all listeners, the same ports again after a restart."""
         listeners = self.config.listeners
         file = PortFile(self.spec.run_dir / "kafka-port", shared=self.config.node.gateways > 1)
-        first = "." not in self.spec.actor.partition("/")[2]
-        port = await file.settle(listeners.bind, listeners.port, first=first)
+        port = await file.settle(listeners.bind, listeners.port, first=self._first)
         sockets = bind(listeners.bind, port, shared=file.shared)
         file.keep(sockets[0].getsockname()[1])
         for listener in listeners.more:
@@ -75,10 +81,15 @@ class GatewayShell(Shell):
 
     def serve_port(self, sockets: list[socket.socket]) -> Port:
         """Take clients from now on."""
-        return Port(self.gateway.clients, sockets)
+        port = Port(self.gateway.clients, sockets)
+        if self._first:
+            self._console_port = ConsolePort(self.gateway.cluster, port.admit_console)
+        return port
 
     async def stop(self) -> None:
         """Close the port, all lanes and the state."""
+        if self._console_port is not None:
+            self._console_port.close()
         self.port.close()
         self.dialler.close()
         self.gateway.close()

@@ -67,6 +67,11 @@ class NewConnection:
                 await asyncio.sleep(0)
         return bytes(data)
 
+    async def pass_to(self, other: NewConnection) -> None:
+        """Copy all that arrives here into the other connection, until the peer leaves."""
+        while data := await self._patiently(partial(self.sock.recv, 65_536)):
+            await other.write(data)
+
     async def write(self, data: bytes) -> None:
         """Send all these bytes."""
         while data:

@@ -1,6 +1,8 @@
-"""Messages for the console: events, and the search for records."""
+"""Messages for the console: events, the search for records, and the start of its connections to Gateways."""
 
 from __future__ import annotations
+
+import msgspec
 
 from logeion.console.shapes import Event, Found, Level, Search
 
@@ -8,15 +10,28 @@ from .base import Message
 
 # The socket at which Node answers other Nodes. A release that does not know these messages has no such socket.
 MONITOR = "monitor"
+# The socket at which a node's first Gateway takes Kafka's requests of consoles. An older release has no such socket.
+CONSOLE = "console"
+
+
+class ConsoleClient(msgspec.Struct, frozen=True, kw_only=True):
+    """Node to a Gateway, before Kafka's requests: these come from this user at this address. None has all rights."""
+
+    principal: str | None
+    host: str
 
 
 class ListEvents(Message, frozen=True, kw_only=True):
-    """Node to Node: send the newest events of your own actors, from this level on, with ``match`` in kind or text."""
+    """Node to Node: send the newest events of your own actors, from this level on, with ``match`` in kind or text.
+
+    ``acts`` asks also for the events that name users. An older release would show those to every visitor.
+    """
 
     since_ms: int = 0
     level: Level = "info"
     match: str = ""
     limit: int = 200
+    acts: bool = False
 
 
 class EventsListed(Message, frozen=True, kw_only=True):

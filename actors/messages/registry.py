@@ -64,7 +64,14 @@ class PayloadsChecked(Message, frozen=True, kw_only=True):
     records: tuple[tuple[int, str], ...] = ()
 
 
-class ListSubjects(Message, frozen=True, kw_only=True):
+class ForUser(Message, frozen=True, kw_only=True):
+    """The base of the console's questions. With a ``principal``, the answer obeys that user's ACLs at this address."""
+
+    principal: str = ""
+    host: str = ""
+
+
+class ListSubjects(ForUser, frozen=True, kw_only=True):
     """Node to its registry: a page of the subjects whose names contain ``match``, for the console."""
 
     match: str
@@ -72,7 +79,7 @@ class ListSubjects(Message, frozen=True, kw_only=True):
     limit: int
 
 
-class ShowSubject(Message, frozen=True, kw_only=True):
+class ShowSubject(ForUser, frozen=True, kw_only=True):
     """Node to its registry: a version (0: the latest), compared with the version ``against`` (0: the one before)."""
 
     subject: str
@@ -80,15 +87,18 @@ class ShowSubject(Message, frozen=True, kw_only=True):
     against: int
 
 
-class DecodeParts(Message, frozen=True, kw_only=True):
+class DecodeParts(ForUser, frozen=True, kw_only=True):
     """Node to its registry: decode these keys and values, each with the header that may name its schema.
 
     ``cut`` limits the characters of each. A schema of several subjects is named by one of ``subjects``, if possible.
+    With ``field``, the text of a part that lacks this field is empty.
     """
 
     parts: list[tuple[bytes, bytes | None]]
     subjects: list[str]
     cut: int
+    field: str = ""
+    equals: str | None = None
 
 
 class DecodedPart(msgspec.Struct, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ from logeion.wire.errors import InvalidRequestError, LogeionError, RequestTimedO
 
 from .. import messages as m
 from ..gateway.core.cluster_view import ClusterView
+from ..gateway.core.rights import EVERYTHING, Rights
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, socket_path
 from ..lanes.metadata_lane import MetadataLane
@@ -94,6 +95,9 @@ class RegistryShell(Shell):
             answer = m.Refused(code=RequestTimedOutError.code, reason=str(error))
         lane.reply(request, answer)
 
+    def _rights(self, asked: m.ForUser) -> Rights:
+        return Rights(self._cluster.access, asked.principal, asked.host) if asked.principal else EVERYTHING
+
     async def _answer(self, message: m.AnyMessage, payload: bytes) -> m.Message:
         replica = self.registry.replica
         match message:
@@ -106,7 +110,7 @@ class RegistryShell(Shell):
             case m.CheckPayloads():
                 return await self._validation.check(message, payload)
             case m.ListSubjects() | m.ShowSubject():
-                return await console.answer(replica.store, self.checkers, message)
+                return await console.answer(replica.store, self.checkers, message, self._rights(message))
             case m.DecodeParts():
-                return await console.decoded(replica.store, self.checkers, message)
+                return await console.decoded(replica.store, self.checkers, message, self._rights(message))
         return m.Refused(code=InvalidRequestError.code, reason=f"a registry does not answer {type(message).__name__}")

@@ -122,7 +122,7 @@ class Call:
 
     def sees(self, subject: str) -> bool:
         """Whether the client may read this subject."""
-        return self.rights.access is None or self.rights.allows(DESCRIBE, TOPIC, topic_of(subject))
+        return may_read(self.rights, subject)
 
     def need(self, operation: Operation, subject: str | None) -> None:
         """Check the right on the subject; for None on the cluster."""
@@ -133,6 +133,11 @@ class Call:
             what = f": subject '{shortened(subject)}' has the rights of topic '{shortened(topic_of(subject))}'"
         if denial is not None:
             raise RegistryError(Code.NO_RIGHT, f"{denial}{what}")
+
+
+def may_read(rights: Rights, subject: str) -> bool:
+    """Whether these rights let a client read the subject."""
+    return rights.access is None or rights.allows(DESCRIBE, TOPIC, topic_of(subject))
 
 
 def topic_of(subject: str) -> str:

@@ -8,6 +8,8 @@ from logeion.schemas import PayloadError
 from logeion.schemas.framing import Framed, unframe
 
 from .. import messages as m
+from ..gateway.core.rights import Rights
+from .calls import may_read
 from .checkers import Checkers
 from .errors import RegistryError
 from .jobs import Decode, Lay
@@ -17,12 +19,14 @@ from .store import LATEST, LEVEL, Store
 SCHEMAS_MAX = 50
 
 
-def subjects(store: Store, question: m.ListSubjects) -> object:
+def subjects(store: Store, question: m.ListSubjects, rights: Rights) -> object:
     """A page of the subjects, each with its latest version."""
     names = sorted(
         name
         for name, versions in store.subjects.items()
-        if question.match in name and not all(version.deleted for version in versions.values())
+        if question.match in name
+        and may_read(rights, name)
+        and not all(version.deleted for version in versions.values())
     )
     rows = []
     for name in names[question.skip : question.skip + question.limit]:
@@ -56,11 +60,15 @@ async def subject(store: Store, checkers: Checkers, question: m.ShowSubject) -> 
     }
 
 
-async def answer(store: Store, checkers: Checkers, question: m.ListSubjects | m.ShowSubject) -> m.RegistryAnswered:
+async def answer(
+    store: Store, checkers: Checkers, question: m.ListSubjects | m.ShowSubject, rights: Rights
+) -> m.RegistryAnswered:
     """The JSON for a page of the console, or the reason why there is none."""
+    if isinstance(question, m.ShowSubject) and not may_read(rights, question.subject):
+        return m.RegistryAnswered(status=403, body=f"{rights.principal} may not describe this subject's topic".encode())
     try:
         page = (
-            subjects(store, question)
+            subjects(store, question, rights)
             if isinstance(question, m.ListSubjects)
             else await subject(store, checkers, question)
         )
@@ -69,8 +77,8 @@ async def answer(store: Store, checkers: Checkers, question: m.ListSubjects | m.
     return m.RegistryAnswered(status=200, body=msgspec.json.encode(page))
 
 
-async def decoded(store: Store, checkers: Checkers, question: m.DecodeParts) -> m.PartsDecoded:
-    """The parts whose schemas this node knows. Other bytes may look as if they named a schema, and are left out."""
+async def decoded(store: Store, checkers: Checkers, question: m.DecodeParts, rights: Rights) -> m.PartsDecoded:
+    """The parts whose schemas this node knows and the user may read. Other bytes may only seem to name a schema."""
     by_schema: dict[int | str, dict[int, Framed]] = {}
     for place, (data, header) in enumerate(question.parts):
         try:
@@ -81,13 +89,15 @@ async def decoded(store: Store, checkers: Checkers, question: m.DecodeParts) -> 
             by_schema.setdefault(framed.schema_id, {})[place] = framed
     parts = {}
     for schema_id, frames in list(by_schema.items())[:SCHEMAS_MAX]:
-        if not (versions := store.having(schema_id)):  # it was deleted during an earlier job
+        # The schema may also have been deleted during an earlier job.
+        if not (versions := [each for each in store.having(schema_id) if may_read(rights, each.subject)]):
             continue
         version = next(
             (each for each in versions if not each.deleted and each.subject in question.subjects), versions[0]
         )
         try:
-            results = await checkers.run(Decode(store.sources(version.content), list(frames.values()), question.cut))
+            sources, framed_parts = store.sources(version.content), list(frames.values())
+            results = await checkers.run(Decode(sources, framed_parts, question.cut, question.field, question.equals))
         except RegistryError as error:
             results = [("", str(error))] * len(frames)
         for place, (text, problem) in zip(frames, results, strict=True):

@@ -9,6 +9,7 @@ import json
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from logeion.console.fields import has_field
 from logeion.schemas import InvalidSchemaError, PayloadError, Schema, incompatibilities, parse
 from logeion.schemas.framing import Framed
 from logeion.schemas.limits import check_size
@@ -116,17 +117,24 @@ class Lay:
 
 @dataclass
 class Decode:
-    """For each key or value: the first ``cut`` + 1 characters of its JSON, or else why it does not fit the schema."""
+    """For each key or value: the first ``cut`` + 1 characters of its JSON, or else why it does not fit the schema.
+
+    With ``field``, the JSON that lacks this field is left out.
+    """
 
     sources: list[SchemaSource]
     frames: list[Framed]
     cut: int
+    field: str = ""
+    equals: str | None = None
 
     def run(self) -> list[tuple[str, str]]:
         schema, results = parsed.of(self.sources), []
         for framed in self.frames:
             try:
                 text = json.dumps(schema.decode(*framed.payload(schema.format)), ensure_ascii=False)
+                if self.field and not has_field(text.encode(errors="replace"), self.field, self.equals):
+                    text = ""
                 results.append((text[: self.cut + 1].encode(errors="backslashreplace").decode(), ""))
             except PayloadError as error:
                 results.append(("", str(error)))

@@ -228,6 +228,8 @@ class HttpSection(Section, frozen=True, kw_only=True):
     private: bool = False
     # Further DNS names under which the console can be read without a token.
     hosts: list[str] = []
+    # How long a user's login to the console lasts; 0: users cannot log in.
+    login_ms: Milliseconds = 28_800_000
     # The path under which a proxy passes requests on, such as "/kafka". All routes answer with it and without it.
     prefix: Annotated[str, Meta(max_length=200, pattern=r"^[A-Za-z0-9._~/-]*$")] = ""
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, Unpack, cast
 
@@ -141,7 +142,9 @@ class Admin:
             CREATE_TOPICS, request, lambda answer: cast(apis.CreateTopicsResponse, answer).topics, f"topic {name!r}"
         )
         if not validate_only:
-            await self._cluster.retrying(lambda: self._led(name), what=f"leaders of {name!r}")
+            # The right to create a topic does not include the right to describe it.
+            with contextlib.suppress(errors.TopicAuthorizationFailedError):
+                await self._cluster.retrying(lambda: self._led(name), what=f"leaders of {name!r}")
 
     async def delete_topic(self, name: str) -> None:
         """Deletes a topic and its records. Raises UnknownTopicOrPartitionError."""

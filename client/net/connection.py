@@ -158,6 +158,17 @@ class Connection(asyncio.BufferedProtocol):
             raise
         return connection
 
+    @classmethod
+    async def over(cls, sock: socket.socket, address: Address, *, client_id: str, timeout_s: float) -> Connection:
+        """A connection over a socket on which a broker knows its client already. Raises what ``request`` raises."""
+        _, connection = await asyncio.get_running_loop().create_connection(lambda: cls(address, client_id), sock=sock)
+        try:
+            await connection._negotiate(timeout_s)
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
     async def request(self, api_key: int, body: Struct, *, timeout_s: float, by_id: bool = False) -> Struct:
         """The answer to this request, in the newest version that both sides support.
 

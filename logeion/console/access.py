@@ -1,8 +1,9 @@
-"""Which requests of the admin HTTP need a token. Pure.
+"""Which requests of the admin HTTP need a token, and which may carry a password. Pure.
 
 A token counts only in the header ``Authorization: Bearer``, or in ``Logeion-Token``, which leaves the first header to a
 proxy's password. A browser never adds a token by itself, so a page of another site cannot send one. Such a page can
 point its own DNS name at this port (DNS rebinding). So a request without a token must name a host that the node knows.
+A user's login is a token too, and travels in the same headers.
 """
 
 from __future__ import annotations
@@ -13,11 +14,13 @@ from collections.abc import Mapping
 
 import msgspec
 
-from logeion.addresses import canonical, ip_of
+from logeion.addresses import canonical, ip_of, is_loopback
 
 _OF_PROXIES = ("forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip")
 # A host's name with a final dot and a port.
 _HOST_MAX = 260
+# The start of each token that stands for a login.
+LOGIN = "login."
 
 
 class Need(enum.Enum):
@@ -33,6 +36,23 @@ class Need(enum.Enum):
     """The contents of records, of messages, or of log lines."""
     WRITE = "write"
     """Any change."""
+
+
+class Caller(msgspec.Struct, frozen=True, kw_only=True):
+    """Who has sent a request, from the address ``host``. ``needs`` are those that the caller's token meets.
+
+    ``login`` is the token of a login, and ``user`` its user while the login lasts. A user meets all needs, but is
+    limited by ACLs. ``exposure`` says why no password may travel as this request did.
+    """
+
+    host: str = ""
+    needs: frozenset[Need] = frozenset()
+    login: str = ""
+    user: str = ""
+    exposure: str = ""
+
+    def __repr__(self) -> str:
+        return "Caller()"
 
 
 class Guard(msgspec.Struct, frozen=True, kw_only=True):
@@ -54,8 +74,7 @@ class Guard(msgspec.Struct, frozen=True, kw_only=True):
 
     def refusal(self, need: Need, headers: Mapping[str, str]) -> str:
         """Why a request with these headers (names in lower case) is refused; empty if it is allowed."""
-        scheme, _, given = headers.get("authorization", "").partition(" ")
-        given = headers.get("logeion-token", given if scheme.lower() == "bearer" else "").strip()
+        given = _token_in(headers)
         if need is Need.NOTHING or _same(given, self.token):
             return ""
         reader = _same(given, self.read_token)
@@ -64,12 +83,33 @@ class Guard(msgspec.Struct, frozen=True, kw_only=True):
         reason = self._without_token(need, headers)
         return "the token is not this cluster's" if reason and given and not reader else reason
 
+    def login_in(self, headers: Mapping[str, str]) -> str:
+        """The token of a login that the request shows; empty if it shows none."""
+        given = _token_in(headers)
+        return given if given.startswith(LOGIN) and not _same(given, self.token) else ""
+
+    def exposure(self, headers: Mapping[str, str], peer: str, *, tls: bool) -> str:
+        """Why no password may come with these headers from this address; empty if one may."""
+        host, proxied = host_in(headers.get("host", "")), any(name in headers for name in _OF_PROXIES)
+        if _of_another_site(headers):
+            return "a page of another site may not send a password"
+        if not tls and not is_loopback(peer):
+            return "a password needs HTTPS: set http.cert_file and http.key_file"
+        if proxied and headers.get("x-forwarded-proto", "").lower() != "https":
+            return "a password needs HTTPS: the proxy must have it, and must send X-Forwarded-Proto: https"
+        if tls or is_loopback(host):
+            return ""
+        if not proxied:
+            return "a password needs HTTPS, or the address localhost"
+        known = host in self.hosts or _cannot_be_rebound(host)
+        return "" if known else f"no password is taken, because the host name {host!r} is not in http.hosts"
+
     def _without_token(self, need: Need, headers: Mapping[str, str]) -> str:
         host = host_in(headers.get("host", ""))
         if need is Need.WRITE:
             return "a change needs the admin token"
         if need is Need.RECORDS:
-            direct = not any(name in headers for name in _OF_PROXIES)
+            direct = not any(name in headers for name in _OF_PROXIES) and not _of_another_site(headers)
             allowed = self.open_records and not self.private and direct and _cannot_be_rebound(host)
             return "" if allowed else "records need the admin token"
         if self.private:
@@ -77,6 +117,16 @@ class Guard(msgspec.Struct, frozen=True, kw_only=True):
         if need is Need.READ and host not in self.hosts and not _cannot_be_rebound(host):
             return f"reading needs a token, because the host name {host!r} is not in http.hosts"
         return ""
+
+
+def _token_in(headers: Mapping[str, str]) -> str:
+    scheme, _, given = headers.get("authorization", "").partition(" ")
+    return headers.get("logeion-token", given if scheme.lower() == "bearer" else "").strip()
+
+
+def _of_another_site(headers: Mapping[str, str]) -> bool:
+    """Whether a browser says that another page has caused the request. Another port of the same host counts too."""
+    return headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
 
 
 def _same(given: str, token: str) -> bool:

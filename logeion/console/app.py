@@ -3,27 +3,32 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+import logging
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping
+from contextlib import aclosing
+from functools import partial
 
 import msgspec
 from starlette import routing
 from starlette.applications import Starlette
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response, StreamingResponse
+from starlette.types import Send
 
 from logeion.console.time_slices import next_turn
 
-from .access import Guard, Need
+from .access import Caller, Guard, Need
 from .files import inline_script
 from .metrics import CONTENT_TYPE, pieces
-from .routes import Call, HttpError, Reply, Route
+from .routes import Call, HttpError, Reply, Route, Users
 from .view import Metric, View
+
+log: logging.Logger = logging.getLogger(__name__)
 
 Measure = Callable[[], Awaitable[list[Metric]]]
 
 # Text is sent in parts of this size.
 SENT = 65_536
-BODY_MAX = 65_536
 BODY_S = 10.0
 TOKEN_HINT = "send the header 'Authorization: Bearer TOKEN'; the token is in admin.token in a node's data directory"
 
@@ -38,11 +43,16 @@ _HEADERS = {
     "cross-origin-resource-policy": "same-origin",
     "referrer-policy": "no-referrer",
     "x-content-type-options": "nosniff",
+    "x-frame-options": "DENY",
 }
 
 
 def console(
-    view: View, guard: Guard | None = None, more: Iterable[Route] = (), measured: Measure | None = None
+    view: View,
+    guard: Guard | None = None,
+    more: Iterable[Route] = (),
+    measured: Measure | None = None,
+    users: Users | None = None,
 ) -> Starlette:
     """The application, with the routes ``more`` and these:
 
@@ -50,7 +60,7 @@ def console(
     - ``/readyz``: 200 if clients can be served, else 503 with the reasons.
     - ``/api/actors``: all actors of this host.
     - ``/api/cluster``: the nodes, and the partitions with problems.
-    - ``/api/access``: what the request's token allows.
+    - ``/api/access``: what the request's token or login allows.
     - ``/metrics``: the metrics of this node, with the names of Kafka's JMX exporter, and those of ``measured``.
     - ``/metrics/cluster``: the metrics of the whole cluster, with the names of kafka_exporter. One node is enough to
       scrape them from.
@@ -58,16 +68,18 @@ def console(
     rules = guard or Guard()
     routes = [*_routes_of(view, measured), *more]
 
+    caller_of = partial(_caller, rules, users)
+
     async def access(request: Request) -> Response:
-        needs = (Need.READ, Need.RECORDS, Need.WRITE)
-        allowed = {need.value: not rules.refusal(need, request.headers) for need in needs}
+        caller = caller_of(request)
+        allowed = {need.value: need in caller.needs for need in (Need.READ, Need.RECORDS, Need.WRITE)}
         valid = not msgspec.structs.replace(rules, private=True).refusal(Need.READ, request.headers)
-        return _response({**allowed, "token": valid})
+        return _response({**allowed, "token": valid or bool(caller.user), **(users.access(caller) if users else {})})
 
     async def readyz(request: Request) -> Response:
         reasons = view.unready()
         # The reasons name topics.
-        shown = [] if rules.refusal(Need.MONITOR, request.headers) else reasons
+        shown = [] if rules.login_in(request.headers) or rules.refusal(Need.MONITOR, request.headers) else reasons
         return _response({"ready": not reasons, "node": view.node, "reasons": shown}, 503 if reasons else 200)
 
     async def not_found(request: Request, error: Exception) -> Response:
@@ -75,11 +87,11 @@ def console(
         return _response({"error": f"there is nothing at {request.scope['path']}", "try": paths}, 404)
 
     async def not_allowed(request: Request, error: Exception) -> Response:
-        methods = " and ".join(_method(route) for route in routes if route.path == request.scope["path"]) or "GET"
+        methods = " and ".join(route.method for route in routes if route.path == request.scope["path"]) or "GET"
         return _response({"error": f"{request.method} is not possible here, only {methods}"}, 405)
 
     served = [routing.Route("/api/access", access), routing.Route("/readyz", readyz)]
-    served += (_guarded(route, rules) for route in routes)
+    served += (_guarded(route, rules, caller_of) for route in routes)
     return Starlette(routes=served, exception_handlers={404: not_found, 405: not_allowed})
 
 
@@ -112,32 +124,51 @@ def _routes_of(view: View, measured: Measure | None) -> list[Route]:
     ]
 
 
-def _method(route: Route) -> str:
-    return "POST" if route.need is Need.WRITE else "GET"
+def _caller(guard: Guard, users: Users | None, request: Request) -> Caller:
+    headers, host = request.headers, request.client.host if request.client else ""
+    login = guard.login_in(headers)
+    user = users.user_of(login) if users and login else ""
+    # A login that has ended does not turn into a visit without a token.
+    needs = [need for need in Need if (user if login else not guard.refusal(need, headers))]
+    exposure = guard.exposure(headers, host, tls=request.scope["scheme"] == "https")
+    return Caller(host=host, needs=frozenset(needs), login=login, user=user, exposure=exposure)
 
 
-def _guarded(route: Route, guard: Guard) -> routing.Route:
+def _admit(route: Route, guard: Guard, caller: Caller, headers: Mapping[str, str]) -> None:
+    """Raises ``HttpError`` unless the caller may use the route."""
+    if route.need is Need.NOTHING:
+        # A browser lets no page of another site send this type without asking, and the node never agrees.
+        if route.post and headers.get("content-type", "").partition(";")[0].strip().lower() != "application/json":
+            raise HttpError(415, "the body must be JSON", "send the header 'Content-Type: application/json'")
+    elif caller.login and not caller.user:
+        raise HttpError(401, "the login has ended, or is that of another node", "log in again")
+    elif route.need not in caller.needs:
+        raise HttpError(401, guard.refusal(route.need, headers), TOKEN_HINT)
+    elif caller.user and not route.for_users:
+        raise HttpError(403, "this needs a token of the node, because no ACL gives a right to it")
+
+
+def _guarded(route: Route, guard: Guard, caller_of: Callable[[Request], Caller]) -> routing.Route:
     async def endpoint(request: Request) -> Response:
         try:
-            refusal = guard.refusal(route.need, request.headers)
-            if refusal:
-                raise HttpError(401, refusal, TOKEN_HINT)
-            content = await _body(request) if route.need is Need.WRITE else b""
+            caller = caller_of(request)
+            _admit(route, guard, caller, request.headers)
+            content = await _body(request, route.body_max) if route.method == "POST" else b""
             await next_turn()
-            return _response(await route.answer(Call(request.query_params, content)))
+            return _response(await route.answer(Call(request.query_params, content, caller)))
         except HttpError as error:
             return _response({"error": str(error), "hint": error.hint}, error.status)
 
-    return routing.Route(route.path, endpoint, methods=[_method(route)])
+    return routing.Route(route.path, endpoint, methods=[route.method])
 
 
-async def _body(request: Request) -> bytes:
+async def _body(request: Request, most: int) -> bytes:
     content = b""
     try:
         async with asyncio.timeout(BODY_S):
             async for piece in request.stream():
-                if len(content) + len(piece) > BODY_MAX:
-                    raise HttpError(413, f"the body has more than {BODY_MAX} bytes")
+                if len(content) + len(piece) > most:
+                    raise HttpError(413, f"the body has more than {most} bytes")
                 content += piece
     except (TimeoutError, ClientDisconnect) as error:
         raise HttpError(408, f"the body did not arrive within {BODY_S:.0f} s") from error
@@ -151,10 +182,23 @@ def _response(answer: object, status: int = 200) -> Response:
         headers["www-authenticate"] = "Bearer"
     if isinstance(reply.content, bytes):
         return Response(reply.content, reply.status, headers)
-    return StreamingResponse(reply.content, reply.status, headers)
+    return _Pieces(reply.content, reply.status, headers)
 
 
-async def _in_turns(metrics: Iterable[Metric]) -> AsyncIterator[bytes]:
+class _Pieces(StreamingResponse):
+    """Closes its generator also when the client leaves. After an error the client never gets the answer's end."""
+
+    body_iterator: AsyncGenerator[bytes, None]
+
+    async def stream_response(self, send: Send) -> None:
+        try:
+            async with aclosing(self.body_iterator):
+                await super().stream_response(send)
+        except HttpError as error:
+            log.warning("an answer of the admin HTTP breaks off: %s", error)
+
+
+async def _in_turns(metrics: Iterable[Metric]) -> AsyncGenerator[bytes, None]:
     """The page in pieces, between which Node does its other work. Ten thousand groups make 100,000 lines."""
     text = ""
     for piece in pieces(metrics):

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from typing import TypeVar
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from typing import Protocol, TypeVar
 
 import msgspec
 
 from logeion.wire.errors import LogeionError
 
-from .access import Need
+from .access import Caller, Need
 
 Shape = TypeVar("Shape")
+
+BODY_MAX = 65_536
 
 
 class HttpError(LogeionError):
@@ -28,6 +30,7 @@ class Call(msgspec.Struct, frozen=True):
 
     parameters: Mapping[str, str] = {}
     content: bytes = b""
+    caller: Caller = Caller()
 
     def query(self, shape: type[Shape]) -> Shape:
         """The query's parameters as this Struct. Raises ``HttpError``."""
@@ -45,20 +48,43 @@ class Call(msgspec.Struct, frozen=True):
 
 
 class Reply(msgspec.Struct, frozen=True):
-    """An answer that is not JSON with status 200. An iterator is sent piece by piece, until the client leaves."""
+    """An answer that is not JSON with status 200. A generator is sent piece by piece, until the client leaves.
 
-    content: bytes | AsyncIterator[bytes]
+    If the generator raises ``HttpError``, the connection ends before the answer does.
+    """
+
+    content: bytes | AsyncGenerator[bytes, None]
     content_type: str = "application/json"
     status: int = 200
 
 
 class Route(msgspec.Struct, frozen=True):
-    """One route. Its method is POST if it needs ``WRITE``, else GET.
+    """One route. Its method is POST if it needs ``WRITE`` or says ``post``, else GET.
 
     ``answer`` returns a ``Reply``, or any value that msgspec can write as JSON. It runs in Node's event loop, so it
     must not compute for more than a few milliseconds between two awaits.
+
+    A user with a login reaches only the routes ``for_users``. Such a route must obey the user's ACLs.
     """
 
     path: str
     need: Need
     answer: Callable[[Call], Awaitable[object]]
+    for_users: bool = False
+    post: bool = False
+    body_max: int = BODY_MAX
+
+    @property
+    def method(self) -> str:
+        """GET or POST."""
+        return "POST" if self.post or self.need is Need.WRITE else "GET"
+
+
+class Users(Protocol):
+    """The users of the cluster, as the application needs them. The node implements it."""
+
+    def user_of(self, login: str) -> str:
+        """The user who has this login; empty if the login has ended."""
+
+    def access(self, caller: Caller) -> dict[str, object]:
+        """The fields of ``/api/access`` about logins and rights."""

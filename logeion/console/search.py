@@ -13,6 +13,7 @@ from logeion.wire.batch import BatchHeader, read_header, verify_crc
 from logeion.wire.errors import LogeionError, OversizedError
 from logeion.wire.records import Record, batch_records
 
+from .fields import has_field
 from .shapes import Found, Search, Shown, ShownRecord
 
 # The budget of one request in bytes of records. Each record and each batch counts as some further bytes.
@@ -26,11 +27,13 @@ BatchAt = Callable[[int], ByteRange | None]
 """The committed batch that has this offset, else the next batch; None behind the last one."""
 Fate = Callable[[ByteRange, BatchHeader], str]
 """What has become of a batch's transaction."""
+Whole = tuple[bytes, bytes | None]
+"""A key or value, and the header that may name its schema."""
 
 
 def search(batch_at: BatchAt, fate: Fate, wanted: Search) -> Found:
     """Search until the limit, the budget or the offsets are used up. Raises what ``batch_at`` raises, ``OSError``."""
-    found = Found(low=wanted.low, high=wanted.high)
+    found = Found(low=wanted.low, high=wanted.high, by_field=bool(wanted.field))
     budget = BUDGET * wanted.share
     while found.low < found.high and len(found.records) < wanted.limit and budget > 0:
         batch = _last_batch(batch_at, found.low, found.high) if wanted.backward else batch_at(found.low)
@@ -68,7 +71,7 @@ def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) ->
     """Add the batch's matching records; returns the cost."""
     header = read_header(batch.file.read(min(batch.size, 128), batch.position))
     try:
-        records = _unpack(batch, header)
+        records = unpack(_whole(batch), header)
     except LogeionError as error:
         offset = header.base_offset if wanted.backward else header.last_offset
         note = f"offsets {header.base_offset} to {header.last_offset} cannot be shown: {error}"
@@ -78,27 +81,56 @@ def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) ->
         _passed(found, wanted, header.base_offset, header.next_offset)
         return BUDGET
     transaction = fate(batch, header) if header.is_transactional else ""
-    needle, cost = wanted.contains.encode(), 0
+    cost = 0
     for record in reversed(records) if wanted.backward else records:
-        parts = _parts(record)
-        cost += RECORD_COST + HEADER_COST * len(record.headers) + sum(map(len, parts))
+        cost += RECORD_COST + HEADER_COST * len(record.headers) + sum(map(len, _parts(record)))
         if not found.low <= record.offset < found.high:
             continue
-        found.searched += 1
-        if not needle or (not header.is_control and any(needle in part for part in parts)):
+        if not (wanted.contains or wanted.field) or (not header.is_control and may_match(record, wanted)):
             visible = _shown_record(record, header, transaction, wanted)
-            found.records.append(_with_whole(visible, record, wanted, found) if wanted.whole_bytes else visible)
-            if len(found.records) == wanted.limit:
-                _passed(found, wanted, record.offset, record.offset + 1)
-                return cost
+            visible = _with_whole(visible, record, wanted, found) if wanted.whole_bytes else visible
+            if wanted.field and found.records and visible.value and visible.value.problem:
+                # There is no room left for this value. It is the first of the next search.
+                _passed(found, wanted, record.offset + 1, record.offset)
+                return BUDGET
+            found.records.append(visible)
+        found.searched += 1
+        if len(found.records) == wanted.limit:
+            _passed(found, wanted, record.offset, record.offset + 1)
+            return cost
     _passed(found, wanted, header.base_offset, header.next_offset)
     return cost
 
 
-def _unpack(batch: ByteRange, header: BatchHeader) -> list[Record]:
+def may_match(record: Record, wanted: Search) -> bool:
+    """Whether the record passes the filters. With ``whole_bytes``, a value that may name a schema has any field."""
+    needle = wanted.contains.encode()
+    if needle and not any(needle in part for part in _parts(record)):
+        return False
+    if not wanted.field or has_field(record.value or b"", wanted.field, wanted.equals):
+        return True
+    return bool(wanted.whole_bytes) and framed(record)[1] is not None
+
+
+def framed(record: Record) -> tuple[Whole | None, Whole | None]:
+    """The key and the value, each with its header, as far as they may name a schema."""
+    from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER
+
+    def whole(data: bytes | None, header: bytes | None) -> Whole | None:
+        return None if data is None or (header is None and (data[:1] != b"\0" or len(data) < 5)) else (data, header)
+
+    headers = dict(record.headers)
+    return whole(record.key, headers.get(KEY_HEADER)), whole(record.value, headers.get(VALUE_HEADER))
+
+
+def _whole(batch: ByteRange) -> memoryview:
     if batch.size > BATCH_BYTES_MAX:
         raise OversizedError(f"the batch has {batch.size} bytes; use `logeion consume`")
-    data = memoryview(batch.read())
+    return memoryview(batch.read())
+
+
+def unpack(data: memoryview, header: BatchHeader) -> list[Record]:
+    """The records of a batch, within limits. Raises ``LogeionError``."""
     verify_crc(data, header, 0)
     return batch_records(
         data, header, max_bytes=BATCH_BYTES_MAX, max_records=BATCH_RECORDS_MAX, max_headers=BATCH_HEADERS_MAX
@@ -133,21 +165,18 @@ def _shown_record(record: Record, header: BatchHeader, transaction: str, wanted:
 
 def _with_whole(visible: ShownRecord, record: Record, wanted: Search, found: Found) -> ShownRecord:
     """The record with the bytes that a schema registry may be able to decode."""
-    from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER
 
-    headers = dict(record.headers)
-
-    def with_whole(part: Shown | None, data: bytes | None, header: bytes | None) -> Shown | None:
-        if part is None or data is None or (header is None and (data[:1] != b"\0" or len(data) < 5)):
+    def with_whole(part: Shown | None, whole: Whole | None) -> Shown | None:
+        if part is None or whole is None:
             return part
-        size = len(data) + len(header or b"")
+        size = len(whole[0]) + len(whole[1] or b"")
         if found.whole_bytes + size > wanted.whole_bytes:
             return replace(part, problem="it is too large to be decoded here")
         found.whole_bytes += size
-        return replace(part, whole=(data, header))
+        return replace(part, whole=whole)
 
-    key = with_whole(visible.key, record.key, headers.get(KEY_HEADER))
-    return replace(visible, key=key, value=with_whole(visible.value, record.value, headers.get(VALUE_HEADER)))
+    key, value = framed(record)
+    return replace(visible, key=with_whole(visible.key, key), value=with_whole(visible.value, value))
 
 
 def shown(data: bytes | None, cut: int) -> Shown | None:

@@ -58,7 +58,8 @@ class Search(msgspec.Struct, frozen=True, kw_only=True):
     """A search for up to ``limit`` records of one partition, at the offsets from ``low`` to below ``high``.
 
     ``cut`` limits the bytes that are shown of a key or value. ``share`` is this search's part of a request's budget.
-    Keys and values that may name a schema are sent whole, up to ``whole_bytes`` in all.
+    Keys and values that may name a schema are sent whole, up to ``whole_bytes`` in all. With ``field``, a value
+    must have that field or may name a schema; the node that asks then decodes the value.
     """
 
     partition: int
@@ -70,13 +71,19 @@ class Search(msgspec.Struct, frozen=True, kw_only=True):
     cut: int = 256
     share: float = 1.0
     whole_bytes: int = 0
+    field: str = ""
+    equals: str | None = None
 
 
 class Found(msgspec.Struct, kw_only=True):
-    """The result of a search, in its direction. The offsets from ``low`` to below ``high`` are not searched yet."""
+    """The result of a search, in its direction. The offsets from ``low`` to below ``high`` are not searched yet.
+
+    ``by_field`` says that the search has obeyed ``Search.field``, which older releases do not know.
+    """
 
     low: int
     high: int
     records: list[ShownRecord] = []
     searched: int = 0
     whole_bytes: int = 0
+    by_field: bool = False

@@ -165,13 +165,14 @@ class Connection:
         on_closed: Callable[[Connection], None],
         principal: str = ANONYMOUS,
         sasl: SaslSession | None = None,
+        local: tuple[str, int] | None = None,
     ) -> None:
         self.clients = clients
         cluster = clients.cluster
         self.cluster: ClusterView = cluster
         limits = cluster.config.limits
         # The address the client connected to and the client's own, as (host, port).
-        self.local: tuple[str, int] = sock.getsockname()[:2]
+        self.local: tuple[str, int] = local or sock.getsockname()[:2]
         self.peer = peer
         self.listener: Listener = cluster.config.listeners.at(self.local[1])
         # The authenticated user, as ACLs name it. It is the same for the connection's whole life.

@@ -7,10 +7,12 @@ import socket
 from collections import Counter
 from typing import TYPE_CHECKING
 
+from ...messages import ConsoleClient
 from ...settings.config import show_address
-from ...settings.listeners import Listener
+from ...settings.listeners import ANONYMOUS, Listener
 from ...settings.resources import ip_of, limits_by_address
 from ..core.log_limit import LogLimit
+from ..core.rights import EVERYTHING
 from .clients import Clients
 from .connection import Connection
 
@@ -109,6 +111,15 @@ class Port:
         self.connections.add(
             Connection(self._clients, sock, client.peer, self._ended, client.principal, client.session)
         )
+
+    def admit_console(self, sock: socket.socket, client: ConsoleClient) -> None:
+        """Serve a console's connection as one that its user has made to the first listener."""
+        local, peer = self._sockets[0].getsockname()[:2], (client.host, 0)
+        connection = Connection(self._clients, sock, peer, self._ended, client.principal or ANONYMOUS, local=local)
+        if client.principal is None:
+            connection.rights = EVERYTHING
+        self._addresses[client.host] += 1
+        self.connections.add(connection)
 
     def _too_fast(self, host: str) -> bool:
         """Count a new connection, and say whether its address is above the quota connection_creation_rate."""

@@ -55,6 +55,14 @@ class Passwords:
         salt, iterations = hmac.digest(self._salt_key, f"{mechanism},{user}".encode(), "sha256"), scram.ITERATIONS_MIN
         return Account(mechanism, salt, iterations, lambda: _derived(mechanism, password, salt, iterations))
 
+    def stamp(self, image: MetadataImage, user: str) -> bytes:
+        """Bytes that change when the user gets a new password, or is deleted."""
+        stored = image.security.credentials.get(user)
+        secret = (
+            b"".join(one.stored_key for one in stored.values()) if stored else self._file.get().get(user, "").encode()
+        )
+        return hmac.digest(self._salt_key, b"stamp " + secret, "sha256")
+
 
 def _derived(mechanism: str, password: str, salt: bytes, iterations: int) -> scram.Credential:
     return scram.credential(mechanism, scram.salted_password(mechanism, password, salt, iterations), salt, iterations)

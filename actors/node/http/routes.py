@@ -17,20 +17,27 @@ from ..monitor.queues_api import QueuesApi
 from ..monitor.records_api import RecordsApi
 from ..monitor.schemas_api import SchemasApi
 from ..monitor.transactions_api import TransactionsApi, late_ms
+from ..monitor.user_rights import UserRights
+from .admin_routes import AdminApi
 from .host_routes import host_routes
+from .logins import LoginsApi
 from .view import NodeView
 
 
 def application(node: NodeView, guard: Guard) -> Starlette:
     """All routes of this node, behind the guard."""
     monitor, late = node.monitor, late_ms(node.config)
-    cluster = ClusterApi(monitor)
+    users = UserRights(node.config, monitor.node_state, monitor.peers.system.loop.time)
+    logins = LoginsApi(monitor, users, node.config)
+    cluster = ClusterApi(monitor, users)
     schemas = SchemasApi(monitor.peers, node.config)
-    routes = [*files.ROUTES, *cluster.routes, *RecordsApi(monitor, schemas).routes, *schemas.routes]
-    routes += GroupsApi(monitor, cluster.logs).routes
-    routes += QueuesApi(monitor).routes
+    routes = [*files.ROUTES, *cluster.routes, *RecordsApi(monitor, schemas, users).routes, *schemas.routes]
+    routes += GroupsApi(monitor, cluster.logs, users).routes
+    routes += QueuesApi(monitor, users).routes
     routes += JobsApi(monitor).routes
-    routes += TransactionsApi(monitor, cluster.logs, late).routes
+    routes += TransactionsApi(monitor, cluster.logs, late, users).routes
+    routes += [*logins.routes, *AdminApi(monitor, users, schemas).routes]
     routes += steering_routes(node.steering)
     routes += host_routes(node.config)
-    return console(node, guard, routes, Measured(monitor, node.steering.inspector, late, node.config).metrics)
+    measured = Measured(monitor, node.steering.inspector, late, node.config)
+    return console(node, guard, routes, measured.metrics, logins)

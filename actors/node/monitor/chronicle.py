@@ -23,8 +23,12 @@ from ...runtime.recent import Recent
 
 # The events that are kept of each kind. So a storm of one kind does not push out its cause.
 KEPT = 500
+# The kinds that tell who has done what in the console.
+ACTS = "console."
+# The most characters of such an event.
+ACT_MAX = 2_000
 # The kinds that only this node knows.
-OWN = ("actor.", "group.", "replica.")
+OWN = ("actor.", "group.", "replica.", ACTS)
 # The upper bounds of the histogram of gaps, in seconds.
 GAPS = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
 FAILED_MAX = 20_000
@@ -57,7 +61,7 @@ class Chronicle:
         found = sorted(
             (number, event)
             for kind, kept in self._kept.items()
-            if not own or kind.startswith(OWN)
+            if (not own or kind.startswith(OWN)) and (asked.acts or not kind.startswith(ACTS))
             for number, event in kept.since(asked.since_ms)
             if event.level in levels and (match in kind or match in event.text)
         )
@@ -94,7 +98,7 @@ class Chronicle:
         self._inside = inside
 
     def record(self, image: md.MetadataImage, record: md.MetadataRecord) -> None:
-        """Note a record that is about to be applied. No event has the value of a setting, or a user's name."""
+        """Note a record that is about to be applied. Its event has no value of a setting, and no user's name."""
         logged = self._quorum_leader == self._node
         match record:
             case md.PartitionChanged():
@@ -198,6 +202,11 @@ class Chronicle:
         topic, _, partition = name.rpartition("-")
         text = f"the replica of {name} on node {self._node} {text}"
         self._note(level, f"replica.{kind}", text, topic=topic, partition=int(partition))
+
+    def act(self, level: Level, kind: str, user: str, host: str, text: str, **fields: str) -> None:
+        """A user at this address has done something in the console; without a user, the admin token's holder has."""
+        who = f"user {user!r}" if user else "the admin token"
+        self._note(level, ACTS + kind, f"{who} at {host} {text}"[:ACT_MAX], user=user, host=host, **fields)
 
     def group(self, change: m.GroupChanged) -> None:
         """A group has a new state."""

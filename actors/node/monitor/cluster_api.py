@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+from collections import Counter
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from logeion.console.access import Need
 from logeion.console.routes import Call, Route
@@ -15,17 +17,21 @@ from logeion.console.time_slices import Recent, mapped, next_turn
 from logeion.console.view import ClusterRow, PartitionRow
 
 from ... import messages as m
+from ...gateway.core.rights import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, TOPIC, Rights
 from ...metadata.image import Key, PartitionChanged, Topic
 from ...rules.queues_topic import QUEUES_TOPIC
 from ..machine.figures import cluster_row
 from .queries import Limit, Listing, Named, Number, Query, Text, topic_named
 from .service import Monitor
+from .user_rights import UserRights, sees_event
 
 PROBLEMS = ("offline", "under_min_isr", "under_replicated", "reassigning")
 _RANKS = {problem: rank for rank, problem in enumerate((*PROBLEMS, ""))}
 # The partitions with problems that the overview names.
 NAMED = 5
 CLIENTS_S, EVENTS_S = 0.8, 0.4
+# The newest events of each node, among which those that a user may see are looked for.
+SIFTED = 2_000
 
 
 class EventsQuery(Query, frozen=True):
@@ -40,17 +46,18 @@ class EventsQuery(Query, frozen=True):
 class ClusterApi:
     """The routes. ``at_ms`` in an answer is when its figures were gathered, so that a client can compute rates."""
 
-    def __init__(self, monitor: Monitor) -> None:
+    def __init__(self, monitor: Monitor, users: UserRights) -> None:
+        self._users = users
         self._monitor = monitor
         self._now_ms = monitor.peers.system.now_ms
         self.logs: Recent[tuple[dict[Key, m.LogEnds], int]] = Recent(self._ask_logs)
         self._clients = Recent(self._ask_clients)
         self._cluster: tuple[tuple[int, int], ClusterRow] | None = None
         self.routes: list[Route] = [
-            Route("/api/overview", Need.READ, self._overview),
-            Route("/api/topics", Need.READ, self._topics),
-            Route("/api/topic", Need.READ, self._topic),
-            Route("/api/events", Need.READ, self._events),
+            Route("/api/overview", Need.READ, self._overview, for_users=True),
+            Route("/api/topics", Need.READ, self._topics, for_users=True),
+            Route("/api/topic", Need.READ, self._topic, for_users=True),
+            Route("/api/events", Need.READ, self._events, for_users=True),
         ]
 
     async def _ask_logs(self) -> tuple[dict[Key, m.LogEnds], int]:
@@ -67,14 +74,16 @@ class ClusterApi:
         version = (node_state.image.version, node_state.quorum_leader)
         if self._cluster is None or self._cluster[0] != version:
             self._cluster = (version, cluster_row(node_state.image, node_state.quorum_leader))
-        cluster = msgspec.structs.asdict(self._cluster[1])
-        nodes = [_with_clients(msgspec.structs.asdict(row), answers) for row in cluster["nodes"]]
+        rights, whole = self._users.of(call), self._cluster[1]
+        cluster = msgspec.structs.asdict(whole if rights.access is None else await self._part_of(whole, rights))
+        figures = rights.allows(DESCRIBE, CLUSTER)
+        nodes = [_with_clients(msgspec.structs.asdict(row), answers, figures) for row in cluster["nodes"]]
         problems = {name: {"total": len(cluster[name]), "rows": _named(cluster[name])} for name in PROBLEMS}
         stalled = [
             (topic.internal, topic.name, number)
             for answer in filter(None, answers.values())
             for topic_id, number in answer.stalled
-            if (topic := node_state.image.topic_by_id(topic_id))
+            if (topic := node_state.image.topic_by_id(topic_id)) and rights.allows(DESCRIBE, TOPIC, topic.name)
         ]
         rows = [{"topic": name, "partition": number} for _, name, number in heapq.nsmallest(NAMED, stalled)]
         problems["stalled"] = {"total": len(stalled), "rows": rows}
@@ -82,31 +91,68 @@ class ClusterApi:
         cluster["has_queues"] = node_state.image.topic(QUEUES_TOPIC) is not None
         return {**cluster, **problems, "nodes": nodes, "healthy": healthy, "node": node_state.node, "at_ms": at_ms}
 
+    async def _described(self, rights: Rights) -> list[Topic]:
+        """The topics that these rights show."""
+        topics = self._monitor.node_state.image.topics.values()
+        if rights.access is None:
+            return list(topics)
+        found = await mapped(lambda topic: topic if rights.allows(DESCRIBE, TOPIC, topic.name) else None, topics)
+        return list(filter(None, found))
+
+    async def _part_of(self, cluster: ClusterRow, rights: Rights) -> ClusterRow:
+        """The cluster as if it had only the topics that these rights show."""
+        topics = await self._described(rights)
+        states = [state for topic in topics for state in topic.partitions.values()]
+        leads, names = Counter(state.leader for state in states), {topic.name for topic in topics}
+        replicas = Counter(node for state in states for node in state.replicas)
+        rows = {name: [row for row in getattr(cluster, name) if row.topic in names] for name in PROBLEMS}
+        rows["under_min_isr"] = [
+            row for row in rows["under_min_isr"] if rights.allows(DESCRIBE_CONFIGS, TOPIC, row.topic)
+        ]
+        rows["reassigning"] = rows["reassigning"] if rights.allows(DESCRIBE, CLUSTER) else []
+        losses = cluster.losses if rights.allows(DESCRIBE_CONFIGS, CLUSTER) else []
+        troubled = losses or rows["offline"] or rows["under_replicated"] or self._monitor.node_state.image.fenced
+        return replace(
+            cluster,
+            healthy=cluster.controller is not None and not troubled,
+            nodes=[replace(row, leads=leads[row.node], replicas=replicas[row.node]) for row in cluster.nodes],
+            topics=len(topics),
+            partitions=len(states),
+            losses=losses,
+            **rows,
+        )
+
     async def _topics(self, call: Call) -> object:
         query = call.query(Listing)
         logs, at_ms = await self.logs.get()
-        image, match = self._monitor.node_state.image, query.match.lower()
+        rights, match = self._users.of(call), query.match.lower()
 
         def ranked(topic: Topic) -> tuple[int, bool, str, str, Topic]:
-            problems = (self._problem(topic, state) for state in topic.partitions.values())
+            problems = (self._problem(topic, state, rights) for state in topic.partitions.values())
             worst = min(problems, key=_RANKS.__getitem__, default="")
             return _RANKS[worst], topic.internal, topic.name, worst, topic
 
         await next_turn()
-        ranks = sorted(await mapped(ranked, (topic for topic in image.topics.values() if match in topic.name.lower())))
-        rows = await mapped(lambda row: _topic_row(row[4], row[3], logs), ranks[query.skip : query.skip + query.limit])
+        ranks = sorted(
+            await mapped(ranked, (one for one in await self._described(rights) if match in one.name.lower()))
+        )
+        page, sizes = ranks[query.skip : query.skip + query.limit], rights.allows(DESCRIBE, CLUSTER)
+        rows = await mapped(lambda row: _topic_row(row[4], row[3], logs, sizes), page)
         return {"total": len(ranks), "rows": rows, "at_ms": at_ms}
 
-    def _problem(self, topic: Topic, state: PartitionChanged) -> str:
+    def _problem(self, topic: Topic, state: PartitionChanged, rights: Rights) -> str:
         if state.leader < 0:
             return "offline"
         if len(state.isr) < len(state.replicas) - len(state.adding):
             least = self._monitor.node_state.image.min_isr(topic.name)
-            return "under_min_isr" if len(state.isr) < least else "under_replicated"
-        return "reassigning" if state.adding or state.removing else ""
+            too_few = len(state.isr) < least and rights.allows(DESCRIBE_CONFIGS, TOPIC, topic.name)
+            return "under_min_isr" if too_few else "under_replicated"
+        return "reassigning" if (state.adding or state.removing) and rights.allows(DESCRIBE, CLUSTER) else ""
 
     async def _topic(self, call: Call) -> object:
         query = call.query(Named)
+        rights = self._users.need(call, DESCRIBE, TOPIC, query.name)
+        sizes = rights.allows(DESCRIBE, CLUSTER)
         logs, at_ms = await self.logs.get()
         image = self._monitor.node_state.image
         topic = topic_named(image, query.name)
@@ -115,30 +161,39 @@ class ClusterApi:
             log = logs.get((topic.topic_id, state.partition))
             return {
                 "partition": state.partition,
-                "problem": self._problem(topic, state),
+                "problem": self._problem(topic, state, rights),
                 "leader": state.leader if state.leader >= 0 else None,
                 "epoch": state.leader_epoch,
                 "replicas": state.replicas,
                 "in_sync": state.isr,
                 "start": log and log.start,
                 "end": log and log.end,
-                "size": log and log.size,
+                "size": log.size if log and sizes else None,
             }
 
         rows = await mapped(row, topic.partitions.values())
         rows.sort(key=lambda row: (_RANKS[row["problem"]], row["partition"]))
-        summary = _topic_row(topic, rows[0]["problem"] if rows else "", logs)
-        return {**summary, **query.page(rows), "configs": image.topic_configs(topic.name), "at_ms": at_ms}
+        summary = _topic_row(topic, rows[0]["problem"] if rows else "", logs, sizes)
+        may = self._users.on_topic(call, topic.name)
+        configs = image.topic_configs(topic.name) if "see_settings" in may else None
+        return {**summary, **query.page(rows), "configs": configs, "may": may, "at_ms": at_ms}
 
     async def _events(self, call: Call) -> object:
-        question, peers = m.ListEvents(**msgspec.structs.asdict(call.query(EventsQuery))), self._monitor.peers
+        query, rights, peers = call.query(EventsQuery), self._users.of(call), self._monitor.peers
+        question = m.ListEvents(**msgspec.structs.asdict(query), acts=Need.RECORDS in call.caller.needs)
+        if rights is not EVERYTHING:
+            question = replace(question, limit=SIFTED)
         others = peers.others()
         asked = (peers.try_ask(node, m.MONITOR, question, m.EventsListed, EVENTS_S) for node in others)
         answers = dict(zip(others, await asyncio.gather(*asked), strict=True))
         await next_turn()
         events = [event for answer in answers.values() if answer for event in answer.events]
         events = sorted(events + self._monitor.chronicle.events(question), key=lambda event: event.at_ms)
-        return {"events": events[-question.limit :], "silent": [node for node in others if answers[node] is None]}
+        if rights is not EVERYTHING:
+            events = list(
+                filter(None, await mapped(lambda event: event if sees_event(rights, event) else None, events))
+            )
+        return {"events": events[-query.limit :], "silent": [node for node in others if answers[node] is None]}
 
 
 def _named(rows: list[PartitionRow]) -> list[PartitionRow]:
@@ -146,16 +201,16 @@ def _named(rows: list[PartitionRow]) -> list[PartitionRow]:
     return heapq.nsmallest(NAMED, rows, key=lambda row: row.topic.startswith("__"))
 
 
-def _with_clients(node: dict[str, Any], answers: dict[int, m.LogsDescribed | None]) -> dict[str, Any]:
+def _with_clients(node: dict[str, Any], answers: dict[int, m.LogsDescribed | None], figures: bool) -> dict[str, Any]:
     answer = answers.get(node["node"])
     if answer is None and node["node"] in answers and node["state"] == "running":
         node["state"] = "unreachable"
-    traffic = answer.traffic.get("") if answer else None
+    traffic = answer.traffic.get("") if answer and figures else None
     node["connections"] = sum(answer.connections.values()) if answer and traffic else None
     return node | {name: traffic and getattr(traffic, name) for name in ("records_in", "bytes_in", "bytes_out")}
 
 
-def _topic_row(topic: Topic, problem: str, logs: dict[Key, m.LogEnds]) -> dict[str, object]:
+def _topic_row(topic: Topic, problem: str, logs: dict[Key, m.LogEnds], sizes: bool) -> dict[str, object]:
     """The sums are null unless every leader has answered."""
     states = topic.partitions.values()
     known = [log for number in topic.partitions if (log := logs.get((topic.topic_id, number)))]
@@ -169,5 +224,5 @@ def _topic_row(topic: Topic, problem: str, logs: dict[Key, m.LogEnds]) -> dict[s
         "leaders": sorted({state.leader for state in states} - {-1}),
         "written": sum(log.end for log in known) if whole else None,
         "records": sum(log.end - log.start for log in known) if whole else None,
-        "size": sum(log.size for log in known) if whole else None,
+        "size": sum(log.size for log in known) if whole and sizes else None,
     }

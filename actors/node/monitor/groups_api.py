@@ -12,13 +12,15 @@ from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, mapped, next_turn
 
 from ... import messages as m
+from ...gateway.core.rights import DESCRIBE, EVERYTHING, GROUP, TOPIC, Rights
 from ...lanes.lane import LaneError
 from ...metadata.image import Key, MetadataImage
 from ...rules.consumer_protocol import read_assignment
 from ...rules.offsets_topic import OFFSETS_TOPIC, index_socket, partition_of
-from .offset_samples import lag
+from .offset_samples import Offsets, lag
 from .queries import Listing, Named
 from .service import Monitor
+from .user_rights import UserRights
 
 INDEX_S = 2.0
 # A client chooses the bytes of an assignment. Node reads no longer one.
@@ -26,10 +28,13 @@ ASSIGNMENT_MAX = 100_000
 
 
 class GroupRow(msgspec.Struct, frozen=True, gc=False):
-    """``committed`` is the sum of the group's offsets. ``lag`` is null while a leader does not answer."""
+    """``committed`` is the sum of the group's offsets. ``lag`` is null while a leader does not answer.
+
+    ``members`` is null if the group reads a topic that the user may not describe.
+    """
 
     name: str
-    members: int
+    members: int | None
     topics: list[str]
     committed: int
     lag: int | None
@@ -46,31 +51,36 @@ class GroupsQuery(Listing, frozen=True):
 class GroupsApi:
     """The two routes. The largest lag comes first."""
 
-    def __init__(self, monitor: Monitor, logs: Recent[tuple[dict[Key, m.LogEnds], int]]) -> None:
+    def __init__(self, monitor: Monitor, logs: Recent[tuple[dict[Key, m.LogEnds], int]], users: UserRights) -> None:
+        self._users = users
         self._monitor = monitor
         self._logs = logs
         self._rows = Recent(self._ask_rows)
         self.routes: list[Route] = [
-            Route("/api/groups", Need.READ, self._groups),
-            Route("/api/group", Need.READ, self._group),
+            Route("/api/groups", Need.READ, self._groups, for_users=True),
+            Route("/api/group", Need.READ, self._group, for_users=True),
         ]
 
-    async def _ask_rows(self) -> tuple[list[GroupRow], bool, int]:
+    async def _ask_rows(self) -> tuple[Offsets, list[GroupRow], int]:
         at_ms = self._monitor.peers.system.now_ms()
         offsets = await self._monitor.offsets.gather()
+        return offsets, await self._rows_of(offsets, EVERYTHING), at_ms
+
+    async def _rows_of(self, offsets: Offsets, rights: Rights) -> list[GroupRow]:
         image = self._monitor.node_state.image
-        rows = await mapped(lambda group: _group_row(image, offsets.logs, group), offsets.groups)
-        rows.sort(key=lambda row: (row.lag is not None, -(row.lag or 0), row.name))
-        return rows, offsets.all_groups, at_ms
+        rows = await mapped(lambda group: _group_row(image, offsets.logs, group, rights), offsets.groups)
+        return sorted(filter(None, rows), key=lambda row: (row.lag is not None, -(row.lag or 0), row.name))
 
     async def _groups(self, call: Call) -> object:
         query = call.query(GroupsQuery)
-        rows, complete, at_ms = await self._rows.get()
+        offsets, rows, at_ms = await self._rows.get()
+        if (rights := self._users.of(call)).access is not None:
+            rows = await self._rows_of(offsets, rights)
         await next_turn()
         match, topic = query.match.lower(), query.topic
         if match or topic:
             rows = [row for row in rows if match in row.name.lower() and (not topic or topic in row.topics)]
-        return {**query.page(rows), "complete": complete, "at_ms": at_ms}
+        return {**query.page(rows), "complete": offsets.all_groups, "at_ms": at_ms}
 
     async def _ask_index(self, group: str) -> tuple[m.GroupDescribed, m.OffsetsFetched]:
         topic, peers = self._monitor.node_state.image.topic(OFFSETS_TOPIC), self._monitor.peers
@@ -87,6 +97,7 @@ class GroupsApi:
 
     async def _group(self, call: Call) -> object:
         query = call.query(Named)
+        rights = self._users.need(call, DESCRIBE, GROUP, query.name)
         group, fetched = await self._ask_index(query.name)
         logs, at_ms = await self._logs.get()
         image = self._monitor.node_state.image
@@ -97,8 +108,13 @@ class GroupsApi:
             owned = _owned(image, group, member)
             owners.update(dict.fromkeys(owned, member))
             members.append({**_member(member), "partitions": len(owned)})
+        if not all(rights.allows(DESCRIBE, TOPIC, topic) for topic in {topic for topic, _ in owners}):
+            # The Kafka port describes the members only to a user who may describe all their topics.
+            owners, members = {}, []
         committed = {
-            (offset.topic, offset.partition): offset.offset for offset in fetched.offsets if offset.offset >= 0
+            (offset.topic, offset.partition): offset.offset
+            for offset in fetched.offsets
+            if offset.offset >= 0 and rights.allows(DESCRIBE, TOPIC, offset.topic)
         }
 
         def row(key: tuple[str, int]) -> dict[str, Any]:
@@ -122,16 +138,26 @@ class GroupsApi:
             "state": group.state,
             "type": group.group_type,
             "members": members,
+            "may": self._users.on_group(call, query.name),
             "committed": sum(committed.values()),
             "lag": None if None in lags else sum(lags),
             "at_ms": at_ms,
         }
 
 
-def _group_row(image: MetadataImage, logs: dict[Key, m.LogEnds], group: m.GroupPositions) -> GroupRow:
+def _group_row(
+    image: MetadataImage, logs: dict[Key, m.LogEnds], group: m.GroupPositions, rights: Rights
+) -> GroupRow | None:
+    """The group as far as the rights show it; None if they hide it."""
+    if not rights.allows(DESCRIBE, GROUP, group.group):
+        return None
     names, committed, lags, known = [], 0, [0], True
+    members: int | None = group.members
     for topic_id, positions in group.topics.items():
         if topic_id not in image.topics:
+            continue
+        if not rights.allows(DESCRIBE, TOPIC, image.topics[topic_id].name):
+            members = None
             continue
         names.append(image.topics[topic_id].name)
         for partition, offset in positions:
@@ -139,7 +165,7 @@ def _group_row(image: MetadataImage, logs: dict[Key, m.LogEnds], group: m.GroupP
             committed += offset
             lags.append(lag(log, offset) if log else 0)
             known = known and log is not None
-    return GroupRow(group.group, group.members, names, committed, sum(lags) if known else None, max(lags))
+    return GroupRow(group.group, members, names, committed, sum(lags) if known else None, max(lags))
 
 
 def _member(member: m.DescribedMember) -> dict[str, object]:

@@ -40,6 +40,20 @@ class Named(Listing, frozen=True, kw_only=True):
     name: str
 
 
+class Filter(Query, frozen=True, kw_only=True):
+    """The records of a topic that contain a text, and whose values have a field (see ``has_field``)."""
+
+    topic: str
+    partition: Number | None = None
+    contains: Text = ""
+    field: Text = ""
+    equals: Text | None = None
+
+    def __post_init__(self) -> None:
+        if self.equals is not None and not self.field:
+            raise ValueError("`equals` needs `field`")
+
+
 def topic_named(image: MetadataImage, name: str, partition: int | None = None) -> Topic:
     """The topic, which must have this partition. Raises ``HttpError``."""
     topic = image.topic(name)

@@ -11,17 +11,22 @@ from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, mapped, next_turn
 
 from ... import messages as m
+from ...gateway.core.rights import DESCRIBE, EVERYTHING, GROUP, TOPIC, Rights
 from ...metadata.image import MetadataImage
 from .offset_samples import Backlogs
 from .queries import Listing, Named
 from .service import Monitor
+from .user_rights import UserRights
 
 
 class QueueRow(msgspec.Struct, frozen=True, gc=False):
-    """One share group. ``waiting`` is null while a leader does not answer."""
+    """One share group. ``waiting`` is null while a leader does not answer.
+
+    ``members`` is null if the group reads a topic that the user may not describe.
+    """
 
     name: str
-    members: int
+    members: int | None
     topics: list[str]
     waiting: int | None
     locked: int
@@ -33,44 +38,57 @@ class QueueRow(msgspec.Struct, frozen=True, gc=False):
 class QueuesApi:
     """The two routes. The most waiting records come first."""
 
-    def __init__(self, monitor: Monitor) -> None:
+    def __init__(self, monitor: Monitor, users: UserRights) -> None:
+        self._users = users
         self._monitor = monitor
         self._known = Recent(self._ask)
         self.routes: list[Route] = [
-            Route("/api/queues", Need.READ, self._queues),
-            Route("/api/queue", Need.READ, self._queue),
+            Route("/api/queues", Need.READ, self._queues, for_users=True),
+            Route("/api/queue", Need.READ, self._queue, for_users=True),
         ]
 
     async def _ask(self) -> tuple[Backlogs, dict[str, QueueRow], int]:
         at_ms = self._monitor.peers.system.now_ms()
-        backlogs, image = await self._monitor.offsets.backlogs(), self._monitor.node_state.image
+        backlogs = await self._monitor.offsets.backlogs()
+        return backlogs, await self._rows_of(backlogs, EVERYTHING), at_ms
+
+    async def _rows_of(self, backlogs: Backlogs, rights: Rights) -> dict[str, QueueRow]:
+        image = self._monitor.node_state.image
         entries: dict[str, list[m.QueueEntry]] = defaultdict(list, {group: [] for group in backlogs.members})
         await mapped(lambda entry: entries[entry.group].append(entry), backlogs.entries)
-        rows = await mapped(lambda group: _row(image, group, backlogs.members.get(group, 0), entries[group]), entries)
+        groups = [group for group in entries if rights.allows(DESCRIBE, GROUP, group)]
+        rows = await mapped(
+            lambda name: _row(image, name, backlogs.members.get(name, 0), entries[name], rights), groups
+        )
         rows.sort(key=lambda row: (row.waiting is not None, -(row.waiting or 0), row.name))
-        return backlogs, {row.name: row for row in rows}, at_ms
+        return {row.name: row for row in rows}
+
+    async def _seen(self, rights: Rights) -> tuple[Backlogs, dict[str, QueueRow], int]:
+        backlogs, rows, at_ms = await self._known.get()
+        return backlogs, rows if rights.access is None else await self._rows_of(backlogs, rights), at_ms
 
     async def _queues(self, call: Call) -> object:
         query = call.query(Listing)
-        backlogs, rows, at_ms = await self._known.get()
+        backlogs, rows, at_ms = await self._seen(self._users.of(call))
         await next_turn()
         page = query.page([row for name, row in rows.items() if query.match.lower() in name.lower()])
         return {**page, "complete": backlogs.complete, "at_ms": at_ms}
 
     async def _queue(self, call: Call) -> object:
         query = call.query(Named)
-        backlogs, rows, at_ms = await self._known.get()
+        rights = self._users.need(call, DESCRIBE, GROUP, query.name)
+        backlogs, rows, at_ms = await self._seen(rights)
         await next_turn()
         if query.name not in rows:
             if not backlogs.complete:
                 raise HttpError(503, "the queue cannot be read now: a node does not answer")
             raise HttpError(404, f"there is no queue {query.name}")
         image = self._monitor.node_state.image
-        entries = [entry for entry in backlogs.entries if entry.group == query.name and entry.topic_id in image.topics]
+        entries = _shown(image, [entry for entry in backlogs.entries if entry.group == query.name], rights)
         entries.sort(key=lambda entry: (-entry.waiting, image.topics[entry.topic_id].name, entry.partition))
         partitions = [
             {
-                **msgspec.structs.asdict(_row(image, image.topics[entry.topic_id].name, 0, [entry])),
+                **msgspec.structs.asdict(_row(image, image.topics[entry.topic_id].name, 0, [entry], rights)),
                 "partition": entry.partition,
                 "start": entry.start,
             }
@@ -80,12 +98,17 @@ class QueuesApi:
         return {**queue, "total": len(entries), "rows": partitions, "complete": backlogs.complete, "at_ms": at_ms}
 
 
-def _row(image: MetadataImage, name: str, members: int, entries: list[m.QueueEntry]) -> QueueRow:
-    entries = [entry for entry in entries if entry.topic_id in image.topics]
+def _shown(image: MetadataImage, entries: list[m.QueueEntry], rights: Rights) -> list[m.QueueEntry]:
+    known = (entry for entry in entries if entry.topic_id in image.topics)
+    return [entry for entry in known if rights.allows(DESCRIBE, TOPIC, image.topics[entry.topic_id].name)]
+
+
+def _row(image: MetadataImage, name: str, members: int, entries: list[m.QueueEntry], rights: Rights) -> QueueRow:
+    known, entries = sum(entry.topic_id in image.topics for entry in entries), _shown(image, entries, rights)
     waiting = [entry.waiting for entry in entries]
     return QueueRow(
         name=name,
-        members=members,
+        members=members if len(entries) == known else None,
         topics=sorted({image.topics[entry.topic_id].name for entry in entries}),
         waiting=None if -1 in waiting else sum(waiting),
         locked=sum(entry.locked for entry in entries),

@@ -11,14 +11,16 @@ from msgspec import Meta
 
 from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError, Route
-from logeion.console.shapes import Search
+from logeion.console.shapes import Found, Search
 
 from ... import messages as m
+from ...gateway.core.rights import READ, TOPIC
 from ...lanes.lane import LaneError
 from ...metadata.image import Topic
-from .queries import LAST, Number, Query, Text, topic_named
+from .queries import LAST, Filter, Number, Query, topic_named
 from .schemas_api import SchemasApi
 from .service import Monitor
+from .user_rights import UserRights
 
 # One request searches so many partitions, and shows so many bytes of one key or value.
 PARTITIONS_MAX, WHOLE_BYTES = 64, 2 * 2**20
@@ -31,15 +33,12 @@ SEARCH_S = 5.0
 Offsets = Annotated[str, Meta(pattern=r"^([0-9]{1,9}:[0-9]{1,18}(,[0-9]{1,9}:[0-9]{1,18})*)?$", max_length=4096)]
 
 
-class RecordsQuery(Query, frozen=True):
+class RecordsQuery(Filter, frozen=True, kw_only=True):
     """``offset``, ``time_ms`` and ``since`` are lower bounds. ``since`` and ``cursor`` come from an earlier answer."""
 
-    topic: str
-    partition: Number | None = None
     order: Literal["newest", "oldest"] = "newest"
     offset: Number = 0
     time_ms: Number | None = None
-    contains: Text = ""
     limit: Annotated[int, Meta(ge=1, le=500)] = 50
     since: Offsets = ""
     cursor: Offsets = ""
@@ -56,19 +55,21 @@ class RecordQuery(Query, frozen=True):
 class RecordsApi:
     """The two routes."""
 
-    def __init__(self, monitor: Monitor, schemas: SchemasApi) -> None:
+    def __init__(self, monitor: Monitor, schemas: SchemasApi, users: UserRights) -> None:
+        self._users = users
         self._schemas = schemas
         self._whole_bytes = WHOLE_BYTES if schemas.on else 0
         self._monitor = monitor
         # Bounds the memory of the results.
         self._requests = asyncio.Semaphore(3)
         self.routes: list[Route] = [
-            Route("/api/records", Need.RECORDS, self._records),
-            Route("/api/record", Need.RECORDS, self._record),
+            Route("/api/records", Need.RECORDS, self._records, for_users=True),
+            Route("/api/record", Need.RECORDS, self._record, for_users=True),
         ]
 
     async def _records(self, call: Call) -> object:
         query = call.query(RecordsQuery)
+        self._users.need(call, READ, TOPIC, query.topic)
         topic = topic_named(self._monitor.node_state.image, query.topic, query.partition)
         numbers = sorted(topic.partitions) if query.partition is None else [query.partition]
         searches = _searches(query, numbers[:PARTITIONS_MAX], self._whole_bytes)
@@ -77,12 +78,23 @@ class RecordsApi:
         if len(numbers) > PARTITIONS_MAX:
             problems.append(f"only the first {PARTITIONS_MAX} partitions are searched; choose a partition")
         answers = {number: result for number, result in results.items() if not isinstance(result, str)}
+        if query.field:
+            await self._sift(call, query, [answer.found for answer in answers.values()])
         page = merged(query, answers)
-        page["records"] = await self._schemas.decoded(topic.name, page["records"], LISTED_BYTES)
-        return {**page, "partitions": len(topic.partitions), "problems": problems}
+        page["records"] = await self._schemas.decoded(call, topic.name, page["records"], LISTED_BYTES)
+        may = self._users.on_topic(call, topic.name)
+        return {**page, "partitions": len(topic.partitions), "problems": problems, "may": may}
+
+    async def _sift(self, call: Call, query: RecordsQuery, results: list[Found]) -> None:
+        """Remove the records whose values name a schema and lack the field. The leaders cannot decode such values."""
+        values = [one.value.whole for found in results for one in found.records if one.value and one.value.whole]
+        lacking = await self._schemas.without_field(call, values, query.field, query.equals)
+        for found in results:
+            found.records = [one for one in found.records if not one.value or one.value.whole not in lacking]
 
     async def _record(self, call: Call) -> object:
         query = call.query(RecordQuery)
+        self._users.need(call, READ, TOPIC, query.topic)
         topic = topic_named(self._monitor.node_state.image, query.topic, query.partition)
         wanted = Search(
             partition=query.partition,
@@ -97,7 +109,7 @@ class RecordsApi:
             raise HttpError(503, result, "try again")
         if not result.found.records:
             raise HttpError(404, f"{topic.name}-{query.partition} has no record at offset {query.offset}")
-        return (await self._schemas.decoded(topic.name, result.found.records, WHOLE_BYTES))[0]
+        return (await self._schemas.decoded(call, topic.name, result.found.records, WHOLE_BYTES))[0]
 
     async def _search_all(
         self, topic: Topic, searches: list[Search], time_ms: int | None
@@ -111,7 +123,10 @@ class RecordsApi:
             try:
                 if leader == monitor.peers.node:
                     return number, await monitor.search_here(message)
-                return number, await monitor.peers.ask(leader, m.MONITOR, message, m.LogSearched, SEARCH_S)
+                answer = await monitor.peers.ask(leader, m.MONITOR, message, m.LogSearched, SEARCH_S)
+                if wanted.field and answer.found.records and not answer.found.by_field:
+                    return number, f"node {leader} runs an older release, which cannot filter by a field"
+                return number, answer
             except LaneError as error:
                 return number, str(error)
 
@@ -131,7 +146,10 @@ def _searches(query: RecordsQuery, numbers: list[int], whole_bytes: int) -> list
             high=cursor.get(number, LAST) if backward else LAST,
             backward=backward,
             contains=query.contains,
-            limit=min(query.limit, GATHERED_MAX // len(numbers)),
+            field=query.field,
+            equals=query.equals,
+            # Most values that name a schema will lack the field.
+            limit=min(GATHERED_MAX if query.field and whole_bytes else query.limit, GATHERED_MAX // len(numbers)),
             cut=LISTED_BYTES,
             share=1 / len(numbers),
             whole_bytes=whole_bytes // len(numbers),

@@ -8,7 +8,9 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from logeion.console.access import Need
+from logeion.console.fields import has_field
 from logeion.console.routes import Call, HttpError, Reply, Route
+from logeion.console.search import Whole
 from logeion.console.shapes import Shown, ShownRecord
 
 from ... import messages as m
@@ -40,34 +42,56 @@ class SchemasApi:
         # With ACLs, a schema is not for everybody who may see the names of topics.
         need = Need.RECORDS if config.acls.enabled else Need.READ
         self.routes: list[Route] = [
-            Route("/api/subjects", Need.READ, self._subjects),
-            Route("/api/subject", need, self._subject),
+            Route("/api/subjects", Need.READ, self._subjects, for_users=True),
+            Route("/api/subject", need, self._subject, for_users=True),
         ]
 
     async def _subjects(self, call: Call) -> object:
         query = call.query(Listing)
-        return await self._page(m.ListSubjects(match=query.match, skip=query.skip, limit=query.limit))
+        return await self._page(call, m.ListSubjects(match=query.match, skip=query.skip, limit=query.limit))
 
     async def _subject(self, call: Call) -> object:
         query = call.query(SubjectQuery)
         try:
             async with asyncio.timeout(ASK_S), self._turn:
-                return await self._page(m.ShowSubject(subject=query.name, version=query.version, against=query.against))
+                return await self._page(
+                    call, m.ShowSubject(subject=query.name, version=query.version, against=query.against)
+                )
         except TimeoutError as error:
             raise HttpError(503, "the schema registry is busy", "try again") from error
 
-    async def _page(self, question: m.Message) -> object:
+    async def _page(self, call: Call, question: m.ForUser) -> object:
         if not self.on:
             return {"off": True}
         try:
-            answer = await self._peers.ask(self._peers.node, m.REGISTRY, question, m.RegistryAnswered, ASK_S)
+            answer = await self._peers.ask(
+                self._peers.node, m.REGISTRY, _for(call, question), m.RegistryAnswered, ASK_S
+            )
         except LaneError as error:
             raise HttpError(503, "this node's schema registry does not answer", "try again") from error
         if answer.status != 200:
             raise HttpError(answer.status, answer.body.decode())
         return Reply(answer.body)
 
-    async def decoded(self, topic: str, records: Sequence[ShownRecord], cut: int) -> list[ShownRecord]:
+    async def _decode(self, call: Call, question: m.DecodeParts) -> dict[int, m.DecodedPart]:
+        peers = self._peers
+        try:
+            async with asyncio.timeout(DECODE_S), self._turn:
+                return (await peers.ask(peers.node, m.REGISTRY, _for(call, question), m.PartsDecoded, DECODE_S)).parts
+        except (LaneError, TimeoutError) as error:
+            raise HttpError(503, "this node's schema registry does not answer", "try again") from error
+
+    async def without_field(self, call: Call, values: list[Whole], field: str, equals: str | None) -> set[Whole]:
+        """Those of the values that lack the field, when they are decoded by their schemas. Raises ``HttpError``."""
+        question = m.DecodeParts(parts=values, subjects=[], cut=0, field=field, equals=equals)
+        found = await self._decode(call, question) if values else {}
+        return {
+            value
+            for place, value in enumerate(values)
+            if not (found[place].text if place in found else has_field(value[0], field, equals))
+        }
+
+    async def decoded(self, call: Call, topic: str, records: Sequence[ShownRecord], cut: int) -> list[ShownRecord]:
         """The records with JSON in place of the keys and values that name a schema, and without their whole bytes."""
         parts = [part for record in records for part in (record.key, record.value) if part and part.whole is not None]
         if not parts:
@@ -77,16 +101,20 @@ class SchemasApi:
         )
         problem, found = "", {}
         try:
-            async with asyncio.timeout(DECODE_S), self._turn:
-                found = (await self._peers.ask(self._peers.node, m.REGISTRY, question, m.PartsDecoded, DECODE_S)).parts
-        except (LaneError, TimeoutError):
-            problem = "this node's schema registry does not answer"
+            found = await self._decode(call, question)
+        except HttpError as error:
+            problem = str(error)
         shown = iter([_shown(part, found.get(place), cut, problem) for place, part in enumerate(parts)])
 
         def new(part: Shown | None) -> Shown | None:
             return next(shown) if part and part.whole is not None else part
 
         return [replace(record, key=new(record.key), value=new(record.value)) for record in records]
+
+
+def _for(call: Call, question: m.ForUser) -> m.ForUser:
+    user, host = call.caller.user, call.caller.host
+    return replace(question, principal=f"User:{user}", host=host) if user else question
 
 
 def _shown(part: Shown, decoded: m.DecodedPart | None, cut: int, problem: str) -> Shown:

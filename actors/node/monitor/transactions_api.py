@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import compress
 
 from logeion.console.access import Need
 from logeion.console.routes import Call, Route
-from logeion.console.time_slices import Recent, next_turn
+from logeion.console.time_slices import Recent, mapped, next_turn
 
 from ... import messages as m
+from ...gateway.core.rights import DESCRIBE, READ, TOPIC, TRANSACTIONAL_ID
 from ...metadata.image import Key, PartitionChanged
 from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
 from ...settings.config import Config
 from .queries import Listing
 from .service import Monitor
+from .user_rights import UserRights
 
 COORDINATOR_S = 1.0
 # No further page is asked for once so many ids are known.
@@ -31,10 +34,13 @@ def late_ms(config: Config) -> int:
 class TransactionsApi:
     """The route. The oldest open transaction comes first."""
 
-    def __init__(self, monitor: Monitor, logs: Recent[tuple[dict[Key, m.LogEnds], int]], late_ms: int) -> None:
+    def __init__(
+        self, monitor: Monitor, logs: Recent[tuple[dict[Key, m.LogEnds], int]], late_ms: int, users: UserRights
+    ) -> None:
+        self._users = users
         self._monitor, self._logs, self._late_ms = monitor, logs, late_ms
         self._entries = Recent(self._ask_entries)
-        self.routes: list[Route] = [Route("/api/transactions", Need.READ, self._transactions)]
+        self.routes: list[Route] = [Route("/api/transactions", Need.READ, self._transactions, for_users=True)]
 
     async def _ask_entries(self) -> tuple[list[m.TransactionEntry], bool]:
         topic, entries = self._monitor.node_state.image.topic(TRANSACTIONS_TOPIC), list[m.TransactionEntry]()
@@ -66,9 +72,17 @@ class TransactionsApi:
     async def _transactions(self, call: Call) -> object:
         query = call.query(Listing)
         (entries, complete), (logs, at_ms) = await asyncio.gather(self._entries.get(), self._logs.get())
+        rights = self._users.of(call)
+        if rights.access is not None:
+            seen = await mapped(
+                lambda entry: rights.allows(DESCRIBE, TRANSACTIONAL_ID, entry.transactional_id), entries
+            )
+            entries = list(compress(entries, seen))
         await next_turn()
         topics, match = self._monitor.node_state.image.topics, query.match.lower()
         held = [log for log in logs.values() if log.held_back and log.topic_id in topics]
+        # The Kafka port tells a partition's producers only to a user who may read it.
+        held = [log for log in held if rights.allows(READ, TOPIC, topics[log.topic_id].name)]
         partitions = [
             {
                 "topic": topics[log.topic_id].name,

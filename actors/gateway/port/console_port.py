@@ -1,0 +1,52 @@
+"""The Gateway's socket for the consoles of all nodes. A console sends Kafka's requests there in its user's name.
+
+A connection begins with a ``ConsoleClient`` and its length. The Gateway believes that message, because only the node's
+own operating system user and the other nodes of the cluster reach this socket.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+
+import msgspec
+
+from ... import messages as m
+from ...lanes.acceptor import Acceptor
+from ...lanes.lane import socket_path
+from ...lanes.new_connection import NewConnection
+from ..core.cluster_view import ClusterView
+
+GREETING_MAX, GREETING_S = 8_192, 5.0
+
+
+class ConsolePort:
+    """Passes each connection to ``on_client``, once its user is known."""
+
+    def __init__(self, cluster: ClusterView, on_client: Callable[[socket.socket, m.ConsoleClient], None]) -> None:
+        self._loop, self._on_client = cluster.loop, on_client
+        self._greeting: set[asyncio.Task[None]] = set()
+        path = socket_path(cluster.data_dir / "run", m.CONSOLE)
+        self._acceptor = Acceptor(cluster.loop, path, self._accept, tls=cluster.system.tls())
+
+    def _accept(self, sock: socket.socket, target: str) -> None:
+        task = self._loop.create_task(self._greet(NewConnection(self._loop, sock)))
+        self._greeting.add(task)
+        task.add_done_callback(self._greeting.discard)
+
+    async def _greet(self, connection: NewConnection) -> None:
+        try:
+            async with asyncio.timeout(GREETING_S):
+                size = int.from_bytes(await connection.read(4))
+                client = msgspec.msgpack.decode(await connection.read(min(size, GREETING_MAX)), type=m.ConsoleClient)
+        except (OSError, msgspec.DecodeError):
+            connection.close()
+        else:
+            self._on_client(connection.sock, client)
+
+    def close(self) -> None:
+        """Accept nothing more."""
+        self._acceptor.close()
+        for task in self._greeting:
+            task.cancel()

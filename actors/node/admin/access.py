@@ -1,0 +1,146 @@
+"""Lists and changes users, ACLs and quotas."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from logeion.client.acls import Acl
+from logeion.client.admin.admin import Admin
+from logeion.client.net.cluster import Cluster
+from logeion.console.routes import Call, HttpError
+from logeion.wire.errors import ConfigError, SecurityDisabledError
+
+from ..monitor.queries import Listing
+from .kafka import Body, Destroying, Kafka, Name
+
+
+class NewPassword(Body, frozen=True, kw_only=True):
+    """A user, who need not exist yet."""
+
+    name: Name
+    password: Annotated[str, Meta(min_length=1, max_length=4_096)]
+
+
+class ExactAcl(Acl, frozen=True, forbid_unknown_fields=True):
+    """An ACL in which a misspelled ``deny`` is an error."""
+
+
+class Acls(Body, frozen=True, kw_only=True):
+    """The ACLs to create or to delete."""
+
+    acls: Annotated[list[ExactAcl], Meta(min_length=1, max_length=100)]
+
+
+class QuotaChange(Body, frozen=True, kw_only=True):
+    """New quotas; null removes one."""
+
+    values: Annotated[dict[Name, float | None], Meta(min_length=1, max_length=10)]
+    user: Name | None = None
+    client_id: Name | None = None
+    ip: Name | None = None
+
+
+def _matches(query: Listing, *names: str | None) -> bool:
+    return not query.match or any(query.match.lower() in name.lower() for name in names if name)
+
+
+async def users(kafka: Kafka, call: Call) -> object:
+    """``/api/users``."""
+    query = call.query(Listing)
+
+    async def work(cluster: Cluster) -> object:
+        return query.page([user for user in await Admin(cluster).users() if _matches(query, user.name)])
+
+    return await kafka.read(call, work)
+
+
+async def acls(kafka: Kafka, call: Call) -> object:
+    """``/api/acls``."""
+    query = call.query(Listing)
+
+    async def work(cluster: Cluster) -> object:
+        try:
+            return query.page([acl for acl in await Admin(cluster).acls() if _matches(query, acl.principal, acl.name)])
+        except SecurityDisabledError:
+            return {"off": True}
+
+    return await kafka.read(call, work)
+
+
+async def quotas(kafka: Kafka, call: Call) -> object:
+    """``/api/quotas``."""
+    query = call.query(Listing)
+
+    async def work(cluster: Cluster) -> object:
+        found = await Admin(cluster).quotas()
+        return query.page([quota for quota in found if _matches(query, quota.user, quota.client_id, quota.ip)])
+
+    return await kafka.read(call, work)
+
+
+async def set_user(kafka: Kafka, call: Call) -> object:
+    """``/api/user/set``."""
+    if call.caller.exposure:
+        raise HttpError(403, call.caller.exposure)
+    asked = call.body(NewPassword)
+    text = f"set the password of user {asked.name!r}"
+    await kafka.change(call, lambda cluster: Admin(cluster).set_user(asked.name, asked.password), "user_set", text)
+    return {}
+
+
+async def delete_user(kafka: Kafka, call: Call) -> object:
+    """``/api/user/delete``."""
+    asked = call.body(Destroying)
+    asked.check_confirmed("this deletes the user's password")
+    text = f"deleted user {asked.name!r}"
+    await kafka.change(call, lambda cluster: Admin(cluster).delete_user(asked.name), "user_deleted", text)
+    return {}
+
+
+def _acls_of(call: Call) -> tuple[list[ExactAcl], str]:
+    """The ACLs of the body, and their text for an event."""
+    try:
+        named = call.body(Acls).acls
+    except ConfigError as error:
+        raise HttpError(400, str(error)) from error
+    texts = [
+        f"{'deny' if acl.deny else 'allow'} {acl.principal!r} at {acl.host!r} to {acl.operation} "
+        f"{acl.resource} {'prefix ' * acl.prefixed}{acl.name!r}"
+        for acl in named
+    ]
+    return named, "; ".join(texts)
+
+
+async def create_acls(kafka: Kafka, call: Call) -> object:
+    """``/api/acl/create``."""
+    named, text = _acls_of(call)
+
+    async def work(cluster: Cluster) -> None:
+        await Admin(cluster).create_acls(named)
+
+    await kafka.change(call, work, "acls_created", f"created ACLs ({text})", in_parts=len(named) > 1)
+    return {}
+
+
+async def delete_acls(kafka: Kafka, call: Call) -> object:
+    """``/api/acl/delete``."""
+    named, text = _acls_of(call)
+
+    async def work(cluster: Cluster) -> None:
+        if not await Admin(cluster).delete_acls(named):
+            raise HttpError(404, "there is no such ACL")
+
+    await kafka.change(call, work, "acls_deleted", f"deleted ACLs ({text})")
+    return {}
+
+
+async def set_quota(kafka: Kafka, call: Call) -> object:
+    """``/api/quota/set``."""
+    asked = call.body(QuotaChange)
+    names = {"user": asked.user, "client_id": asked.client_id, "ip": asked.ip}
+    whose = " with ".join(f"{kind} {name!r}" for kind, name in names.items() if name is not None)
+    text = f"changed the quotas {', '.join(map(repr, asked.values))} of {whose}"
+    await kafka.change(call, lambda cluster: Admin(cluster).set_quota(asked.values, **names), "quota_set", text)
+    return {}

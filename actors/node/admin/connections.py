@@ -1,0 +1,76 @@
+"""A client's view of the cluster whose connections lead to the Gateways' sockets for consoles, and need no password."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+
+import msgspec
+
+from logeion.client.errors import ConnectError
+from logeion.client.net.addresses import Address
+from logeion.client.net.cluster import Cluster
+from logeion.client.net.connection import Connection
+from logeion.wire.errors import LogeionError
+
+from ... import messages as m
+from ...lanes.cluster_port import connect_host
+from ...lanes.lane import LaneError, connect, socket_path
+from ...lanes.new_connection import NewConnection
+from ..monitor.service import Monitor
+
+CLIENT_ID = "logeion-console"
+
+
+class UserCluster(Cluster):
+    """The cluster for one user. The address of each node is ``node:ID``.
+
+    This node counts as the controller, since it passes such requests on. So a salted password never leaves the host.
+    """
+
+    def __init__(self, monitor: Monitor, client: m.ConsoleClient, within_s: float) -> None:
+        super().__init__("node:1", client_id=CLIENT_ID, request_timeout_s=within_s, deadline_s=within_s)
+        self._monitor, self._node = monitor, monitor.peers.node
+        self._greeting = msgspec.msgpack.encode(client)
+        self._carrying: set[asyncio.Task[None]] = set()
+        self.bootstrap = [Address("node", self._node)]
+
+    async def _refresh(self, names: frozenset[str] | None, auto_create: bool) -> None:
+        await super()._refresh(names, auto_create)
+        self.metadata.brokers = {node: Address("node", node) for node in self.metadata.brokers}
+        self.metadata.controller_id = self._node
+
+    async def _open(self, address: Address, learned_from: str) -> Connection:
+        try:
+            gateway = NewConnection(asyncio.get_running_loop(), await self._dial(address.port))
+            ours, theirs = socket.socketpair()
+            task = asyncio.create_task(self._carry(gateway, theirs))
+            self._carrying.add(task)
+            task.add_done_callback(self._carrying.discard)
+            return await Connection.over(ours, address, client_id=CLIENT_ID, timeout_s=self.connect_timeout_s)
+        except (OSError, LaneError, LogeionError) as error:
+            old = f"no {m.CONSOLE} here" in str(error)
+            cause = "its Gateway is starting, or is of an older release" if old else str(error) or "timed out"
+            raise ConnectError(f"node {address.port}", learned_from, cause, "see `logeion cluster health`") from error
+
+    async def _dial(self, node: int) -> socket.socket:
+        system = self._monitor.peers.system
+        if node == self._node:
+            return connect(socket_path(self._monitor.data_dir / "run", m.CONSOLE))
+        broker = self._monitor.node_state.image.brokers.get(node)
+        if broker is None or not system.config.cluster.voters:
+            raise LaneError("it is not in the cluster")
+        host, port, loop = broker.cluster_host, broker.cluster_port, asyncio.get_running_loop()
+        return await connect_host(loop, host, port, m.CONSOLE, secret=system.secret(), tls=system.tls())
+
+    async def _carry(self, gateway: NewConnection, sock: socket.socket) -> None:
+        """Copy the bytes both ways until one side ends: asyncio cannot take over a socket that has TLS already."""
+        client = NewConnection(asyncio.get_running_loop(), sock)
+        with contextlib.closing(gateway), contextlib.closing(client), contextlib.suppress(OSError):
+            await gateway.write(len(self._greeting).to_bytes(4) + self._greeting)
+            ways = [asyncio.create_task(gateway.pass_to(client)), asyncio.create_task(client.pass_to(gateway))]
+            await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
+            for way in ways:
+                way.cancel()
+            await asyncio.gather(*ways, return_exceptions=True)

@@ -1,0 +1,89 @@
+"""Sends a range of records as the JSON lines that ``logeion produce`` reads. Only a small part is in memory."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator
+from typing import Annotated
+
+from msgspec import Meta
+
+from logeion.client.admin.places import Place, find_place
+from logeion.client.net.cluster import Cluster
+from logeion.client.record_lines import write_line
+from logeion.console.routes import Call, Reply
+from logeion.console.search import Whole, framed, may_match
+from logeion.console.shapes import Search
+
+from ...gateway.core.rights import READ, TOPIC
+from ..monitor.queries import LAST, Filter, Number
+from .kafka import Kafka
+from .offsets import partitions_of
+from .records import read
+
+# The downloads under way: of all callers, and of one caller.
+DOWNLOADS_MAX = (4, 2)
+# A piece ends after so many bytes, of which each searched record and each batch counts as some.
+PIECE_BYTES, RECORD_COST = 262_144, 128
+# The time for one piece. A user's quota may make the client wait.
+PIECE_S = 60.0
+
+Line = tuple[bytes, Whole | None]
+"""A line, and its record's value if only the value's schema tells whether the value has the field."""
+
+
+class Range(Filter, frozen=True, kw_only=True):
+    """The records from an offset and a time on, until before an offset and a time. ``limit`` counts the lines."""
+
+    offset: Number = 0
+    end_offset: Number = LAST
+    time_ms: Number | None = None
+    end_time_ms: Number | None = None
+    limit: Annotated[int, Meta(ge=1, le=LAST)] = LAST
+    committed: bool = False
+
+
+async def download(kafka: Kafka, call: Call) -> object:
+    """``/api/download``."""
+    query = call.query(Range)
+    kafka.users.need(call, READ, TOPIC, query.topic)
+    pieces = _pieces(kafka, call, query)
+    # The first piece is empty. An error before it still has a status.
+    await anext(pieces)
+    return Reply(pieces, "application/x-ndjson")
+
+
+async def _pieces(kafka: Kafka, call: Call, query: Range) -> AsyncGenerator[bytes, None]:
+    with kafka.cluster(call, "downloads", DOWNLOADS_MAX, PIECE_S) as cluster:
+        source, left = _lines(cluster, query, decodes=kafka.schemas.on), query.limit
+        while left and (lines := await kafka.run(cluster, lambda _: anext(source, None))) is not None:
+            values = [value for _, value in lines if value is not None]
+            lacking = await kafka.schemas.without_field(call, values, query.field, query.equals)
+            kept = [line for line, value in lines if value not in lacking][:left]
+            left -= len(kept)
+            yield b"".join(kept)
+
+
+async def _lines(cluster: Cluster, query: Range, *, decodes: bool) -> AsyncIterator[list[Line]]:
+    """Runs in the client's thread. The range ends where the logs end at this moment."""
+    partitions = await partitions_of(cluster, query.topic, query.partition)
+    ends = await find_place(cluster, partitions, Place(time_ms=query.end_time_ms), committed=query.committed)
+    starts = await find_place(cluster, ends, Place(earliest=query.time_ms is None, time_ms=query.time_ms))
+    wanted = Search(partition=0, contains=query.contains, field=query.field, equals=query.equals, whole_bytes=decodes)
+    yield []
+    lines, cost = list[Line](), 0
+    for where, first in starts.items():
+        start, end = max(first.offset, query.offset), min(ends[where].offset, query.end_offset)
+        async for records in read(cluster, where, start, end, committed=query.committed):
+            # None stands for the batch itself, which may have no record to show.
+            for record in (None, *records):
+                cost += RECORD_COST
+                if record is not None:
+                    cost += len(record.value or b"")
+                    if may_match(record, wanted):
+                        line = f"{write_line(*where, record)}\n".encode()
+                        lines.append((line, framed(record)[1] if decodes and query.field else None))
+                        cost += len(line)
+                if cost >= PIECE_BYTES:
+                    yield lines
+                    lines, cost = [], 0
+    yield lines

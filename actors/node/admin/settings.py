@@ -1,0 +1,87 @@
+"""Shows the settings of topics and nodes with their sources, and changes those of topics."""
+
+from __future__ import annotations
+
+from typing import cast
+
+from logeion.client.admin.access import checked_result
+from logeion.client.admin.admin import BROKER_RESOURCE, DESCRIBE_CONFIGS, TOPIC_RESOURCE, Admin
+from logeion.client.net.cluster import Cluster
+from logeion.console.routes import Call, HttpError
+from logeion.wire import apis
+
+from ..monitor.queries import Query
+from .kafka import Destroying, Kafka, Name, Partition
+
+# A change of these settings can delete records.
+DESTROYING = ("cleanup.policy", "retention.bytes", "retention.ms")
+_SOURCES = {1: "topic", 2: "node (dynamic)", 3: "cluster", 4: "node", 5: "default"}
+
+
+class OfTopic(Query, frozen=True):
+    """One topic."""
+
+    name: Name
+
+
+class OfNode(Query, frozen=True):
+    """One node."""
+
+    node: Partition
+
+
+class Changes(Destroying, frozen=True, kw_only=True):
+    """The settings that get a value, and those that are inherited again."""
+
+    set: dict[Name, str] = {}
+    unset: list[Name] = []
+
+
+async def of_topic(kafka: Kafka, call: Call) -> object:
+    """``/api/topic/settings``."""
+    name = call.query(OfTopic).name
+    rows = await kafka.read(call, lambda cluster: _rows(cluster, TOPIC_RESOURCE, name, None))
+    return {"rows": rows, "destroying": DESTROYING}
+
+
+async def of_node(kafka: Kafka, call: Call) -> object:
+    """``/api/node/settings``."""
+    node = call.query(OfNode).node
+    if node not in kafka.monitor.node_state.image.brokers:
+        raise HttpError(404, f"there is no node {node}")
+    return {"rows": await kafka.read(call, lambda cluster: _rows(cluster, BROKER_RESOURCE, str(node), node))}
+
+
+async def _rows(cluster: Cluster, kind: int, name: str, node: int | None) -> list[dict[str, object]]:
+    resource = apis.DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
+    request = apis.DescribeConfigsRequest(resources=[resource], include_synonyms=True, include_documentation=True)
+    answer = cast(apis.DescribeConfigsResponse, await cluster.call(DESCRIBE_CONFIGS, request, node=node))
+    return [
+        {
+            "name": row.name,
+            "value": row.value,
+            "source": _SOURCES[row.config_source],
+            "inherited": next((other.value for other in row.synonyms if other.source != row.config_source), None),
+            # The Gateway calls a topic's own keys of Logeion read-only for the sake of tools that copy topics.
+            "read_only": row.read_only and kind != TOPIC_RESOURCE,
+            "doc": row.documentation or "",
+        }
+        for row in sorted(checked_result(answer.results[0]).configs, key=lambda row: row.name)
+    ]
+
+
+async def configure(kafka: Kafka, call: Call) -> object:
+    """``/api/topic/configure``."""
+    asked = call.body(Changes)
+    keys = sorted({*asked.set, *asked.unset})
+    if not keys:
+        raise HttpError(400, "no setting is named", "send `set` or `unset`")
+    if harmful := [key for key in keys if key in DESTROYING]:
+        asked.check_confirmed(f"a change of {' and '.join(harmful)} can delete records")
+
+    async def work(cluster: Cluster) -> None:
+        await Admin(cluster).alter_topic(asked.name, set_values=asked.set, unset=asked.unset)
+
+    text = f"changed {', '.join(map(repr, keys))} of topic {asked.name!r}"
+    await kafka.change(call, work, "topic_configured", text, topic=asked.name)
+    return {}

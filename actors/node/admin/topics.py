@@ -1,0 +1,63 @@
+"""Creates, grows and deletes topics."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from logeion.client.admin.admin import Admin
+from logeion.client.net.cluster import Cluster
+from logeion.console.routes import Call
+
+from .kafka import Body, Destroying, Kafka, Name
+
+Count = Annotated[int, Meta(ge=1, lt=2**31)]
+
+
+class NewTopic(Body, frozen=True, kw_only=True):
+    """A number that is left out is the cluster's default."""
+
+    name: Name
+    partitions: Count | None = None
+    replicas: Annotated[int, Meta(ge=1, lt=2**15)] | None = None
+    settings: dict[Name, str] = {}
+
+
+class Growth(Body, frozen=True, kw_only=True):
+    """``partitions`` is the new total."""
+
+    name: Name
+    partitions: Count
+
+
+async def create(kafka: Kafka, call: Call) -> object:
+    """``/api/topic/create``."""
+    asked = call.body(NewTopic)
+
+    async def work(cluster: Cluster) -> None:
+        partitions, replicas = asked.partitions or -1, asked.replicas or -1
+        await Admin(cluster).create_topic(
+            asked.name, partitions=partitions, replication_factor=replicas, configs=asked.settings
+        )
+
+    await kafka.change(call, work, "topic_created", f"created topic {asked.name!r}", topic=asked.name)
+    return {}
+
+
+async def grow(kafka: Kafka, call: Call) -> object:
+    """``/api/topic/grow``."""
+    asked = call.body(Growth)
+    name, count = asked.name, asked.partitions
+    text = f"grown topic {name!r} to {count} partitions"
+    await kafka.change(call, lambda cluster: Admin(cluster).grow_topic(name, count), "topic_grown", text, topic=name)
+    return {}
+
+
+async def delete(kafka: Kafka, call: Call) -> object:
+    """``/api/topic/delete``."""
+    asked = call.body(Destroying)
+    asked.check_confirmed("this deletes the topic with all its records")
+    name, text = asked.name, f"deleted topic {asked.name!r}"
+    await kafka.change(call, lambda cluster: Admin(cluster).delete_topic(name), "topic_deleted", text, topic=name)
+    return {}

@@ -1,0 +1,67 @@
+"""The routes that send Kafka's requests in the caller's name. Their code, and the client, load at the first call."""
+
+from __future__ import annotations
+
+import asyncio
+import importlib
+from functools import partial
+from typing import TYPE_CHECKING
+
+from logeion.console.access import Need
+from logeion.console.routes import BODY_MAX, Call, Route
+
+from ..monitor.schemas_api import SchemasApi
+from ..monitor.service import Monitor
+from ..monitor.user_rights import UserRights
+
+if TYPE_CHECKING:
+    from ..admin.kafka import Kafka
+
+# Each path, what a caller without a login needs for it, and its function in the folder ``admin``.
+_ROUTES = (
+    ("/api/topic/settings", Need.READ, "settings.of_topic"),
+    ("/api/node/settings", Need.RECORDS, "settings.of_node"),
+    ("/api/disks", Need.READ, "disks.disks"),
+    ("/api/reassignments", Need.READ, "disks.reassignments"),
+    ("/api/users", Need.RECORDS, "access.users"),
+    ("/api/acls", Need.RECORDS, "access.acls"),
+    ("/api/quotas", Need.RECORDS, "access.quotas"),
+    ("/api/download", Need.RECORDS, "download.download"),
+    ("/api/topic/create", Need.WRITE, "topics.create"),
+    ("/api/topic/configure", Need.WRITE, "settings.configure"),
+    ("/api/topic/grow", Need.WRITE, "topics.grow"),
+    ("/api/topic/trim", Need.WRITE, "offsets.trim"),
+    ("/api/topic/delete", Need.WRITE, "topics.delete"),
+    ("/api/record/publish", Need.WRITE, "records.publish"),
+    ("/api/record/resend", Need.WRITE, "records.resend"),
+    ("/api/group/reset", Need.WRITE, "offsets.reset"),
+    ("/api/user/set", Need.WRITE, "access.set_user"),
+    ("/api/user/delete", Need.WRITE, "access.delete_user"),
+    ("/api/acl/create", Need.WRITE, "access.create_acls"),
+    ("/api/acl/delete", Need.WRITE, "access.delete_acls"),
+    ("/api/quota/set", Need.WRITE, "access.set_quota"),
+)
+_BODIES_MAX = {"/api/record/publish": 2 * 2**20}
+_FOLDER = f"{__name__.rsplit('.', 2)[0]}.admin"
+
+
+class AdminApi:
+    """The routes."""
+
+    def __init__(self, monitor: Monitor, users: UserRights, schemas: SchemasApi) -> None:
+        self._parts = (monitor, users, schemas)
+        self._kafka: Kafka | None = None
+        self.routes: list[Route] = [
+            Route(path, need, partial(self._answer, name), for_users=True, body_max=_BODIES_MAX.get(path, BODY_MAX))
+            for path, need, name in _ROUTES
+        ]
+
+    async def _answer(self, name: str, call: Call) -> object:
+        module, _, function = name.partition(".")
+        # A thread does the imports, so that Node's heartbeats go on.
+        answer = getattr(await asyncio.to_thread(importlib.import_module, f"{_FOLDER}.{module}"), function)
+        if self._kafka is None:
+            from ..admin import kafka
+
+            self._kafka = kafka.Kafka(*self._parts)
+        return await answer(self._kafka, call)

@@ -1,0 +1,141 @@
+"""``/api/login`` and ``/api/logout``. This node checks the password itself, as its Kafka listeners would."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import secrets
+from concurrent.futures import Executor
+from functools import cached_property
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta
+
+from logeion.console.access import LOGIN, Caller, Need
+from logeion.console.logins import Attempts, Login, Logins
+from logeion.console.routes import Call, HttpError, Route
+from logeion.wire import scram
+from logeion.wire.errors import ConfigError
+
+from ...gateway.core.log_limit import LogLimit
+from ...gateway.port.passwords import Passwords
+from ...settings.config import Config
+from ..monitor.service import Monitor
+from ..monitor.user_rights import UserRights
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# The passwords that wait for the one thread.
+CHECKS_MAX = 32
+REFUSAL_DELAY_S = 0.1
+
+
+class Credentials(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The body of a login."""
+
+    user: Annotated[str, Meta(min_length=1, max_length=1_000)]
+    password: Annotated[str, Meta(min_length=1, max_length=4_096)]
+
+
+def password_mechanisms(config: Config) -> list[str]:
+    """The mechanisms by which a password alone lets a client in at some listener."""
+    listeners = (one for one in config.listeners.all() if one.uses_sasl)
+    enough = (one for one in listeners if not (one.uses_tls and one.client_auth == "required"))
+    return sorted({name for one in enough for name in one.mechanisms or config.sasl.mechanisms} - {"OAUTHBEARER"})
+
+
+class LoginsApi:
+    """The two routes, and the console's ``Users``."""
+
+    def __init__(self, monitor: Monitor, rights: UserRights, config: Config) -> None:
+        self._monitor, self._rights, self._config = monitor, rights, config
+        self._system = monitor.peers.system
+        self._mechanisms = password_mechanisms(config) if config.http.login_ms else []
+        self._logins, self._attempts = Logins(), Attempts()
+        self._log_limit = LogLimit(self._system.loop.time)
+        self._checks = 0
+        self.routes: list[Route] = [
+            Route("/api/login", Need.NOTHING, self._login, post=True),
+            Route("/api/logout", Need.NOTHING, self._logout, post=True),
+        ]
+
+    @cached_property
+    def _passwords(self) -> Passwords:
+        return Passwords(self._config.sasl.users_file)
+
+    @cached_property
+    def _thread(self) -> Executor:
+        return self._system.threads(1, "logins")
+
+    def _find(self, token: str) -> Login | None:
+        login = self._logins.find(token, self._system.loop.time())
+        if login is not None and login.stamp != self._passwords.stamp(self._monitor.node_state.image, login.user):
+            self._logins.end(token)
+            return None
+        return login
+
+    def user_of(self, login: str) -> str:
+        found = self._find(login)
+        return found.user if found else ""
+
+    def access(self, caller: Caller) -> dict[str, object]:
+        login = self._find(caller.login)
+        return {
+            "user": login and login.user,
+            "expires_ms": login and self._expires_ms(login),
+            "ended": bool(caller.login) and login is None,
+            "login": bool(self._mechanisms) and not caller.exposure,
+            "no_login": caller.exposure if self._mechanisms else "",
+            "may": self._rights.on_cluster(caller),
+        }
+
+    def _expires_ms(self, login: Login) -> int:
+        return self._system.true_ms() + round((login.until - self._system.loop.time()) * 1000)
+
+    async def _login(self, call: Call) -> object:
+        host, loop = call.caller.host, self._system.loop
+        if not self._mechanisms:
+            hint = "a listener must take passwords, and http.login_ms must not be 0"
+            raise HttpError(403, "users cannot log in at this node", hint)
+        if call.caller.exposure:
+            raise HttpError(403, call.caller.exposure)
+        given = call.body(Credentials)
+        if self._checks >= CHECKS_MAX or not self._monitor.node_state.caught_up:
+            raise HttpError(503, "this node cannot check a password now", "try again")
+        if wait_s := self._attempts.begin(host, given.user, loop.time()):
+            raise HttpError(429, f"too many logins have failed: wait {math.ceil(wait_s)} s")
+        stamp = await self._check(given)
+        if stamp is None:
+            if self._log_limit.due(host, "login"):
+                log.warning("a login to the console from %s has failed for the user %r", host, given.user[:80])
+            await asyncio.sleep(REFUSAL_DELAY_S)
+            raise HttpError(401, "the user is unknown or the password is wrong")
+        self._attempts.succeeded(host, given.user)
+        token = LOGIN + secrets.token_urlsafe(32)
+        login = Login(given.user, stamp, loop.time() + self._config.http.login_ms / 1000)
+        self._logins.begin(token, login, loop.time())
+        self._monitor.chronicle.act("info", "login", given.user, host, "has logged in")
+        return {"token": token, "user": given.user, "expires_ms": self._expires_ms(login)}
+
+    async def _check(self, given: Credentials) -> bytes | None:
+        """The stamp of the password, if the password is right."""
+        image, user = self._monitor.node_state.image, given.user
+        offered = list(scram.HASHES) if "PLAIN" in self._mechanisms else self._mechanisms
+        mechanism = next((name for name in offered if image.security.credential(user, name)), offered[0])
+        try:
+            account, stamp = self._passwords.account(image, user, mechanism), self._passwords.stamp(image, user)
+        except ConfigError as error:
+            log.error("no user can log in to the console: %s", error)
+            raise HttpError(503, "this node cannot read its users", "look into its log") from error
+        self._checks += 1
+        try:
+            right = await self._system.loop.run_in_executor(self._thread, account.accepts, given.password)
+        finally:
+            self._checks -= 1
+        return stamp if right else None
+
+    async def _logout(self, call: Call) -> object:
+        self._logins.end(call.caller.login)
+        return {}

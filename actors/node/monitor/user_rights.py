@@ -1,0 +1,124 @@
+"""The rights of the console's callers. A user's rights are decided by the Gateway's code, from Node's own image."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from logeion.console.access import Caller, Need
+from logeion.console.routes import Call, HttpError
+from logeion.console.shapes import Event
+from logeion.wire.acls import CLUSTER_NAME, Operation, ResourceType
+
+from ...gateway.core.rights import (
+    ALTER,
+    ALTER_CONFIGS,
+    CLUSTER,
+    CREATE,
+    DELETE,
+    DESCRIBE,
+    DESCRIBE_CONFIGS,
+    EVERYTHING,
+    GROUP,
+    READ,
+    TOPIC,
+    WRITE,
+    Access,
+    Rights,
+)
+from ...settings import resources
+from ...settings.config import Config
+from ..machine.state import NodeState
+from .chronicle import ACTS
+
+# The words by which a page learns what to offer: what a token needs for each, and what a user needs.
+_ON_CLUSTER = {
+    "see_disks": (Need.READ, DESCRIBE),
+    "see_reassignments": (Need.READ, DESCRIBE),
+    "see_node_settings": (Need.RECORDS, DESCRIBE_CONFIGS),
+    "see_users": (Need.RECORDS, DESCRIBE),
+    "see_acls": (Need.RECORDS, DESCRIBE),
+    "see_quotas": (Need.RECORDS, DESCRIBE_CONFIGS),
+    "change_users": (Need.WRITE, ALTER),
+    "change_acls": (Need.WRITE, ALTER),
+    "change_quotas": (Need.WRITE, ALTER_CONFIGS),
+}
+_ON_TOPIC = {
+    "read": (Need.RECORDS, READ),
+    "write": (Need.WRITE, WRITE),
+    "see_settings": (Need.READ, DESCRIBE_CONFIGS),
+    "configure": (Need.WRITE, ALTER_CONFIGS),
+    "grow": (Need.WRITE, ALTER),
+    "trim": (Need.WRITE, DELETE),
+}
+
+
+class UserRights:
+    """The rights of this node's callers."""
+
+    def __init__(self, config: Config, state: NodeState, clock: Callable[[], float]) -> None:
+        self._state = state
+        self._access = Access(config.acls, state.image.security, clock) if config.acls.enabled else None
+
+    def of(self, call: Call) -> Rights:
+        """The caller's rights. No ACL limits a caller who is no user: the route's ``Need`` does."""
+        return self._of(call.caller)
+
+    def _of(self, caller: Caller) -> Rights:
+        if not caller.user:
+            return EVERYTHING
+        if self._access is not None:
+            self._access.follow(self._state.image.security)
+        return Rights(self._access, f"User:{caller.user}", caller.host)
+
+    def need(self, call: Call, operation: Operation, kind: ResourceType, name: str = CLUSTER_NAME) -> Rights:
+        """The caller's rights, which must include this one. Raises ``HttpError``."""
+        rights = self.of(call)
+        if denial := rights.denial(operation, kind, name):
+            raise HttpError(403, str(denial))
+        return rights
+
+    def on_cluster(self, caller: Caller) -> list[str]:
+        """What the caller may do with the cluster."""
+        rights, changes = self._of(caller), Need.WRITE in caller.needs
+        others = {
+            "create_topic": changes and (rights.allows(CREATE, CLUSTER) or rights.allows(CREATE, TOPIC, None)),
+            "see_actors": Need.READ in caller.needs and not caller.user,
+            "steer": changes and not caller.user,
+            "send_password": not caller.exposure,
+        }
+        return self._words(caller, _ON_CLUSTER, CLUSTER, CLUSTER_NAME) + [word for word in others if others[word]]
+
+    def on_topic(self, call: Call, name: str) -> list[str]:
+        """What the caller may do with this topic."""
+        words = self._words(call.caller, _ON_TOPIC, TOPIC, name)
+        deletes = "trim" in words or (Need.WRITE in call.caller.needs and self.of(call).allows(DELETE, CLUSTER))
+        return words + ["delete"] * deletes
+
+    def on_group(self, call: Call, name: str) -> list[str]:
+        """What the caller may do with this group."""
+        return self._words(call.caller, {"reset": (Need.WRITE, READ)}, GROUP, name)
+
+    def _words(
+        self, caller: Caller, table: dict[str, tuple[Need, Operation]], kind: ResourceType, name: str
+    ) -> list[str]:
+        allows = self._of(caller).allows
+        return [word for word, (need, right) in table.items() if need in caller.needs and allows(right, kind, name)]
+
+
+def sees_event(rights: Rights, event: Event) -> bool:
+    """Whether a user could learn this at the Kafka port. An unknown kind of event is for no user.
+
+    An act is shown to its own user, and to the users who may give themselves every right.
+    """
+    subject, fields, allows = event.kind.partition(".")[0], event.fields, rights.allows
+    if subject == "config":
+        kind = {resources.TOPIC: TOPIC, resources.GROUP: GROUP}.get(str(fields["resource"]))
+        return allows(DESCRIBE_CONFIGS, kind, str(fields["name"])) if kind else allows(DESCRIBE_CONFIGS, CLUSTER)
+    named = (("topic", TOPIC), ("source", TOPIC), ("group", GROUP))
+    if not all(allows(DESCRIBE, kind, str(fields[key])) for key, kind in named if key in fields):
+        return False
+    if event.kind.startswith(ACTS):
+        return f"User:{fields['user']}" == rights.principal or allows(ALTER, CLUSTER)
+    if subject in ("security", "loss"):
+        return allows(DESCRIBE if subject == "security" else DESCRIBE_CONFIGS, CLUSTER)
+    return subject in ("node", "quorum", "feature", "topic", "partition", "group")
