@@ -28,6 +28,7 @@ cluster/test_failover.py::test_five_requests*java
 cluster/test_full_disk.py
 cluster/test_group_records.py
 console/test_console.py
+console/test_other_sites.py
 console/test_proxy.py
 console/test_schemas.py
 console/test_security_metrics.py::test_the_alerts_fire
@@ -97,6 +98,8 @@ cluster/test_surroundings.py
 cluster/test_unregister.py
 cluster/test_up_n.py
 cluster/test_validation.py
+console/test_acts.py
+console/test_rights.py
 deploy/test_backup.py::test_a_key_that_is_compacted
 deploy/test_backup.py::test_every_damage
 deploy/test_check.py::test_good_settings

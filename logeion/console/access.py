@@ -29,7 +29,7 @@ class Need(enum.Enum):
     NOTHING = "nothing"
     """Signs of life, and the console's own files."""
     MONITOR = "monitor"
-    """The routes that monitoring systems ask under any host name."""
+    """The routes that monitoring systems ask under any host name. A browser needs a known name here too."""
     READ = "read"
     """Names, states and figures."""
     RECORDS = "records"
@@ -114,7 +114,7 @@ class Guard(msgspec.Struct, frozen=True, kw_only=True):
             return "" if allowed else "records need the admin token"
         if self.private:
             return "reading needs a token on this node (http.private)"
-        if need is Need.READ and host not in self.hosts and not _cannot_be_rebound(host):
+        if (need is Need.READ or _may_be_rebound_page(headers)) and host not in self.hosts and not _cannot_be_rebound(host):
             return f"reading needs a token, because the host name {host!r} is not in http.hosts"
         return ""
 
@@ -127,6 +127,12 @@ def _token_in(headers: Mapping[str, str]) -> str:
 def _of_another_site(headers: Mapping[str, str]) -> bool:
     """Whether a browser says that another page has caused the request. Another port of the same host counts too."""
     return headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
+
+
+def _may_be_rebound_page(headers: Mapping[str, str]) -> bool:
+    """Whether a browser asks by plain HTTP. No page can remove the first header or add the second. Monitors send
+    neither header, or both."""
+    return "accept-language" in headers and "sec-fetch-mode" not in headers
 
 
 def _same(given: str, token: str) -> bool:

@@ -11,6 +11,7 @@ import logeion
 from logeion.cli.kit.admin_http import AdminNode
 from logeion.cli.kit.common import CliError
 from logeion.console import tokens
+from tests.console.users import all_routes
 from tests.harness.broker import running_broker
 from tests.harness.secured import PASSWORDS, Secrets
 
@@ -35,13 +36,15 @@ def test_each_token_opens_only_its_part(tmp_path: Path) -> None:
             producer.send("salaries", b"a secret")
         node = broker.details["nodes"][0]
         with httpx.Client(base_url=node["console"], verify=files.context(), timeout=60) as http:
-            paths = set(http.get("/nothing").json()["try"])
+            routes = [route.split() for route in all_routes(http)]
 
             def refused() -> set[str]:
-                methods = {"/api/node": "POST"}
-                return {path for path in paths if http.request(methods.get(path, "GET"), path).status_code == 401}
+                return {path for method, path in routes if http.request(method, path).status_code == 401}
 
-            assert paths - refused() == {"/", "/livez", "/readyz", "/api/access"}
+            public = {"/", "/livez", "/readyz", "/api/access", "/api/login", "/api/logout"}
+            assert {path for _, path in routes} - refused() == public
+            login = http.post("/api/login", json={"user": "bob", "password": PASSWORDS["bob"]}).json()["token"]
+            assert http.get("/api/records?topic=salaries", headers={"logeion-token": login}).status_code == 403
             http.headers["authorization"] = f"Bearer {tokens.read(Path(node['token_file']).with_name(tokens.READ))}"
             assert refused() >= {"/api/records", "/api/record", "/api/actor/log", "/api/actor/trace"}
             assert not refused() & {"/metrics", "/metrics/cluster", "/api/overview", "/api/groups", "/api/events"}

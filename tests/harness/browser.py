@@ -27,9 +27,11 @@ PHONE = {"width": 375, "height": 740}
 
 
 @contextmanager
-def chromium() -> Iterator[Browser]:
+def chromium(loopback_name: str = "") -> Iterator[Browser]:
+    """``loopback_name`` is a further name of 127.0.0.1."""
+    flags = [flag.replace("=MAP", f"=MAP {loopback_name} 127.0.0.1, MAP") for flag in FLAGS] if loopback_name else FLAGS
     path = require_tool("chromium", "apt-get install chromium")
-    with sync_playwright() as driver, closing(driver.chromium.launch(executable_path=path, args=FLAGS)) as browser:
+    with sync_playwright() as driver, closing(driver.chromium.launch(executable_path=path, args=flags)) as browser:
         yield browser
 
 

@@ -31,6 +31,7 @@ from .connections import UserCluster
 T = TypeVar("T")
 Work = Callable[[Cluster], Awaitable[T]]
 Name = Annotated[str, Meta(min_length=1, max_length=1_000)]
+Value = Annotated[str, Meta(max_length=4_096)]
 Partition = Annotated[int, Meta(ge=0, lt=2**31)]
 
 # The client's own deadline, and the further time after which its work is cancelled.

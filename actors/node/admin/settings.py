@@ -11,7 +11,7 @@ from logeion.console.routes import Call, HttpError
 from logeion.wire import apis
 
 from ..monitor.queries import Query
-from .kafka import Destroying, Kafka, Name, Partition
+from .kafka import Destroying, Kafka, Name, Partition, Value
 
 # A change of these settings can delete records.
 DESTROYING = ("cleanup.policy", "retention.bytes", "retention.ms")
@@ -33,7 +33,7 @@ class OfNode(Query, frozen=True):
 class Changes(Destroying, frozen=True, kw_only=True):
     """The settings that get a value, and those that are inherited again."""
 
-    set: dict[Name, str] = {}
+    set: dict[Name, Value] = {}
     unset: list[Name] = []
 
 

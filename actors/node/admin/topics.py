@@ -10,7 +10,7 @@ from logeion.client.admin.admin import Admin
 from logeion.client.net.cluster import Cluster
 from logeion.console.routes import Call
 
-from .kafka import Body, Destroying, Kafka, Name
+from .kafka import Body, Destroying, Kafka, Name, Value
 
 Count = Annotated[int, Meta(ge=1, lt=2**31)]
 
@@ -21,7 +21,7 @@ class NewTopic(Body, frozen=True, kw_only=True):
     name: Name
     partitions: Count | None = None
     replicas: Annotated[int, Meta(ge=1, lt=2**15)] | None = None
-    settings: dict[Name, str] = {}
+    settings: dict[Name, Value] = {}
 
 
 class Growth(Body, frozen=True, kw_only=True):
