@@ -114,7 +114,8 @@ class Guard(msgspec.Struct, frozen=True, kw_only=True):
             return "" if allowed else "records need the admin token"
         if self.private:
             return "reading needs a token on this node (http.private)"
-        if (need is Need.READ or _may_be_rebound_page(headers)) and host not in self.hosts and not _cannot_be_rebound(host):
+        known = host in self.hosts or _cannot_be_rebound(host)
+        if not known and (need is Need.READ or _may_be_rebound_page(headers)):
             return f"reading needs a token, because the host name {host!r} is not in http.hosts"
         return ""
 
