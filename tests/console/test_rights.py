@@ -15,6 +15,7 @@ import pytest
 
 import logeion
 from logeion import Acl, TopicPartition
+from logeion.console.jobs import STATUS_PREFIX
 from logeion.errors import KafkaError, UnknownTopicOrPartitionError
 from logeion.schemas import parse
 from logeion.schemas.framing import prefix
@@ -42,6 +43,7 @@ USERS: dict[str, list[tuple[Any, ...]]] = {
     "denied": [
         *(("all", kind, "*") for kind in ("topic", "group", "transactional_id")),
         *(("all", kind, "secret", True, True) for kind in ("topic", "group", "transactional_id")),
+        ("all", "topic", f"{STATUS_PREFIX}secret", False, True),
     ],
     "elsewhere": [("all", "topic", "*", False, False, "127.0.0.9")],
 }
@@ -61,6 +63,8 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
             for topic in TOPICS:
                 users.admin.create_topic(topic, partitions=1, configs={"retention.ms": "77777777"})
                 producer.send(topic, f"a record of {topic}".encode())
+                users.admin.create_topic(STATUS_PREFIX + topic)
+                producer.send(STATUS_PREFIX + topic, b"no report")
             # Only the schema of the other topic could show this record's field.
             producer.send("ours", prefix(ids["secret"]) + parse("AVRO", record("R", "x")).encode({"x": 1}))
         both = {TopicPartition(topic, 0): 0 for topic in TOPICS}
@@ -222,6 +226,11 @@ READS = {
             {one.transactional_id for one in port.admin.transactions()},
             {name for name in TOPICS if outcome(port.admin.producers, [TopicPartition(name, 0)]) != DENIED},
         ),
+    ),
+    "/api/jobs": Read(
+        "",
+        lambda answer: column(answer, "name"),
+        lambda port, _: {name for name in TOPICS if outcome(port.first, STATUS_PREFIX + name) != DENIED},
     ),
     "/api/subjects": Read("", lambda answer: column(answer, "subject"), lambda port, _: {*port.registry("/subjects")}),
     "/api/subject": Read(

@@ -7,9 +7,12 @@ limit for good.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from typing import Any
 
 from uvicorn.protocols.http.h11_impl import H11Protocol
+
+from logeion.host import prepare_stream
 
 CONNECTIONS_MAX = 200
 IDLE_S = 30
@@ -30,6 +33,9 @@ class HttpConnection(H11Protocol):
             ]
             if waiting:
                 min(waiting, key=lambda connection: connection._since)._end()
+        # Otherwise an answer's body waits 40 ms for the acknowledgement of its head.
+        with contextlib.suppress(OSError):
+            prepare_stream(transport.get_extra_info("socket"), 0)
         super().connection_made(transport)
         self._wait_anew()
 

@@ -34,7 +34,7 @@ def application(node: NodeView, guard: Guard) -> Starlette:
     routes = [*files.ROUTES, *cluster.routes, *RecordsApi(monitor, schemas, users).routes, *schemas.routes]
     routes += GroupsApi(monitor, cluster.logs, users).routes
     routes += QueuesApi(monitor, users).routes
-    routes += JobsApi(monitor).routes
+    routes += JobsApi(monitor, users).routes
     routes += TransactionsApi(monitor, cluster.logs, late, users).routes
     routes += [*logins.routes, *AdminApi(monitor, users, schemas).routes]
     routes += steering_routes(node.steering)

@@ -11,27 +11,31 @@ from logeion.console.shapes import Search
 from logeion.console.time_slices import Recent
 
 from ... import messages as m
+from ...gateway.core.rights import READ, TOPIC
 from ...lanes.lane import LaneError
 from ...metadata.image import Topic
 from .queries import Listing
 from .service import Monitor
+from .user_rights import UserRights
 
 SEARCH_S = 2.0
 JOBS_MAX, AT_ONCE = 1_000, 8
 
 
 class JobsApi:
-    """The route."""
+    """The route. A user sees the jobs whose status topics the user may read."""
 
-    def __init__(self, monitor: Monitor) -> None:
-        self._monitor = monitor
+    def __init__(self, monitor: Monitor, users: UserRights) -> None:
+        self._monitor, self._users = monitor, users
         self._jobs = Recent(self._ask_jobs)
         self._searches = asyncio.Semaphore(AT_ONCE)
-        self.routes: list[Route] = [Route("/api/jobs", Need.READ, self._list)]
+        self.routes: list[Route] = [Route("/api/jobs", Need.READ, self._list, for_users=True)]
 
     async def _list(self, call: Call) -> object:
         query = call.query(Listing)
-        return query.page([job for job in await self._jobs.get() if query.match.lower() in job.name.lower()])
+        found = [job for job in await self._jobs.get() if query.match.lower() in job.name.lower()]
+        rights = self._users.of(call)
+        return query.page([job for job in found if rights.allows(READ, TOPIC, jobs.STATUS_PREFIX + job.name)])
 
     async def _ask_jobs(self) -> list[jobs.Job]:
         topics = self._monitor.node_state.image.topics.values()
