@@ -188,6 +188,7 @@ bench: tools ## every figure of docs/internals/performance.md (two hours, needs 
 	$(PY) -m bench.catchup
 	$(PY) -m bench.console
 	$(PY) -m bench.avro_codec
+	$(PY) -m bench.export
 
 .PHONY: wheel
 wheel: install ## build the wheel into dist/

@@ -9,6 +9,7 @@ LogeionError
    ├─ ClosedError           used after close
    ├─ RegistryError         the schema registry refuses a request
    │  └─ RegistryUnavailableError  the schema registry gives no answer
+   ├─ GapError              records were deleted before a scan has read them
    ├─ LockLostError         a job of a queue may run again
    └─ TransactionError
       ├─ TransactionFailedError    abort, and repeat the work in a new transaction
@@ -71,6 +72,10 @@ class RegistryError(ClientError):
 
 class RegistryUnavailableError(RegistryError):
     """The schema registry cannot be reached, or cannot answer now. The same call may succeed later."""
+
+
+class GapError(ClientError):
+    """Retention or an administrator has deleted records of a scan before the scan has read them."""
 
 
 class LockLostError(ClientError):

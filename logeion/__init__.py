@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from .client.errors import ConnectError as ConnectError
     from .client.errors import ConnectionLostError as ConnectionLostError
     from .client.errors import DeadlineError as DeadlineError
+    from .client.errors import GapError as GapError
     from .client.errors import LockLostError as LockLostError
     from .client.errors import RegistryError as RegistryError
     from .client.errors import RegistryUnavailableError as RegistryUnavailableError
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
     from .client.errors import TransactionFatalError as TransactionFatalError
     from .client.errors import TransactionPendingError as TransactionPendingError
     from .client.errors import TransactionStateError as TransactionStateError
+    from .client.frames.scan import TopicScan as TopicScan
     from .client.queues.jobs import Job as Job
     from .client.queues.jobs import Receipt as Receipt
     from .client.topics import DecodeError as DecodeError
@@ -60,6 +62,8 @@ _HOMES = {
     "Job": "logeion.client.queues.jobs",
     "Receipt": "logeion.client.queues.jobs",
     "LockLostError": "logeion.client.errors",
+    "TopicScan": "logeion.client.frames.scan",
+    "GapError": "logeion.client.errors",
     "connect": "logeion.client.blocking.client",
     "RecordMetadata": "logeion.client",
     "Start": "logeion.client",

@@ -107,6 +107,8 @@ deploy/test_check_peers.py
 deploy/test_recover.py::*survivor
 deploy/test_recover.py::test_health_names
 deploy/test_recover.py::test_lost_voters
+frames/test_export.py
+frames/test_scan.py
 log/test_crash_points.py::*-journal
 log/test_crash_points.py::test_a_crash_during_recovery
 runner/test_runs.py

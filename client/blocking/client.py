@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import weakref
-from collections.abc import Mapping
-from typing import Any, TypeVar, Unpack, overload
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
 from ..aio.connecting import cluster_of
 from ..consumer.member import Callback
@@ -17,6 +17,11 @@ from .background import background, leaving_s
 from .consumer import Consumer as Consumer
 from .producer import Producer as Producer
 from .queue import Queue as Queue
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from ..frames.scan import Policy, TopicScan
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -144,6 +149,35 @@ class Client:
         queue: Queue[Any, Any] = Queue(self._cluster, self._background, topics, group, taken)
         self._made.add(queue)
         return queue
+
+    def scan(
+        self,
+        topic: str | Topic[Any, Any],
+        *,
+        since: datetime | int | None = None,
+        until: datetime | int | None = None,
+        on_decode_error: Policy | None = None,
+        subjects: Sequence[str] = (),
+        text: bool = False,
+        wait: bool = True,
+        allow_gaps: bool = False,
+    ) -> TopicScan:
+        """The topic's committed records as Arrow, for Polars, pandas or DuckDB. Needs the extra "arrow".
+
+        The scan has the records with a timestamp from ``since`` to before ``until``; an int is in milliseconds. The
+        columns come from a Topic's types. For a plain name they come from the registry's ``subjects`` (default:
+        ``<name>-value``). Without a schema, keys and values are bytes, or with ``text`` UTF-8.
+
+        ``on_decode_error`` is "raise", "skip" or "keep" (a row with the bytes and the error). The call waits for the
+        transactions that are open now; without ``wait`` the scan ends before them. With ``allow_gaps``, records that
+        retention deletes during the scan are no error. Raises ConfigError, DeadlineError, KafkaError, RegistryError.
+        """
+        from ..frames.scan import TopicScan
+
+        return TopicScan(
+            self._cluster, self._background.run, topic, since=since, until=until, on_decode_error=on_decode_error,
+            subjects=subjects, text=text, wait=wait, allow_gaps=allow_gaps,
+        )  # fmt: skip
 
     def close(self) -> None:
         """Flushes and closes the client's producers, closes its consumers and queues, and disconnects."""

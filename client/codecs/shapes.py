@@ -176,7 +176,7 @@ class _Shapes:
             if not isinstance(key, Scalar) or key.kind is not str:
                 raise _refused(where, "the keys of a map are text", "use dict[str, …], or a list of objects")
             return Map(self.of(arguments[1], where, namespace))
-        if (scalar := _scalar(kind, notes, where)) is not None:
+        if (scalar := scalar_of(kind, notes, where)) is not None:
             return scalar
         if origin is None and isinstance(kind, type):
             if kind in self._named:
@@ -296,7 +296,8 @@ def _noted(notes: Sequence[Any], *names: str) -> Any:
     return None
 
 
-def _scalar(kind: Any, notes: tuple[Any, ...], where: str) -> Scalar | None:
+def scalar_of(kind: Any, notes: tuple[Any, ...], where: str) -> Scalar | None:
+    """The shape of a type without parts, else None. Raises ConfigError for a Decimal with impossible digits."""
     of_pydantic = kind.__name__ if getattr(kind, "__module__", "") == "pydantic.types" else ""
     if of_pydantic == "NaiveDatetime" or (kind is datetime and _noted(notes, "tz") is False):
         return Scalar(datetime, "long", "local-timestamp-micros")

@@ -18,7 +18,7 @@ from logeion.wire.records import batch_records
 
 from ..errors import ClientError, refusal
 from ..net.cluster import Cluster
-from ..positions import RECORDS_BYTES_MAX, Aborted, TopicPartition
+from ..positions import RECORDS_BYTES_MAX, Aborted, TopicPartition, are_ids
 
 FETCH = 1
 FETCH_BYTES = 2**20
@@ -121,7 +121,9 @@ class Scan:
         wanted = apis.FetchPartition(tp.partition, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
         topic = apis.FetchTopic(tp.topic, self._topic_id, [wanted])
         request = apis.FetchRequest(max_wait_ms=500, min_bytes=1, isolation_level=int(self._committed), topics=[topic])
-        answer = cast(apis.FetchResponse, await cluster.call(FETCH, request, node=cluster.metadata.leader(*tp)))
+        # By name, an offset of a deleted topic would be looked up in the next topic of that name.
+        leader, by_id = cluster.metadata.leader(*tp), are_ids([self._topic_id])
+        answer = cast(apis.FetchResponse, await cluster.call(FETCH, request, node=leader, by_id=by_id))
         where = f"{self._name} at offset {offset}"
         if answer.error_code:
             raise refusal(answer.error_code, where)

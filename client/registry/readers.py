@@ -49,10 +49,11 @@ class Readers:
         """The function that decodes this topic's records. It raises DecodeError and SchemaNeededError."""
         if not topic.schemas:
             return topic.read
-        parts = {part: self._part(part, codec) for part, codec in topic.schemas.items()}
+        parts = {part: self.part(part, codec) for part, codec in topic.schemas.items()}
         return partial(topic.read_by, parts.get("key"), parts.get("value"))
 
-    def _part(self, part: str, codec: SchemaCodec) -> ReadPart:
+    def part(self, part: str, codec: SchemaCodec) -> ReadPart:
+        """The function that decodes the "key" or the "value". It raises ValueError and SchemaNeededError."""
         from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, unframe
 
         header = KEY_HEADER if part == "key" else VALUE_HEADER

@@ -20,6 +20,7 @@ COMMANDS = {
     "topic": ("logeion.cli.admin.topic", "Create, list, describe, configure, grow, trim and delete topics."),
     "produce": ("logeion.cli.records.produce", "Publish lines or JSON records to a topic."),
     "consume": ("logeion.cli.records.consume", "Read the records of topics."),
+    "export": ("logeion.cli.exports.export", "Write the records of a topic into Parquet files."),
     "cluster": ("logeion.cli.admin.cluster", "Show health and nodes; rebalance, drain, restart, upgrade."),
     "group": ("logeion.cli.admin.group", "List, describe, watch, reset and delete consumer groups."),
     "queue": ("logeion.cli.admin.queue", "Show and steer queues (share groups), and send dead letters back."),

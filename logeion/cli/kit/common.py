@@ -175,7 +175,7 @@ def run_client(
     bootstrap: str, timeout_s: float, work: Callable[[Cluster], Coroutine[Any, Any, T]], *, connect: bool = True
 ) -> T:
     """Runs ``work`` with a Cluster, connected unless told otherwise. Turns the client's errors into CliErrors."""
-    _check_text()
+    check_text()
     import asyncio
 
     from logeion.errors import LogeionError
@@ -202,7 +202,7 @@ def run_admin(bootstrap: str, timeout_s: float, work: Callable[[Admin], Coroutin
     return run_client(bootstrap, timeout_s, lambda cluster: work(Admin(cluster)))
 
 
-def _check_text() -> None:
+def check_text() -> None:
     """Raises a usage error for an argument that is not valid UTF-8, the encoding of all names in the protocol."""
     context = click.get_current_context(silent=True)
     for value in context.params.values() if context is not None else ():

@@ -35,6 +35,9 @@ consume orders --from -10  # the last ten of each partition
 consume orders refunds --follow  # new records of two topics
 consume orders -f '%k %v %o\n'  # key, value and offset
 consume orders -g billing -n 100  # the next hundred of a group
+export orders out  # a second run adds the new records
+export orders out --type shop.events:Order  # columns from a class
+export logs out --text --since 2026-11-01
 cluster health --wait 60  # wait until all is well
 cluster config --set log.retention.ms=86400000  # for all nodes
 cluster config --node 2  # all settings of one node

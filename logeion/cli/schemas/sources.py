@@ -2,32 +2,29 @@
 
 from __future__ import annotations
 
-import functools
-import importlib
 import json
 import os
 import re
-import sys
 from typing import Any
 
 import click
 
 from logeion.cli.kit.common import USAGE, CliError
 from logeion.cli.kit.paths import user_path
+from logeion.cli.kit.user_code import NAMED, imported
 from logeion.client.codecs import Source, schema_codec
 from logeion.client.topics import Topic
 from logeion.errors import ConfigError
 from logeion.schemas.limits import SCHEMA_BYTES_MAX
 
 FORMATS = {"avro": "AVRO", "json-schema": "JSON", "protobuf": "PROTOBUF"}
-_CLASS = re.compile(r"([\w.]+|.+\.py):([\w.]+)")
 _ONLY_AVRO = ("record", "enum", "fixed", "map", "int", "long", "float", "double", "bytes")
 
 
 def source_of(argument: str, codec: str | None, subject: str) -> Source:
     """The schema in a file or in stdin ("-"), or that of ``MODULE:CLASS``. Raises CliError."""
-    if (named := _CLASS.fullmatch(argument)) and not os.path.exists(argument):
-        return _of_class(argument, _imported(*named.groups()), codec, subject)
+    if (named := NAMED.fullmatch(argument)) and not os.path.exists(argument):
+        return _of_class(argument, imported(*named.groups()), codec, subject)
     text = _text_of(argument)
     return Source(FORMATS[codec] if codec else _format_of(argument, text), text)
 
@@ -66,35 +63,6 @@ def _format_of(name: str, text: str) -> str:
     if "$schema" in document or "properties" in document or document.get("type") == "object":
         return "JSON"
     raise CliError(f"{name} may be Avro or JSON Schema", "add --type avro or --type json-schema", USAGE)
-
-
-def _imported(module: str, name: str) -> Any:
-    folder = os.getcwd()
-    if module.endswith(".py"):
-        path = user_path(module).absolute()
-        # A file below this folder may be a part of a package, and import its neighbours.
-        path = path.relative_to(folder) if path.is_relative_to(folder) else path
-        folder, parts = (str(path.parent), (path.stem,)) if path.is_absolute() else (folder, path.with_suffix("").parts)
-        module = ".".join(parts)
-    before = set(sys.modules)
-    sys.path.insert(0, folder)
-    try:
-        importlib.invalidate_caches()
-        return functools.reduce(getattr, name.split("."), importlib.import_module(module))
-    except Exception as cause:
-        hint = "run the command in the folder and the environment of your program"
-        raise CliError(f"cannot import {module}:{name}: {type(cause).__name__}: {cause}", hint, USAGE) from cause
-    finally:
-        sys.path.remove(folder)
-        click.get_current_context().call_on_close(functools.partial(_forget, set(sys.modules) - before, folder))
-
-
-def _forget(modules: set[str], folder: str) -> None:
-    """Drops the program's own modules, so that the next command of a shell sees the changes in their files."""
-    for name in modules:
-        file = getattr(sys.modules.get(name), "__file__", None) or ""
-        if file.startswith(folder + os.sep) and "-packages" not in file and name.partition(".")[0] != "logeion":
-            del sys.modules[name]
 
 
 def _of_class(argument: str, found: Any, codec: str | None, subject: str) -> Source:

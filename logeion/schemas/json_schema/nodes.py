@@ -51,6 +51,7 @@ class Node:
 
     keywords: dict[str, Any] = field(default_factory=dict)
     has_default: bool = False
+    format: str = ""  # such as "date-time": it describes a string, but is no restriction here
 
 
 ANYTHING, NOTHING = Node(), Node({"enum": []})
@@ -168,6 +169,7 @@ class _Graph:
             return ANYTHING if place.schema else NOTHING
         if id(place.schema) not in self._nodes:
             node = self._nodes[id(place.schema)] = Node(has_default="default" in place.schema)
+            node.format = str(place.schema.get("format", ""))
             self._empty.append((node, place))
         return self._nodes[id(place.schema)]
 

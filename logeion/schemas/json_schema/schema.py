@@ -14,7 +14,7 @@ from ..limits import PAYLOAD_DEPTH_MAX, REFERENCES_MAX, dump_json, is_deeper, lo
 from ..schema import Incompatibility, Roles, Schema
 from .bounds import PATTERNS
 from .inclusion import Inclusion
-from .nodes import BASE, base_of, draft_of, graph, joined, strictly_spelled, with_known_draft
+from .nodes import BASE, Node, base_of, draft_of, graph, joined, strictly_spelled, with_known_draft
 
 _VALIDATORS = {
     4: jsonschema_rs.Draft4Validator,
@@ -46,7 +46,7 @@ class JsonSchema(Schema):
             return referenced[uri]
 
         try:
-            self._root = graph(self._plain, referenced)
+            self.root: Node = graph(self._plain, referenced)
             self._validator: jsonschema_rs.Validator = _VALIDATORS[draft_of(self._plain)](
                 self._plain,
                 retriever=retrieve,
@@ -78,7 +78,7 @@ class JsonSchema(Schema):
         return self.document.get("title") if isinstance(self.document, dict) else None
 
     def cannot_read(self, writer: Self, roles: Roles, lenient: bool) -> list[Incompatibility]:
-        return Inclusion(roles, lenient).reasons(self._root, writer._root)
+        return Inclusion(roles, lenient).reasons(self.root, writer.root)
 
     def decode(self, payload: bytes, indexes: Sequence[int] = (0,)) -> Any:
         """The payload's JSON, also if it does not fit the schema: people want to see such a record, too."""

@@ -149,14 +149,9 @@ class ProtobufSchema(Schema):
         message = self._new(indexes)
         try:
             message.ParseFromString(payload)
-            return json_format.MessageToDict(
-                message,
-                always_print_fields_with_no_presence=True,
-                preserving_proto_field_name=True,
-                descriptor_pool=self._pool,
-            )
         except (*_REFUSED, RecursionError) as error:
             raise PayloadError(shortened(str(error), 300)) from None
+        return as_json(message)
 
     def encode(self, value: Any, indexes: Sequence[int] = (0,)) -> bytes:
         message = self._new(indexes)
@@ -168,8 +163,25 @@ class ProtobufSchema(Schema):
         except (*_REFUSED, RecursionError) as error:
             raise PayloadError(shortened(" ".join(str(error).split()), 300)) from None
 
+    def descriptor(self, indexes: Sequence[int]) -> Any:
+        """The library's description of the message at this path. Raises PayloadError."""
+        return self._pool.FindMessageTypeByName(self.record_name(indexes))
+
     def _new(self, indexes: Sequence[int]) -> Any:
-        return message_factory.GetMessageClass(self._pool.FindMessageTypeByName(self.record_name(indexes)))()
+        return message_factory.GetMessageClass(self.descriptor(indexes))()
+
+
+def as_json(message: Any) -> Any:
+    """The message as a value that JSON can hold. Raises PayloadError."""
+    try:
+        return json_format.MessageToDict(
+            message,
+            always_print_fields_with_no_presence=True,
+            preserving_proto_field_name=True,
+            descriptor_pool=message.DESCRIPTOR.file.pool,
+        )
+    except (*_REFUSED, RecursionError) as error:
+        raise PayloadError(shortened(str(error), 300)) from None
 
 
 def _descriptor(text: str) -> FileDescriptorProto:

@@ -1,0 +1,182 @@
+"""Converts decoded values to what Arrow takes for a column's type. Pure.
+
+A value is an object of the topic's class, or the JSON that a registered schema gives. Arrow itself would cut 1.5 to 1,
+or fail a whole batch. So each value is checked here, and a value that does not fit fails only its own record.
+"""
+
+from __future__ import annotations
+
+import decimal
+import enum
+from base64 import b64decode
+from collections.abc import Callable
+from datetime import date, datetime, time, timedelta
+from functools import partial
+from typing import Any
+from uuid import UUID
+
+import msgspec
+
+from logeion.schemas.errors import PayloadError, shortened
+
+from .kinds import TAG, Kind
+
+Convert = Callable[[Any], Any]
+_UNSET = msgspec.UNSET
+_REFUSED = (ValueError, TypeError, ArithmeticError, RecursionError)
+_LONGEST = timedelta(microseconds=2**63 - 1)
+
+
+def converter(kind: Kind) -> Convert:
+    """A function from a value to its cell. None stays None. The function raises PayloadError."""
+    convert = _of_present(kind)
+    # Most values have the column's own type already.
+    own = {"text": str, "float": float, "bool": bool, "bytes": bytes}.get(kind.name)
+
+    def cell(value: Any) -> Any:
+        if type(value) is own:
+            return value
+        if value is None or value is _UNSET:
+            return None
+        try:
+            return convert(value)
+        except PayloadError:
+            raise
+        except _REFUSED:
+            digits = f" with {kind.precision} digits and {kind.scale} places" if kind.precision else ""
+            raise PayloadError(f"{shortened(repr(value))} does not fit a column of {kind.name}{digits}") from None
+
+    return cell
+
+
+def _of_present(kind: Kind) -> Convert:
+    match kind.name:
+        case "struct":
+            return _struct(kind)
+        case "list":
+            return partial(_list, converter(kind.parts[""]))
+        case "map":
+            return partial(_map, converter(kind.parts[""]))
+        case "decimal":
+            exact = decimal.Context(prec=kind.precision, traps=[decimal.Inexact, decimal.InvalidOperation])
+            return partial(_decimal, decimal.Decimal(1).scaleb(-kind.scale), exact)
+    return _SCALARS[kind.name]
+
+
+def _struct(kind: Kind) -> Convert:
+    fields = [(name, converter(part)) for name, part in kind.parts.items()]
+    tags = [name for name, part in kind.parts.items() if part == TAG]
+
+    def convert(value: Any) -> dict[str, Any]:
+        cells = {}
+        name = ""
+        try:
+            if type(value) is dict:
+                for name, cell in fields:
+                    cells[name] = cell(value.get(name))
+                return cells
+            if type(value) in (str, int, float, bool, list):
+                raise TypeError
+            for name, cell in fields:
+                cells[name] = cell(getattr(value, name, None))
+        except PayloadError as error:
+            raise error.within(name) from None
+        if tags and isinstance(value, msgspec.Struct) and (config := value.__struct_config__).tag_field:
+            cells[config.tag_field] = str(config.tag)
+        return cells
+
+    return convert
+
+
+def _list(cell: Convert, value: Any) -> list[Any]:
+    return [cell(item) for item in _of_type((list, tuple, set, frozenset), value)]
+
+
+def _map(cell: Convert, value: Any) -> list[tuple[str, Any]]:
+    return [(str(_plain(key)), cell(item)) for key, item in _of_type(dict, value).items()]
+
+
+def _plain(value: Any) -> Any:
+    return value.value if isinstance(value, enum.Enum) else value
+
+
+def _of_type(kind: Any, value: Any) -> Any:
+    if not isinstance(value, kind):
+        raise TypeError
+    return value
+
+
+def _whole(least: int, end: int) -> Convert:
+    def convert(value: Any) -> Any:
+        if type(value) is not int:
+            plain = _plain(value)
+            value = int(plain)  # as JSON, Protobuf's large integers are text
+            if isinstance(plain, bool) or (isinstance(plain, float) and value != plain):
+                raise ValueError
+        if not least <= value < end:
+            raise OverflowError
+        return value
+
+    return convert
+
+
+def _float(value: Any) -> float:
+    if isinstance(value, bool):
+        raise TypeError
+    return float(_plain(value))
+
+
+def _text(value: Any) -> str:
+    # Protobuf gives the number of an enum's value that its schema does not know.
+    return str(_of_type((str, int, UUID, decimal.Decimal, date), _plain(value)))
+
+
+def _bytes(value: Any) -> bytes:
+    return value.encode("latin-1") if isinstance(value, str) else bytes(_of_type((bytes, bytearray), value))
+
+
+def _decimal(step: decimal.Decimal, exact: decimal.Context, value: Any) -> decimal.Decimal:
+    number = decimal.Decimal(value).quantize(step, context=exact)
+    if not number.is_finite():
+        raise ValueError
+    return number
+
+
+def _of_time(kind: Any, value: Any) -> Any:
+    return kind.fromisoformat(value.upper()) if isinstance(value, str) else _of_type(kind, value)
+
+
+def _without_zone(kind: Any, value: Any) -> Any:
+    if (found := _of_time(kind, value)).tzinfo is not None:
+        raise ValueError
+    return found
+
+
+def _duration(value: Any) -> Any:
+    if abs(_of_type(timedelta, value)) > _LONGEST:
+        raise OverflowError
+    return value
+
+
+def _for_json(value: Any) -> Any:
+    return value.model_dump(mode="json") if hasattr(value, "model_dump") else str(value)
+
+
+_as_json = msgspec.json.Encoder(enc_hook=_for_json).encode
+_SCALARS: dict[str, Convert] = {
+    "null": partial(_of_type, ()),
+    "bool": lambda value: _of_type(bool, _plain(value)),
+    "int": _whole(-(2**63), 2**63),
+    "uint": _whole(0, 2**64),
+    "float": _float,
+    "text": _text,
+    "tag": _text,
+    "bytes": _bytes,
+    "base64": b64decode,
+    "date": partial(_of_time, date),
+    "time": partial(_without_zone, time),
+    "moment": partial(_of_time, datetime),
+    "local moment": partial(_without_zone, datetime),
+    "duration": _duration,
+    "json": lambda value: _as_json(value).decode(),
+}

@@ -1,0 +1,96 @@
+"""The types of columns, apart from Arrow's own classes, and one type for the values of several versions. Pure."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Iterable
+
+import msgspec
+
+from logeion.schemas.limits import Budget
+
+# What lies deeper becomes JSON text. Data frames refuse very deep types.
+DEPTH_MAX = 12
+DIGITS_MAX = 38
+
+
+class Kind(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A column's type. ``parts`` has the fields of a "struct", or under "" the items of a "list" or "map"."""
+
+    name: str
+    parts: dict[str, Kind] = {}
+    precision: int = 0
+    scale: int = 0
+
+
+NULL, BOOL, INT, UINT, FLOAT, TEXT = map(Kind, ("null", "bool", "int", "uint", "float", "text"))
+DATE, TIME, MOMENT, LOCAL_MOMENT, DURATION = map(Kind, ("date", "time", "moment", "local moment", "duration"))
+# As JSON, Avro's bytes are Latin-1, and those of Protobuf are base64.
+BYTES, BASE64 = Kind("bytes"), Kind("base64")
+# The tag of a msgspec Struct, which is no attribute of the object.
+TAG = Kind("tag")
+# Any value, as JSON text.
+JSON = Kind("json")
+_WIDER = {frozenset(("int", "float")): FLOAT} | {
+    frozenset(("text", name)): TEXT for name in ("decimal", "date", "moment")
+}
+
+
+def collection(name: str, item: Kind) -> Kind:
+    """A "list", or a "map" with keys of text."""
+    return Kind(name, {"": item})
+
+
+def decimal(precision: int, scale: int) -> Kind:
+    """A decimal; text if it has more digits than data frames hold."""
+    return Kind("decimal", precision=precision, scale=scale) if 0 < precision <= DIGITS_MAX else TEXT
+
+
+def merged(kinds: Iterable[Kind]) -> Kind:
+    """The type that holds the values of all these types. Types that have nothing in common become JSON text."""
+    return functools.reduce(_both, kinds, NULL)
+
+
+def _both(one: Kind, other: Kind) -> Kind:
+    if one == other or other == NULL:
+        return one
+    if one == NULL:
+        return other
+    if one.name != other.name:
+        return _WIDER.get(frozenset((one.name, other.name)), JSON)
+    if one.name == "decimal":
+        scale = max(one.scale, other.scale)
+        return decimal(max(one.precision - one.scale, other.precision - other.scale) + scale, scale)
+    names = one.parts | other.parts
+    return Kind(one.name, {name: _both(one.parts.get(name, NULL), other.parts.get(name, NULL)) for name in names})
+
+
+def lost_column(before: Kind, now: Kind) -> str | None:
+    """The path of a column that ``now`` lacks, or has with another type. None if ``now`` only adds columns."""
+    if (before.name, before.precision, before.scale) != (now.name, now.precision, now.scale):
+        return ""
+    for name, part in before.parts.items():
+        if (below := lost_column(part, now.parts[name]) if name in now.parts else "") is not None:
+            return ".".join(filter(None, (name, below)))
+    return None
+
+
+def width(kind: Kind) -> int:
+    """The number of columns, with the nested ones."""
+    return 1 + sum(map(width, kind.parts.values()))
+
+
+class Path:
+    """The way from the top of a schema or class to one of its parts."""
+
+    def __init__(self, outer: tuple[object, ...] = (), budget: Budget | None = None) -> None:
+        self._outer = outer
+        # A small schema that uses each of its types twice can stand for billions of columns.
+        self._budget = budget or Budget("making columns of the schema", "read the topic by a smaller type, or as bytes")
+
+    def into(self, part: object) -> Path | None:
+        """The way on into this part. None if the part contains itself, or lies too deep. Raises SchemaLimitError."""
+        self._budget.spend()
+        if part in self._outer or len(self._outer) >= DEPTH_MAX:
+            return None
+        return Path((*self._outer, part), self._budget)

@@ -1,0 +1,163 @@
+"""Decodes keys and values to cells: by the topic's type, or by the schemas in a registry."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
+from typing import Any, NamedTuple, get_args
+
+from logeion.schemas import Schema, SchemaError
+from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, unframe
+from logeion.wire.errors import ConfigError
+
+from ..codecs import Source, parsed
+from ..errors import RegistryError
+from ..net.cluster import Cluster
+from ..registry.access import NoRegistryError
+from ..registry.api import NO_SCHEMA, NO_SUBJECT, Registry, Stored, subject_path
+from ..registry.errands import keep
+from ..registry.readers import Readers, SchemaNeededError
+from ..topics import ReadPart, Topic
+from .cells import Convert, converter
+from .kinds import BYTES, Kind, Path, lost_column, merged
+from .of_schemas import kind_of_message, kind_of_schema
+from .of_types import kind_of_type
+
+# Runs a coroutine on the cluster's loop, and waits for its result.
+Run = Callable[[Coroutine[Any, Any, Any]], Any]
+Headers = list[tuple[str, bytes | None]]
+
+
+class Part(NamedTuple):
+    """The keys or the values of a topic. ``read`` raises ValueError for a bad record, and RegistryError."""
+
+    kind: Kind
+    read: ReadPart
+
+
+def parts_of(
+    cluster: Cluster, run: Run, topic: str | Topic[Any, Any], subjects: Sequence[str], text: bool
+) -> tuple[Part, Part]:
+    """The keys and the values. Raises ConfigError, RegistryError."""
+    try:
+        if isinstance(topic, Topic):
+            if subjects or text:
+                raise ConfigError("a Topic has its own types: subjects and text need a topic's name instead")
+            return _typed(cluster, run, topic, "key"), _typed(cluster, run, topic, "value")
+        plain: Any = str if text else bytes
+        untyped = Topic(topic, key=plain, value=plain)
+        registry = Registry(cluster, cluster.deadline_s)
+        found = []
+        for part, named in (("key", ()), ("value", subjects)):
+            sources = run(_versions(registry, named or [f"{topic}-{part}"], must_exist=bool(named)))
+            found.append(
+                _Registered(registry, run, part, sources).part() if sources else _typed(cluster, run, untyped, part)
+            )
+        return found[0], found[1]
+    except SchemaError as error:
+        raise ConfigError(str(error)) from error
+
+
+def _typed(cluster: Cluster, run: Run, topic: Topic[Any, Any], part: str) -> Part:
+    hint = topic.types[0 if part == "key" else 1]
+    if hint is bytes:
+        return Part(BYTES, lambda data, headers: data)
+    codec = topic.schemas.get(part)
+    if codec is not None and codec.source.format == "PROTOBUF":
+        kind, cell = _of_protobuf(hint)
+    else:
+        kind = kind_of_type(hint, Path())
+        cell = converter(kind)
+    if codec is None:
+        decode = topic.decode_key if part == "key" else topic.decode_value
+        return Part(kind, lambda data, headers: cell(decode(data)))
+    readers = Readers(cluster)
+    by_schema = readers.part(part, codec)
+
+    def read(data: bytes, headers: Headers) -> Any:
+        while True:
+            try:
+                return cell(by_schema(data, headers))
+            except SchemaNeededError as needed:
+                run(readers.fetch(needed))
+
+    return Part(kind, read)
+
+
+def _of_protobuf(hint: Any) -> tuple[Kind, Convert]:
+    from logeion.schemas.protobuf.schema import as_json
+
+    message = next(each for each in (hint, *get_args(hint)) if hasattr(each, "DESCRIPTOR"))
+    kind = kind_of_message(message.DESCRIPTOR, Path())
+    cell = converter(kind)
+    return kind, lambda value: cell(as_json(value))
+
+
+async def _versions(registry: Registry, subjects: Sequence[str], *, must_exist: bool) -> dict[int | str, Source]:
+    """All schemas of these subjects by their ids, the oldest first. Old records may need a deleted version."""
+    sources: dict[int | str, Source] = {}
+    for subject in subjects:
+        path = f"{subject_path(subject)}/versions"
+        try:
+            numbers = await registry.call("GET", f"{path}?deleted=true", list[int])
+        except (NoRegistryError, RegistryError) as error:
+            if must_exist or (isinstance(error, RegistryError) and error.code != NO_SUBJECT):
+                raise
+            continue
+        for number in sorted(numbers):
+            stored = await registry.call("GET", f"{path}/{number}?deleted=true&format=serialized", Stored)
+            sources[stored.id] = await registry.source(stored)
+    return sources
+
+
+class _Registered:
+    """The columns hold the fields of all versions. Each record is decoded by the schema that the record names."""
+
+    def __init__(self, registry: Registry, run: Run, part: str, sources: dict[int | str, Source]) -> None:
+        self._registry, self._run = registry, run
+        self._header = KEY_HEADER if part == "key" else VALUE_HEADER
+        self._versions = {schema_id: parsed(source) for schema_id, source in sources.items()}
+        self._kind = merged(map(kind_of_schema, self._versions.values()))
+        self._cell = converter(self._kind)
+        # Other schemas that records name, and the decoder of each schema's message. A text says why there is none.
+        self._others: dict[int | str, Schema | str] = {}
+        self._decoders: dict[tuple[int | str, tuple[int, ...]], Callable[[bytes], Any] | str] = {}
+
+    def part(self) -> Part:
+        return Part(self._kind, self._read)
+
+    def _read(self, data: bytes, headers: Headers) -> Any:
+        framed = unframe(data, dict(headers).get(self._header) if headers else None)
+        schema_id = framed.schema_id
+        schema = self._versions.get(schema_id) or self._others.get(schema_id)
+        if schema is None:
+            keep(self._others, schema_id, schema := self._other(schema_id))
+        if isinstance(schema, str):
+            raise ValueError(schema)
+        payload, indexes = framed.payload(schema.format)
+        if (decode := self._decoders.get((schema_id, indexes))) is None:
+            keep(self._decoders, (schema_id, indexes), decode := self._decoder(schema_id, schema, indexes))
+        if isinstance(decode, str):
+            raise ValueError(decode)
+        return self._cell(decode(payload))
+
+    def _other(self, schema_id: int | str) -> Schema | str:
+        """Only the registry's own word makes a schema unknown. A registry that is away fails the scan, not a record."""
+        try:
+            if isinstance(schema_id, str) or schema_id > 0:
+                return parsed(self._run(self._registry.source(self._run(self._registry.schema(schema_id)))))
+        except SchemaError as error:
+            return f"its schema {schema_id} cannot be used: {error}"
+        except RegistryError as error:
+            if error.code != NO_SCHEMA:
+                raise
+        return f"the registry has no schema {schema_id}"
+
+    def _decoder(self, schema_id: int | str, schema: Schema, indexes: tuple[int, ...]) -> Callable[[bytes], Any] | str:
+        lacking = lost_column(merged([self._kind, kind_of_schema(schema, indexes)]), self._kind)
+        if lacking is None:
+            return partial(schema.decode, indexes=indexes)
+        return (
+            f"the columns cannot hold {lacking or 'the value'!r} of its schema {schema_id}; "
+            "name that schema's subject too, or give the topic's type"
+        )

@@ -1,0 +1,142 @@
+"""``client.scan``: the committed records of a topic as an Arrow stream."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator, Iterator, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any, Literal, NamedTuple, get_args
+
+from logeion.wire.errors import ConfigError
+
+from ..errors import GapError
+from ..net.cluster import Cluster
+from ..topics import Topic
+from .kinds import Kind, width
+from .parts import Run, parts_of
+from .source import Chunk, Span, bounds_of, chunks
+
+log: logging.Logger = logging.getLogger("logeion.client")
+Policy = Literal["raise", "skip", "keep"]
+# One batch has at most so many rows, and fewer if the rows are wide.
+BATCH_ROWS, BATCH_CELLS = 16_384, 400_000
+
+
+class Piece(NamedTuple):
+    """A ``pyarrow.RecordBatch``, the offset at which the next one begins, and the number of its bad records."""
+
+    batch: Any
+    end: int
+    undecoded: int
+
+
+def need_pyarrow() -> None:
+    """Raises ConfigError, which names the extra, if pyarrow is not installed."""
+    try:
+        import pyarrow  # noqa: F401
+    except ModuleNotFoundError as cause:
+        raise ConfigError("data frames and Parquet need the extra 'arrow': pip install 'logeion[arrow]'") from cause
+
+
+class TopicScan:
+    """The records that a topic had when the scan was made. Polars, pandas, DuckDB and pyarrow read this object.
+
+    Each reading fetches the records again, in batches of a few MiB, so the scan's client must still be open.
+    ``schema`` is the ``pyarrow.Schema``. ``spans`` are the offsets that are read in each partition.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        run: Run,
+        topic: str | Topic[Any, Any],
+        *,
+        since: datetime | int | None = None,
+        until: datetime | int | None = None,
+        on_decode_error: Policy | None = None,
+        subjects: Sequence[str] = (),
+        text: bool = False,
+        wait: bool = True,
+        allow_gaps: bool = False,
+    ) -> None:
+        """See ``Client.scan``."""
+        need_pyarrow()
+        from .rows import Rows
+
+        self._since, self._until = _milliseconds("since", since), _milliseconds("until", until)
+        if self._since is not None and self._until is not None and self._since > self._until:
+            raise ConfigError(f"since ({since}) is later than until ({until})")
+        # A scan publishes nothing. So its dead letters are rows, too.
+        own = topic.policy.replace("dead-letter", "keep") if isinstance(topic, Topic) else "raise"
+        self._policy = on_decode_error or own
+        if self._policy not in get_args(Policy):
+            raise ConfigError(f"on_decode_error={on_decode_error!r}: must be 'raise', 'skip' or 'keep'")
+        self._cluster, self._run, self._allow_gaps = cluster, run, allow_gaps
+        self.topic: str = topic.name if isinstance(topic, Topic) else topic
+        bounds = run(bounds_of(cluster, self.topic, self._since, wait=wait))
+        self.topic_id: str = bounds.topic_id
+        self.spans: list[Span] = bounds.spans
+        # After the offsets are fixed: a record's schema is registered before the record is written.
+        parts = parts_of(cluster, run, topic, [subjects] if isinstance(subjects, str) else subjects, text)
+        self._rows = Rows(self.topic, *parts, self._policy)
+        self.columns: Kind = self._rows.columns
+        self.schema: Any = self._rows.schema
+
+    def __repr__(self) -> str:
+        offsets = sum(span.end - span.start for span in self.spans)
+        return f"<scan of {offsets} offsets of {self.topic!r}: {', '.join(self.columns.parts)}>"
+
+    def __arrow_c_schema__(self) -> object:
+        return self.schema.__arrow_c_schema__()
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        from .rows import reader
+
+        return reader(self.schema, self.batches()).__arrow_c_stream__(requested_schema)
+
+    def batches(self) -> Iterator[Any]:
+        """The rows as ``pyarrow.RecordBatch`` objects, one partition after the other and in the order of offsets.
+
+        Raises DecodeError, GapError, RegistryError, KafkaError, and ClientError if the topic was made again.
+        """
+        undecoded = 0
+        for span in self.spans:
+            for piece in self.pieces(span):
+                undecoded += piece.undecoded
+                if piece.batch.num_rows:
+                    yield piece.batch
+        if undecoded and self._policy == "skip":
+            log.warning("the scan of %r has left out %d records that cannot be decoded", self.topic, undecoded)
+
+    def pieces(self, span: Span, most: int = BATCH_ROWS) -> Iterator[Piece]:
+        """Like ``batches``, for any span below the scan's ends. A piece has at most ``most`` rows, or none."""
+        most = max(1, min(most, BATCH_ROWS, BATCH_CELLS // width(self.columns)))
+        source = chunks(self._cluster, self.topic, self.topic_id, span, most, self._gap)
+        while (chunk := self._run(_next(source))) is not None:
+            records = chunk.records
+            if self._since is not None:
+                records = [record for record in records if record.timestamp >= self._since]
+            if self._until is not None:
+                records = [record for record in records if record.timestamp < self._until]
+            # In the reader's thread: decoding on the client's loop would hold up the heartbeats of its consumers.
+            batch, undecoded = self._rows.batch(span.partition, records)
+            yield Piece(batch, chunk.end, undecoded)
+
+    def _gap(self, gap: GapError) -> None:
+        if not self._allow_gaps:
+            raise gap from None
+        log.warning("%s", gap.message)
+
+
+async def _next(source: AsyncIterator[Chunk]) -> Chunk | None:
+    return await anext(source, None)
+
+
+def _milliseconds(name: str, moment: object) -> int | None:
+    """The first millisecond since 1970 that is not before this moment."""
+    if isinstance(moment, datetime):
+        aware = moment if moment.tzinfo else moment.astimezone()
+        return -((datetime(1970, 1, 1, tzinfo=UTC) - aware) // timedelta(milliseconds=1))
+    if moment is None or (type(moment) is int and abs(moment) < 2**63):
+        return moment
+    raise ConfigError(f"{name}={moment!r}: must be a datetime, or an int of milliseconds since 1970")

@@ -1,0 +1,1 @@
+"""``logeion export``: a topic as Parquet files."""

@@ -1,0 +1,186 @@
+"""``logeion export``: writes the committed records of a topic into Parquet files."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from logeion.cli.kit.common import (
+    TIMEOUT,
+    CliError,
+    as_cli_error,
+    check_text,
+    connection_options,
+    count,
+    file_errors,
+    milliseconds,
+    new_cluster,
+    output_option,
+    print_json,
+)
+from logeion.cli.kit.paths import UserPath
+from logeion.cli.kit.registry import registry_of, registry_option
+from logeion.cli.kit.terminal import note, say
+from logeion.cli.kit.user_code import NAMED, imported
+
+if TYPE_CHECKING:
+    from logeion.client.frames.parts import Run
+    from logeion.client.frames.scan import Policy
+    from logeion.client.net.cluster import Cluster
+    from logeion.client.topics import Topic
+
+
+def _time(context: click.Context, option: click.Parameter, text: str | None) -> int | None:
+    try:
+        return None if text is None else milliseconds(text)
+    except ValueError as cause:
+        raise click.BadParameter(f"{cause}; write 2026-11-01T12:30, or milliseconds since 1970") from None
+
+
+@click.command()
+@click.argument("topic")
+@click.argument("folder", type=UserPath(file_okay=False, path_type=Path))
+@click.option("--since", metavar="TIME", callback=_time, help="Only records from this time on, in ISO form or ms.")
+@click.option("--until", metavar="TIME", callback=_time, help="Only records before this time.")
+@click.option("--type", "named", metavar="MODULE:NAME", help="Decode by this logeion.Topic, or by this class as JSON.")
+@click.option(
+    "--subject", "subjects", metavar="SUBJECT", multiple=True,
+    help="Take the columns from this subject; may be repeated.  [default: TOPIC-value, if there is one]",
+)  # fmt: skip
+@click.option("--raw", is_flag=True, help="Ask no registry: keys and values stay as they are.")
+@click.option("--text", is_flag=True, help="Keys and values without a schema or class are UTF-8 text, not bytes.")
+@click.option(
+    "--on-decode-error", "policy", type=click.Choice(["raise", "skip", "keep"]),
+    help="Stop at a record that cannot be decoded, leave it out, or keep its bytes and the error.  [default: raise]",
+)  # fmt: skip
+@click.option("--allow-gaps", is_flag=True, help="Go on if records were deleted before they were exported.")
+@click.option("--no-wait", is_flag=True, help="End before the first open transaction of each partition.")
+@click.option(
+    "--file-records", type=click.IntRange(min=1), default=1_000_000, show_default=True, metavar="N",
+    help="Begin the next file after about so many records.",
+)  # fmt: skip
+@output_option
+@registry_option
+@connection_options
+def export(
+    topic: str,
+    folder: Path,
+    since: int | None,
+    until: int | None,
+    named: str | None,
+    subjects: tuple[str, ...],
+    raw: bool,
+    text: bool,
+    policy: Policy | None,
+    allow_gaps: bool,
+    no_wait: bool,
+    file_records: int,
+    output: str,
+    bootstrap: str,
+    timeout_s: float,
+) -> None:
+    """Write the committed records of a topic into a folder of Parquet files.
+
+    A second run writes only what the folder lacks: the new records, or the rest after an interruption.
+    This command needs the extra 'arrow': pip install 'logeion[arrow]'.
+    """
+    import msgspec
+
+    from logeion.cli.kit.names import existing_topic
+    from logeion.client.frames.scan import TopicScan, need_pyarrow
+
+    from .folder import Folder, Plan
+
+    if bool(named) + bool(subjects) + raw > 1:
+        raise click.UsageError("--type, --subject and --raw each say how to decode: give only one of them")
+    if since is not None and until is not None and since > until:
+        raise click.UsageError("--since is later than --until")
+    check_text()
+    with _errors():
+        need_pyarrow()
+        from .parquet import write
+
+        typed = _typed(topic, named, text) if named or raw else None
+        with _connected(bootstrap, timeout_s) as (cluster, run):
+            run(existing_topic(cluster, topic))
+            target = Folder(folder)
+            # The lock comes first: another run may write offsets above the ends that this run has seen.
+            with file_errors(folder), target.locked():
+                scan = TopicScan(
+                    cluster, run, typed or topic, since=since, until=until, on_decode_error=policy, subjects=subjects,
+                    text=text and typed is None, wait=not no_wait, allow_gaps=allow_gaps,
+                )  # fmt: skip
+                options = {"--since": since, "--until": until, "--type": named, "--raw": raw, "--text": text}
+                plan = Plan(topic, scan.topic_id, options, [span.start for span in scan.spans], scan.columns)
+                written = write(scan, target.begin(plan, scan.spans), target, file_records)
+    if written.undecoded:
+        fate = "the column _error says why" if "_error" in scan.columns.parts else "no file has them"
+        note(f"note: {count(written.undecoded, 'record')} cannot be decoded; {fate}")
+    if output == "json":
+        print_json({"topic": topic, "folder": str(folder), **msgspec.structs.asdict(written)})
+    else:
+        say(f"{count(written.records, 'record')} in {count(written.files, 'new file')} -> {folder}")
+
+
+def _typed(topic: str, named: str | None, text: bool) -> Topic[Any, Any]:
+    """The topic with the types that ``--type`` names, or with those of ``--raw``."""
+    import copy
+
+    from logeion.client.topics import Topic
+
+    plain: Any = str if text else bytes
+    if named is None:
+        return Topic(topic, key=plain, value=plain)
+    if (parts := NAMED.fullmatch(named)) is None:
+        raise click.UsageError(f"--type {named!r}: write MODULE:NAME, such as shop.events:Order")
+    found = imported(*parts.groups())
+    if not isinstance(found, Topic):
+        return Topic(topic, key=plain, value=found, codec="protobuf" if hasattr(found, "DESCRIPTOR") else "json")
+    if text:
+        raise click.UsageError(f"{named} is a Topic, and has its own types: leave out --text")
+    found = copy.copy(found)
+    found.name = topic
+    return found
+
+
+@contextlib.contextmanager
+def _connected(bootstrap: str, timeout_s: float) -> Iterator[tuple[Cluster, Run]]:
+    """A cluster whose loop runs only while this thread waits for it. So Ctrl-C also ends the writing of a file."""
+    import asyncio
+
+    with asyncio.Runner() as runner:
+        cluster = new_cluster(bootstrap, timeout_s)
+        registry_of(cluster)  # gives the cluster the registry's settings
+        try:
+            runner.run(cluster.start())
+            yield cluster, runner.run
+        finally:
+            runner.run(cluster.close())
+
+
+@contextlib.contextmanager
+def _errors() -> Iterator[None]:
+    """Turns the client's errors into CliErrors whose hints name this command's options."""
+    from logeion.client.errors import GapError, RegistryError
+    from logeion.client.frames.source import OpenTransactionError
+    from logeion.client.topics import DecodeError
+    from logeion.errors import LogeionError
+
+    try:
+        yield
+    except DecodeError as error:
+        raise CliError(error.message, "go on with --on-decode-error skip, or keep") from error
+    except GapError as error:
+        raise CliError(error.message, "--allow-gaps goes on without them; a longer retention prevents this") from error
+    except OpenTransactionError as error:
+        hint = "--timeout SECONDS waits longer; --no-wait leaves the records behind it to the next run"
+        raise CliError(error.message, hint, TIMEOUT) from error
+    except LogeionError as error:
+        failed = as_cli_error(error)
+        if isinstance(error, RegistryError):
+            failed.hint = "; ".join(filter(None, (failed.hint, "--raw exports without the registry")))
+        raise failed from error

@@ -1,0 +1,137 @@
+"""The folder of an export.
+
+    _export.json             what is exported, with which columns, and from which offsets on
+    P-FIRST-LAST.parquet     the records of partition P with the offsets FIRST to LAST; perhaps none
+
+A file gets its name only when it is whole and on disk. So the names are the whole progress, and a run writes the
+offsets that no file has.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from logeion.cli.kit.common import CliError
+from logeion.cli.kit.terminal import note
+from logeion.client.frames.kinds import Kind, lost_column
+from logeion.client.frames.source import Span
+from logeion.log.files import Files
+from logeion.volumes import contents
+
+# Readers of Parquet leave out the names that begin with "_" or ".".
+PLAN, LOCK, UNFINISHED = "_export.json", ".lock", ".unfinished"
+PLAN_BYTES_MAX = 2**26
+NEW_FOLDER = "export into a new folder"
+_NAME = re.compile(r"(\d+)-(\d+)-(\d+)\.parquet", re.ASCII)
+
+
+class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The content of ``_export.json``. ``options`` are those that choose or change the rows."""
+
+    topic: str
+    topic_id: str
+    options: dict[str, Any]
+    starts: list[int]
+    columns: Kind
+
+    def continued(self, now: Plan) -> Plan:
+        """This plan with the columns of a later run. Raises CliError if that run would write other rows."""
+        if now.topic != self.topic:
+            raise CliError(f"the folder has the export of {self.topic!r}, not of {now.topic!r}", NEW_FOLDER)
+        if now.topic_id != self.topic_id:
+            reason = "it was deleted and created again, or this is another cluster"
+            raise CliError(f"the folder has the export of another topic {self.topic!r}: {reason}", NEW_FOLDER)
+        for option, value in now.options.items():
+            if value != (before := self.options.get(option)):
+                message = f"the folder's export was begun with {option} {_shown(before)}, not {_shown(value)}"
+                raise CliError(message, f"repeat the options of the first run, or {NEW_FOLDER}")
+        if (lost := lost_column(self.columns, now.columns)) is not None:
+            message = f"the column {lost!r} of the folder's files would be missing, or have another type"
+            raise CliError(message, f"repeat the options of the last run, or {NEW_FOLDER}")
+        return msgspec.structs.replace(self, columns=now.columns)
+
+    def missing(self, now: Iterable[Span], files: Iterable[Span]) -> list[Span]:
+        """The offsets from the plan's starts to the ends of ``now`` that no file has. Raises CliError."""
+        ends = {span.partition: span.end for span in now}
+        # A partition that was added later begins at 0.
+        reached = {number: self.starts[number] if number < len(self.starts) else 0 for number in ends}
+        missing = []
+        for file in sorted(files):
+            if file.end > ends.get(file.partition, -1):
+                reason = "the log has lost records, or the file belongs to another export"
+                raise CliError(f"{name_of(file)} has offsets that {self.topic!r} lacks: {reason}", NEW_FOLDER)
+            if file.start < reached[file.partition]:
+                hint = f"remove the files that were copied into the folder, or {NEW_FOLDER}"
+                raise CliError(f"{name_of(file)} overlaps another file, or the export's start", hint)
+            missing.append(Span(file.partition, reached[file.partition], file.start))
+            reached[file.partition] = file.end
+        missing += [Span(number, reached[number], end) for number, end in ends.items()]
+        return sorted(span for span in missing if span.start < span.end)
+
+
+def _shown(value: object) -> str:
+    return "unset" if value is None else msgspec.json.encode(value).decode()
+
+
+def name_of(span: Span) -> str:
+    """The name of the file with these offsets."""
+    return f"{span.partition}-{span.start:012}-{span.end - 1:012}.parquet"
+
+
+class Folder:
+    """An export's folder. Its methods raise CliError and OSError."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._files = Files()
+        self.unfinished: Path = path / UNFINISHED
+
+    @contextlib.contextmanager
+    def locked(self) -> Iterator[None]:
+        """Makes the folder if need be, and keeps other exports out."""
+        self._path.mkdir(parents=True, exist_ok=True)
+        names = {entry.name for entry in contents(self._path)}
+        if PLAN not in names and names - {LOCK, f"{PLAN}.tmp"}:
+            raise CliError(f"{self._path} is not empty, and has no {PLAN}", NEW_FOLDER)
+        try:
+            lock = self._files.lock(str(self._path / LOCK))
+        except BlockingIOError:
+            raise CliError(f"another export is writing into {self._path}", "wait for its end") from None
+        try:
+            yield
+        finally:
+            self.unfinished.unlink(missing_ok=True)
+            os.close(lock)
+
+    def begin(self, now: Plan, spans: list[Span]) -> list[Span]:
+        """Compares this run with the earlier ones, and stores its plan. Returns the offsets to be written."""
+        path, before = self._path / PLAN, None
+        if path.exists():
+            try:
+                before = msgspec.json.decode(self._files.read_file(str(path), PLAN_BYTES_MAX), type=Plan)
+            except ValueError as error:
+                raise CliError(f"{path} is damaged, or of a newer release: {error}", NEW_FOLDER) from error
+        plan = now if before is None else before.continued(now)
+        names = filter(None, (_NAME.fullmatch(entry.name) for entry in self._path.iterdir()))
+        files = [Span(int(name[1]), int(name[2]), int(name[3]) + 1) for name in names]
+        missing = plan.missing(spans, files)
+        if plan != before:
+            if files:
+                note("note: the new files have more columns; DuckDB reads old and new files with union_by_name=true")
+            self._files.replace_file(str(path), msgspec.json.format(msgspec.json.encode(plan)) + b"\n", durable=True)
+            self._files.sync_dir(str(self._path))
+        return missing
+
+    def finish(self, span: Span) -> None:
+        """Gives the unfinished file the name of these offsets, durably."""
+        with self.unfinished.open("rb+") as file:
+            self._files.fdatasync(file.fileno())
+        self.unfinished.rename(self._path / name_of(span))
+        self._files.sync_dir(str(self._path))

@@ -1,0 +1,71 @@
+"""Writes the records of a scan into Parquet files."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+import pyarrow as pa
+import pyarrow.parquet
+
+from logeion.cli.kit.progress import Progress
+from logeion.client.frames.scan import Piece, TopicScan
+from logeion.client.frames.source import Span
+
+from .folder import Folder
+
+# In Arrow's bytes. A row group is held in memory, and a kill costs the work on one file.
+GROUP_BYTES, FILE_BYTES = 16 * 2**20, 512 * 2**20
+
+
+class Written(msgspec.Struct):
+    """What one run has written."""
+
+    records: int = 0
+    files: int = 0
+    undecoded: int = 0
+
+
+def write(scan: TopicScan, spans: list[Span], folder: Folder, file_records: int) -> Written:
+    """Writes files that cover these spans without a gap. Raises OSError, and what the scan raises."""
+    written = Written()
+
+    def pieces_of(span: Span) -> Iterator[Piece]:
+        at = span.start
+        for piece in scan.pieces(span, file_records):
+            written.records += piece.batch.num_rows
+            written.undecoded += piece.undecoded
+            progress.advance(piece.end - at, f"{written.records:,} records")
+            at = piece.end
+            yield piece
+
+    with Progress(sum(span.end - span.start for span in spans)) as progress:
+        for span in spans:
+            pieces, start = pieces_of(span), span.start
+            while start < span.end:
+                with folder.unfinished.open("wb") as file:
+                    end = _write_file(file, scan.schema, pieces, file_records)
+                folder.finish(Span(span.partition, start, end))
+                written.files += 1
+                start = end
+    return written
+
+
+def _write_file(file: Any, schema: Any, pieces: Iterator[Piece], most: int) -> int:
+    """Takes pieces until the file is full. Returns the end of the last piece."""
+    group: list[Any] = []
+    end = rows = size = group_start = 0
+    with pyarrow.parquet.ParquetWriter(file, schema, compression="zstd") as writer:
+        for batch, end, _ in pieces:  # noqa: B007
+            if batch.num_rows:
+                group.append(batch)
+                rows, size = rows + batch.num_rows, size + batch.nbytes
+            if rows >= most or size >= FILE_BYTES:
+                break
+            if size - group_start >= GROUP_BYTES:
+                writer.write_table(pa.Table.from_batches(group))
+                group, group_start = [], size
+        if group:
+            writer.write_table(pa.Table.from_batches(group))
+    return end
