@@ -155,6 +155,7 @@ class Machine:
         draft.begin(one.time_ms)
         draft.raw = one.records[0]
         if isinstance(record, Exception):
+            draft.time_ms = draft.raw.timestamp  # for the dead letter
             topic = one.source.topic
             own_policy = isinstance(record, DecodeError) and topic.policy != "raise"
             self._failed(one.where, draft.raw, record, (topic.policy, topic.dead_letters) if own_policy else None)
