@@ -24,7 +24,7 @@ from tests.harness.in_process import run
 from tests.harness.polling import until
 from tests.harness.tools import ROOT, require_root, require_tool
 
-pytestmark = pytest.mark.timeout(3600)
+pytestmark = [pytest.mark.second_tier, pytest.mark.timeout(3600)]
 # The manual's addresses. They exist only in the private network.
 ADDRESSES = ("10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4")
 CLEAN = ("env", "-i", "HOME=/root", "LANG=C.UTF-8", "PATH=/usr/local/bin:/usr/bin:/usr/sbin")
