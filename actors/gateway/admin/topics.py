@@ -22,6 +22,8 @@ from ..port.connection import Exchange
 from .config_rows import VALUE_MAX, topic_rows
 
 _GONE = (errors.UnknownTopicOrPartitionError.code, errors.UnknownTopicIdError.code)
+# A starting node takes clients a moment before the controller lets it in. A new topic waits so long for a broker.
+BROKER_S = 2.0
 
 
 async def _creation(topic: apis.CreatableTopic) -> m.TopicToCreate:
@@ -103,6 +105,9 @@ async def create_topics(
         else:
             results[topic.name] = apis.CreatableTopicResult(name=topic.name)  # keeps the order of the request
     if wanted:
+        await cluster.wait_until(
+            lambda: any(map(cluster.image.eligible, cluster.image.brokers)), min(BROKER_S, deadline.left / 2)
+        )
         message = m.CreateTopics(topics=wanted, validate_only=request.validate_only)
         absent = {topic.name async for topic in paced(wanted) if cluster.image.topic(topic.name) is None}
         try:

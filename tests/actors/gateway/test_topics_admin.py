@@ -12,6 +12,7 @@ from logeion.actors.controller.topics import Defaults
 from logeion.actors.gateway.admin.topics import create_partitions, create_topics, delete_topics
 from logeion.actors.gateway.core.requests import Deadline, ask_through
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
+from logeion.actors.metadata.image import BrokerChanged
 from logeion.wire.apis import (
     CreatableReplicaAssignment,
     CreatableTopic,
@@ -67,6 +68,21 @@ def test_a_topic_is_created_in_every_version(version: int) -> None:
 def test_minus_one_means_the_defaults() -> None:
     ours, _ = create(governed(), 7, CreatableTopic(name="new", num_partitions=-1, replication_factor=-1))
     assert (ours.topics[0].num_partitions, ours.topics[0].replication_factor) == (3, 1)
+
+
+def test_a_topic_waits_until_a_starting_node_is_let_in() -> None:
+    world = governed()
+    for node in (1, 2):
+        world.image.apply(BrokerChanged(node=node, broker_epoch=node, fenced=True))
+
+    async def let_in_while_waiting(condition: Any, timeout_s: float) -> bool:
+        if not condition():
+            world.image.apply(BrokerChanged(node=1, broker_epoch=1, fenced=False))
+        return condition()
+
+    world.wait_until = let_in_while_waiting
+    ours, _ = create(world, 7, CreatableTopic(name="new", num_partitions=1, replication_factor=1))
+    assert ours.topics[0].error_code == 0
 
 
 def test_to_validate_only_creates_nothing() -> None:
