@@ -6,6 +6,7 @@ position. A part without a shape is only passed over. A part that does not resol
 
 from __future__ import annotations
 
+import functools
 import struct
 from collections.abc import Callable
 from typing import Any
@@ -159,22 +160,34 @@ def _doubles(data: bytes, at: int, count: int, items: list[Any]) -> int:
     return at + 8 * count
 
 
+@functools.cache
+def _first_place() -> list[Any]:
+    """The table for a number's first byte: the worth of each byte, then the next byte's table and the size so far.
+
+    A look-up takes less time than a shift. There is no table for an eleventh byte.
+    """
+    place: Any = None
+    for size in range(10, 0, -1):
+        place = [*((byte & 0x7F) << 7 * (size - 1) for byte in range(256)), place, size]
+    return list(place)
+
+
 def _longs(data: bytes, at: int, count: int, items: list[Any]) -> int:
-    zigzag = shift = 0
+    place = first = _first_place()
+    zigzag = 0
     for byte in data[at : at + 10 * count]:
+        zigzag += place[byte]
         if byte > 0x7F:
-            zigzag += (byte - 0x80) << shift
-            shift += 7
-            if shift > 63:
+            place = place[256]
+            if place is None:
                 raise ValueError("a number has more than 64 bits")
             continue
-        zigzag += byte << shift
         items.append(~(zigzag >> 1) if zigzag & 1 else zigzag >> 1)
-        at += shift // 7 + 1
+        at += place[257]
         count -= 1
         if not count:
             return at
-        zigzag = shift = 0
+        place, zigzag = first, 0
     raise IndexError
 
 
