@@ -2,7 +2,8 @@
 
 The process listens at one pair of sockets, and has one connection with each other process, whichever of the two has
 dialled it. An actor that listens is found by a link from its own name to the process; ``Hello`` says which actor is
-meant. A peer that cannot share connections has one for each lane.
+meant. A peer that cannot share connections has one for each lane. The actors of one process talk over a pair of
+sockets, and their bundles pass without it.
 """
 
 from __future__ import annotations
@@ -85,7 +86,12 @@ class LaneTable:
         opening = Opening(loop, on_message, on_closed, self._of(loop))
         if multiplexer is not None and multiplexer.shared and not multiplexer.full:
             return await opening.at(multiplexer, multiplexer.open(hello, opening))
-        own = self._carry(connect(Path(process)), dialled=opening)
+        if process == str(self.path):
+            near, far = socket.socketpair()
+            own, other = self._carry(near, dialled=opening), self._carry(far)
+            own.other_end, other.other_end = other, own
+        else:
+            own = self._carry(connect(Path(process)), dialled=opening)
         if multiplexer is None or multiplexer.shared:
             self._shared[process] = own
         return await opening.over(own, hello)

@@ -82,6 +82,9 @@ class Multiplexer:
         self.loop = loop
         # Whether further lanes can be opened; None until the peer has introduced itself.
         self.shared: bool | None = None
+        # The other end, if this process has both ends, and how many frames this end has given to the socket.
+        self.other_end: Multiplexer | None = None
+        self._written = 0
         self._process = process
         self._receive = receive
         self._on_begun, self._on_closed = on_begun, on_closed
@@ -167,6 +170,7 @@ class Multiplexer:
             self._send_bundle()
         stream, order = self._stream, self._order
         if not self.shared or not (stream.waiting or order.waiting):
+            self._written += 1
             stream.write(buffers, on_sent)
             return
         if not order.waiting:
@@ -185,14 +189,24 @@ class Multiplexer:
         if not bundle.add(number & ANSWER | (number & LANE_MAX) << LANE_SHIFT | lane, message, payload):
             return False
         if len(bundle.parts) == 1:
-            self.loop.call_soon(self._send_bundle)
+            self.loop.call_soon(self._send_bundle if self.other_end is None else self._hand_over)
         elif len(bundle.parts) == PARTS_MAX or len(bundle.payload) >= PAYLOAD_MAX:
             self._send_bundle()
         return True
 
     def _send_bundle(self) -> None:
         if self._bundle.parts:
+            self._written += 1
             self._stream.write(self._bundle.take())
+
+    def _hand_over(self) -> None:
+        """Give the bundle to the other end without the socket, unless it would overtake a frame there."""
+        other, bundle = self.other_end, self._bundle
+        if other is None or other._stream.frames != self._written or other._stream.closed or self._stream.closed:
+            self._send_bundle()
+        elif bundle.parts:
+            self._bundle = NextBundle()
+            other._deal_out(Bundle(parts=bundle.parts), Frame(memoryview(bundle.payload), None, True))
 
     def congested(self, lane: int) -> bool:
         """Whether this lane has so many unsent bytes that the peer cannot be reading."""
@@ -205,6 +219,7 @@ class Multiplexer:
         while order.waiting and room > 0:
             frame = order.take()
             room -= frame.size
+            self._written += 1
             stream.write(frame.buffers, frame.on_sent)
         if order.waiting:
             stream.write((), self._next)

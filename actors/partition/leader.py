@@ -270,8 +270,8 @@ class LeaderService:
         frame = batch.frame
         if claims_transaction(frame.view) and self.machine.check_epoch(mail.epoch) is None:
             self._verifying().take_batch(mail)
-        elif frame.last and not mail.writer:
-            # Its gateway has no further batch in this turn. The batches of coordinators come by a lane each.
+        elif frame.last and (frame.alone or not mail.writer):
+            # Its gateway has no further batch in this turn. Coordinators have a lane each, so more may follow.
             self._mail.append(mail)
             self._crowded = not frame.alone
             self._drain()

@@ -95,7 +95,7 @@ class StoreShell(StateLogShell):
         except errors.KafkaError as error:
             lane.reply(request, m.Refused(code=error.code, reason=str(error)))
             return
-        self._carry_out()
+        self._carry_out(at_once=frame.alone)
         self.writer.when_committed(cast("Callable[[], None]", answer))
 
     def _topics_changed(self) -> None:
@@ -107,13 +107,13 @@ class StoreShell(StateLogShell):
         if self._topics.known.is_set():
             self.ledger.forget_deleted(self._topics.image.topics, self._topics.applied)
 
-    def _carry_out(self) -> None:
+    def _carry_out(self, *, at_once: bool = False) -> None:
         ledger = self.ledger
         made, ledger.records = ledger.records, []
         for key, value in made:
             record = records.encode(key, value)
             self._bytes += len(record.key or b"") + len(record.value or b"")
-            self.writer.write([record])
+            self.writer.write([record], at_once=at_once and len(made) == 1)
         while ledger.dismissed:
             cast("Lane", ledger.dismissed.pop()).close("the progress has another writer, or was reset")
         if self._bytes > self._bytes_max and not self._checkpointing:

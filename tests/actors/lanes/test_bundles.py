@@ -131,3 +131,39 @@ def test_parts_that_do_not_add_up_end_the_connection(tmp_path: Path, sizes: list
 def test_a_large_acknowledgement_is_no_part_so_that_no_bundle_outgrows_a_frame() -> None:
     small, large = (Acknowledge(member="a", ranges=[(1, size, bytes(size))]) for size in (500, PART_MAX))
     assert [NextBundle().add(1, message, ()) for message in (small, large)] == [True, False]
+
+
+async def at_home(world: World) -> tuple[Lane, list[int]]:
+    """A lane between two actors of one process, and the sizes of the payloads that arrive on it."""
+    actor, heard = world.actor("leader"), []
+    lane = await world.far.dial(actor.path)
+    await until(lambda: actor.lanes)
+
+    def on_message(lane, request, message, frame):
+        heard.append(len(frame.view))
+        lane.reply(request, Appended(base_offset=len(frame.view), log_start=0))
+
+    actor.lanes[0].on_message = on_message
+    return lane, heard
+
+
+@run_by(run)
+async def test_a_bundle_within_one_process_needs_no_socket(world: World) -> None:
+    lane, _ = await at_home(world)
+    ends = lane.multiplexer, lane.multiplexer.other_end
+    before = [end._stream.frames for end in ends]
+    answer = await lane.request(Append(epoch=1, acks=1, timeout_ms=60_000), [b"abc"], timeout_s=60)
+    assert answer == Appended(base_offset=3, log_start=0)
+    assert [end._stream.frames for end in ends] == before
+
+
+@run_by(run)
+async def test_a_bundle_within_one_process_overtakes_no_frame_in_the_socket(world: World) -> None:
+    lane, heard = await at_home(world)
+    sizes = [1, PART_MAX + 1, 2, 3_000_000, 3] * 3
+    for count, size in enumerate(sizes, 1):
+        lane.tell(Append(epoch=1, acks=1, timeout_ms=60_000), [bytes(size)])
+        if count == 3:
+            await until(lambda: len(heard) == 3)
+    await until(lambda: len(heard) == len(sizes))
+    assert heard == sizes
