@@ -1,7 +1,8 @@
 // The tree of actors of every node, and what an operator can do to one actor.
 
+import { attempt, confirmOrder } from "./acts.js";
 import { get } from "./api.js";
-import { attempt, confirmOrder, openDialog } from "./dialogs.js";
+import { openDialog } from "./dialogs.js";
 import { h } from "./dom.js";
 import { bytes, count, duration, moment, plural } from "./format.js";
 import { button, card, empty, filter, notice, stateBadge, table } from "./parts.js";

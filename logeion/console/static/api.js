@@ -1,6 +1,9 @@
-// Requests to the node that serves this page. The token stays in this tab's session storage.
+// Requests to the node that serves this page. The token, also that of a login, stays in this tab's session storage.
 
 const TIMEOUT_MS = 12_000;
+const CALM_MS = 3_000;
+
+const recent = new Map();
 
 export class ApiError extends Error {
   /** `status` is 0 if no answer came. */
@@ -11,7 +14,8 @@ export class ApiError extends Error {
 }
 
 export function keepToken(token) {
-  sessionStorage.setItem("token", token.replace(/[^!-~]/g, ""));
+  sessionStorage.setItem("token", token);
+  recent.clear();
 }
 
 /** The parameters that have a value, as "?a=1&b=2". */
@@ -20,24 +24,49 @@ export function queryString(parameters) {
   return given.length ? `?${new URLSearchParams(given)}` : "";
 }
 
-export function get(path, parameters = {}) {
-  return request(path + queryString(parameters), {});
+export function get(path, parameters = {}, token) {
+  const silent = "this node does not answer; the console of any other node shows the same cluster";
+  return request(path + queryString(parameters), { token, silent }).then(json);
+}
+
+/** `get` for what seldom changes: an answer serves for three seconds, or until the next act. */
+export function getCalmly(path, parameters = {}) {
+  const address = path + queryString(parameters);
+  for (const [key, { at }] of recent) {
+    if (performance.now() - at > CALM_MS) recent.delete(key);
+  }
+  if (!recent.has(address)) recent.set(address, { at: performance.now(), answer: get(address) });
+  return recent.get(address).answer;
 }
 
 export function post(path, body) {
-  return request(path, { method: "POST", body: JSON.stringify(body) });
+  const silent = body.dry_run ? "this node does not answer" : "this node does not answer, so the outcome is unknown";
+  return request(path, { method: "POST", body: JSON.stringify(body), silent }).then(json).finally(() => recent.clear());
 }
 
-async function request(path, options) {
-  const token = sessionStorage.getItem("token");
+/** The whole answer as a Blob. Only `signal` limits the time. */
+export async function getFile(path, parameters, signal) {
+  const silent = "the download has broken off, so no file is saved";
+  const response = await request(path + queryString(parameters), { signal, silent });
+  return response.blob().catch(() => Promise.reject(new ApiError(0, silent)));
+}
+
+async function request(path, { token = sessionStorage.getItem("token"), silent, ...options }) {
+  const headers = options.body ? { "content-type": "application/json" } : {};
   // The header Authorization stays free for the password of a proxy.
-  const headers = token ? { "logeion-token": token } : {};
-  const signal = AbortSignal.timeout(TIMEOUT_MS);
-  const response = await fetch(`api/${path}`, { ...options, headers, signal }).catch(() => {
-    throw new ApiError(0, "this node does not answer; the console of any other node shows the same cluster");
-  });
+  if (token) headers["logeion-token"] = token.replace(/[^!-~]/g, "");
+  const response = await fetch(`api/${path}`, { signal: AbortSignal.timeout(TIMEOUT_MS), ...options, headers })
+    .catch(() => Promise.reject(new ApiError(0, silent)));
+  if (response.ok) return response;
+  // The login may have ended, and then no earlier answer counts.
+  if (response.status === 401) recent.clear();
+  const body = await json(response);
+  const hint = body.hint && response.status !== 401 ? `; ${body.hint}` : "";
+  throw new ApiError(response.status, (body.error ?? `the node answered with status ${response.status}`) + hint);
+}
+
+async function json(response) {
   const body = await response.json().catch(() => null);
-  if (response.ok && body) return body;
-  const hint = body?.hint && response.status !== 401 ? `; ${body.hint}` : "";
-  throw new ApiError(response.status, (body?.error ?? `the node answered with status ${response.status}`) + hint);
+  if (body) return body;
+  throw new ApiError(response.status, `the node answered with status ${response.status}`);
 }

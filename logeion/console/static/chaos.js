@@ -1,7 +1,7 @@
 // Faults on purpose, and a timeline of what followed each.
 
+import { attempt, confirmOrder } from "./acts.js";
 import { get, post } from "./api.js";
-import { attempt, confirmOrder } from "./dialogs.js";
 import { h, show } from "./dom.js";
 import { eventList } from "./events.js";
 import { moment, sentence } from "./format.js";

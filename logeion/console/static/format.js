@@ -17,7 +17,8 @@ export const bytes = known((value) => {
 export const duration = known((ms) => {
   if (ms < 1000) return `${Math.max(Math.round(ms), 0)} ms`;
   if (ms < 120_000) return `${(ms / 1000).toFixed(ms < 10_000 ? 1 : 0)} s`;
-  return ms < 7_200_000 ? `${Math.round(ms / 60_000)} min` : `${Math.round(ms / 3_600_000)} h`;
+  if (ms < 7_200_000) return `${Math.round(ms / 60_000)} min`;
+  return ms < 172_800_000 ? `${Math.round(ms / 3_600_000)} h` : `${count(ms / 86_400_000)} days`;
 });
 
 /** The local time with milliseconds, and with the date unless that is today. */
@@ -34,5 +35,28 @@ export function plural(number, noun) {
 }
 
 export function sentence(text) {
-  return `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
+  return `${text.charAt(0).toUpperCase()}${text.slice(1)}${/[.?]$/.test(text) ? "" : "."}`;
+}
+
+// A string, an empty object or list, a punctuation mark, or any other value.
+const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{[]\s*[}\]]|[{}[\],:]|[^\s{}[\],:]+/g;
+// Deeper levels are not indented further, which bounds the size of the result.
+const DEPTH_MAX = 30;
+
+/** JSON with indentation. Only white space changes, so long numbers, escapes and repeated keys stay as they are. */
+export function indented(text) {
+  try {
+    JSON.parse(text);
+  } catch {
+    return text;
+  }
+  let depth = 0;
+  const line = (step) => `\n${"  ".repeat(Math.min((depth += step), DEPTH_MAX))}`;
+  return text.match(JSON_TOKEN).map((token) => {
+    if (token === "{" || token === "[") return token + line(1);
+    if (token === "}" || token === "]") return line(-1) + token;
+    if (token === ",") return token + line(0);
+    if (token === ":") return ": ";
+    return token.startsWith('"') ? token : token.replace(/\s/g, "");
+  }).join("");
 }

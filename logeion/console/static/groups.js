@@ -1,9 +1,11 @@
 // The consumer groups by lag, and one group with its partitions and members.
 
+import { offered } from "./acts.js";
 import { get } from "./api.js";
 import { chart, rates, series, sparkline } from "./charts.js";
-import { h } from "./dom.js";
+import { h, show } from "./dom.js";
 import { count, duration, short } from "./format.js";
+import { resetGroup } from "./group_acts.js";
 import { badge, card, empty, filter, link, listing, notice, pager, table, tiles } from "./parts.js";
 
 // Twice the interval at which clients commit by default.
@@ -46,7 +48,7 @@ function groupTable({ rows, at_ms }) {
   const more = (topics) => (topics.length > TOPICS_NAMED ? ` and ${topics.length - TOPICS_NAMED} more` : "");
   return table(rows, (group) => group.name, [
     ["Group", (group) => link(group.name, "group", { name: group.name }), "name"],
-    ["Progress", (group) => progress(group.name, group, group.members > 0, at_ms)],
+    ["Progress", (group) => progress(group.name, group, group.members !== 0, at_ms)],
     ["Topics", ({ topics }) => topics.slice(0, TOPICS_NAMED).join(", ") + more(topics), "name.wide"],
     ["Members", (group) => count(group.members), "number.wide"],
     ["Committed/s", (group) => short(commits(group, at_ms).last), "number.wide"],
@@ -57,8 +59,10 @@ function groupTable({ rows, at_ms }) {
 
 export function groupPage(visit) {
   const { name } = visit.parameters;
+  const tools = h("div.row");
   async function draw() {
     const group = await get("group", { name, ...listing(visit) });
+    show(tools, offered(group.may, ["reset", "Reset offsets", () => resetGroup(group)]));
     return [
       tiles(
         ["Lag", count(group.lag)],
@@ -74,7 +78,7 @@ export function groupPage(visit) {
       card("Members", group.members.length ? memberTable(group) : empty("No consumer is in this group now.")),
     ];
   }
-  return { title: name, trail: [["Groups", "groups"]], draw };
+  return { title: name, trail: [["Groups", "groups"]], tools, draw };
 }
 
 function partitionTable(group) {

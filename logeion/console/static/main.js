@@ -1,21 +1,26 @@
 // Opens the page that the address names, and keeps it fresh while the tab is visible.
 //
 // A page is a function of a visit. It returns a `title`, optional `tools` that are drawn once, and `draw`, which asks
-// the node and returns the page's content. `visit.change` sets parameters of the address and draws the page again.
+// the node and returns the page's content, or undefined if nothing has changed. A page that keeps an answer also has
+// `acted`, which is called after each act. `visit.change` sets parameters of the address and draws the page again.
 
+import { accessPage } from "./access.js";
 import { actorsPage } from "./actors.js";
-import { ApiError, get, keepToken } from "./api.js";
+import { ApiError, get, getCalmly, keepToken } from "./api.js";
 import { chaosPage } from "./chaos.js";
-import { askForToken } from "./dialogs.js";
+import { dialog } from "./dialogs.js";
 import { h, show } from "./dom.js";
 import { eventsPage } from "./events.js";
 import { sentence } from "./format.js";
 import { groupPage, groupsPage } from "./groups.js";
 import { jobPage, jobsPage } from "./jobs.js";
 import { onKey } from "./keys.js";
+import { account, unlock } from "./login.js";
+import { nodePage, nodesPage } from "./nodes.js";
 import { healthBadge, loadOverview, overviewPage } from "./overview.js";
-import { address, badge, button, link, notice } from "./parts.js";
+import { address, badge, link, notice } from "./parts.js";
 import { queuePage, queuesPage } from "./queues.js";
+import { recordPage } from "./record.js";
 import { recordsPage } from "./records.js";
 import { schemasPage, subjectPage } from "./schemas.js";
 import { topicPage, topicsPage } from "./topics.js";
@@ -27,6 +32,7 @@ const PAGES = new Map(Object.entries({
   topics: topicsPage,
   topic: topicPage,
   records: recordsPage,
+  record: recordPage,
   schemas: schemasPage,
   subject: subjectPage,
   groups: groupsPage,
@@ -36,6 +42,9 @@ const PAGES = new Map(Object.entries({
   transactions: transactionsPage,
   jobs: jobsPage,
   job: jobPage,
+  nodes: nodesPage,
+  node: nodePage,
+  access: accessPage,
   actors: actorsPage,
   events: eventsPage,
   chaos: chaosPage,
@@ -56,39 +65,67 @@ function repeated(load, onResult, onError) {
     } catch (error) {
       if (mine === round) onError(error);
       if (!(error instanceof ApiError)) throw error;
-      // Asking again cannot mend a bad request or a missing token.
-      if (error.status === 400 || error.status === 401) return;
+      // Asking again cannot mend a bad request, a missing token or a missing right.
+      if ([400, 401, 403].includes(error.status)) return;
     }
     if (mine === round) timer = setTimeout(run, PAUSE_MS);
   };
 }
 
 let page;
+let access = {};
 
 const refreshPage = repeated(
   () => page.draw(),
   (content) => {
     show(part("trouble"));
-    show(part("page"), content);
+    if (content !== undefined) show(part("page"), content);
   },
-  (error) => {
-    const remedy = error.status === 401 && button("Enter the token", () => askForToken(), "primary");
-    show(part("trouble"), notice(remedy ? "warn" : "bad", sentence(error.message), remedy));
-  },
+  refused,
 );
+
+async function refused(error) {
+  const shown = page;
+  const barred = error.status === 401 || error.status === 403;
+  if (barred) {
+    show(part("page"));
+    await showAccess();
+  }
+  if (page !== shown) return;
+  show(part("trouble"), notice(barred ? "warn" : "bad", sentence(error.message), unlock(error, access)));
+}
 
 const refreshHealth = repeated(
   loadOverview,
   (cluster) => show(part("health"), healthBadge(cluster)),
-  (error) => show(part("health"), error.status === 401 ? badge("Locked") : badge("No answer", "bad")),
+  (error) => {
+    show(part("health"), error.status === 401 ? badge("Locked") : badge("No answer", "bad"));
+    // The login has ended. A page that keeps its answers would not notice.
+    if (error.status === 401 && access.user) {
+      access = {};
+      openPage();
+    }
+  },
 );
 
+const offer = (name, shown) => (document.querySelector(`nav a[href='#/${name}']`).hidden = !shown);
+
+/** Shows who the visitor is, and the pages that this visitor may see. */
 async function showAccess() {
-  const asked = [get("access"), get("chaos"), get("subjects", { limit: 1 })];
-  const [access, chaos, subjects] = await Promise.allSettled(asked);
-  document.querySelector("nav a[href='#/schemas']").hidden = subjects.value?.off ?? subjects.reason?.status === 401;
-  part("token").hidden = Boolean(access.value?.write);
-  document.querySelector("nav a[href='#/chaos']").hidden = !chaos.value?.enabled;
+  access = await getCalmly("access").catch(() => access);
+  if (!access.may) return;
+  const mayAny = (...rights) => rights.some((right) => access.may.includes(`see_${right}`));
+  show(part("account"), account(access));
+  offer("nodes", mayAny("disks", "reassignments"));
+  offer("access", mayAny("users", "acls", "quotas"));
+  offer("actors", mayAny("actors"));
+}
+
+/** Shows the pages of the features that are switched on. */
+async function showFeatures() {
+  const [chaos, subjects] = await Promise.allSettled([get("chaos"), get("subjects", { limit: 1 })]);
+  offer("chaos", chaos.value?.enabled);
+  offer("schemas", !(subjects.value?.off ?? subjects.reason?.status === 401));
 }
 
 function takeToken() {
@@ -109,7 +146,7 @@ function openPage() {
   page = PAGES.get(name)({ parameters, change });
   const trail = (page.trail ?? []).map((step) => [link(...step), h("span.muted", " / ")]);
   document.title = `${page.title} · Logeion`;
-  part("heading").replaceChildren(h("h1", trail, page.title), page.tools ?? "");
+  part("heading").replaceChildren(h("h1", trail, page.title), ...[page.tools ?? []].flat());
   for (const tab of document.querySelectorAll("nav a")) {
     tab.ariaCurrent = tab.hash === address(page.trail?.[0][1] ?? name) ? "page" : null;
   }
@@ -121,7 +158,9 @@ function openPage() {
 function refreshAll() {
   refreshPage();
   refreshHealth();
-  if (!document.hidden) showAccess();
+  if (document.hidden) return;
+  showAccess();
+  showFeatures();
 }
 
 function switchTheme() {
@@ -132,12 +171,15 @@ function switchTheme() {
 
 document.documentElement.dataset.theme = localStorage.theme ?? "";
 part("theme").onclick = switchTheme;
-part("token").onclick = () => askForToken();
 document.addEventListener("keydown", onKey);
 document.addEventListener("visibilitychange", refreshAll);
-window.addEventListener("token", refreshAll);
+window.addEventListener("token", openPage);
+window.addEventListener("acted", () => {
+  page.acted?.();
+  refreshPage();
+});
 window.addEventListener("hashchange", () => {
-  document.querySelector("dialog").close();
+  dialog.close();
   openPage();
   document.querySelector("main").focus({ preventScroll: true });
 });

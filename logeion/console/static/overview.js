@@ -72,7 +72,8 @@ function problems(cluster) {
     const links = rows.map((row) => link(`${row.topic}-${row.partition}`, "topic", { name: row.topic }));
     const more = total > rows.length && link(`and ${count(total - rows.length)} more`, "topics");
     const verb = total === 1 ? "is" : "are";
-    return total > 0 && notice(tone, `${plural(total, "partition")} ${verb} ${text}:`, links, more);
+    const progress = name === "reassigning" && link("Show the progress", "nodes");
+    return total > 0 && notice(tone, `${plural(total, "partition")} ${verb} ${text}:`, links, more, progress);
   });
   return [
     cluster.controller === null && notice("bad", "The metadata quorum has no leader. This page may be out of date."),

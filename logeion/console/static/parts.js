@@ -2,9 +2,10 @@
 
 import { queryString } from "./api.js";
 import { h } from "./dom.js";
-import { count } from "./format.js";
+import { count, plural } from "./format.js";
 
 export const PAGE_ROWS = 50;
+const COPIED_MS = 2_000;
 
 export function address(page, parameters = {}) {
   return `#/${page}${queryString(parameters)}`;
@@ -16,6 +17,20 @@ export function link(text, page, parameters) {
 
 export function button(text, onclick, style = "") {
   return h(`button.${style}`, { type: "button", onclick }, text);
+}
+
+/** A button in a table's row. A screen reader also hears what the row is about. */
+export function rowButton(text, about, onclick) {
+  return h("button.link", { type: "button", "aria-label": `${text}: ${about}`, onclick }, text);
+}
+
+/** Browsers open the clipboard only to pages on HTTPS or on their own host. */
+export function copyButton(label, text, style = "link") {
+  async function copy({ target }) {
+    target.textContent = await navigator.clipboard.writeText(text).then(() => "Copied", () => "Not copied");
+    setTimeout(() => (target.textContent = label), COPIED_MS);
+  }
+  return isSecureContext && button(label, copy, style);
 }
 
 /** `tone` is good, warn, bad or plain. */
@@ -46,12 +61,24 @@ export function tiles(...figures) {
   return h("dl.tiles", { "data-key": "tiles" }, figures.map(tile));
 }
 
-/** A table. Each column is [heading, cell of a row, classes]; a phone hides the columns of the class "wide". */
-export function table(rows, keyOf, columns) {
+/**
+ * A table. Each column is [heading, cell of a row, classes]; a phone hides the columns of the class "wide".
+ * A click anywhere in a row, also on its button, calls `open`.
+ */
+export function table(rows, keyOf, columns, open) {
   const heads = columns.map(([heading, , classes = ""]) => h(`th.${classes}`, { scope: "col" }, heading));
   const cells = (row) => columns.map(([, cell, classes = ""]) => h(`td.${classes}`, cell(row)));
-  const body = rows.map((row) => h("tr", { "data-key": keyOf(row) }, cells(row)));
-  return h("div.scroll", h("table", h("thead", h("tr", heads)), h("tbody", body)));
+  // A click that ends the selection of some text opens nothing.
+  const opener = (row) => ({ target }) => (target.matches("button") || getSelection().isCollapsed) && open(row);
+  const line = (row) =>
+    h(open ? "tr.opens" : "tr", { "data-key": keyOf(row), onclick: open && opener(row) }, cells(row));
+  return h("div.scroll", h("table", h("thead", h("tr", heads)), h("tbody", rows.map(line))));
+}
+
+/** What an act would do to each partition. */
+export function previewTable(rows, columns) {
+  const rest = rows.length > PAGE_ROWS && h("div.pager", `and ${plural(rows.length - PAGE_ROWS, "more partition")}`);
+  return [table(rows.slice(0, PAGE_ROWS), (row) => `${row.topic} ${row.partition}`, columns), rest];
 }
 
 /** The parameters that ask for the present page of a list. */

@@ -24,7 +24,7 @@ function state(queue, at) {
   if (holdsLetters(queue, at)) return badge("dead letters held", "bad");
   if (queue.waiting === null) return badge("unknown");
   if (!(queue.waiting || queue.locked || queue.delayed)) return badge("empty", "good");
-  return queue.members ? badge("active") : badge("no worker", "warn");
+  return queue.members !== 0 ? badge("active") : badge("no worker", "warn");
 }
 
 export function queuesPage(visit) {

@@ -1,17 +1,18 @@
 // The browser of records: the newest ones (also live), or those from an offset or a time on.
 
+import { offered } from "./acts.js";
 import { get } from "./api.js";
-import { attempt, openDialog } from "./dialogs.js";
-import { h } from "./dom.js";
+import { h, show } from "./dom.js";
 import { bytes, count, moment, plural, sentence } from "./format.js";
-import { badge, button, card, choice, empty, link, notice, table } from "./parts.js";
+import { badge, button, card, choice, empty, notice, table } from "./parts.js";
+import { openRecord } from "./record.js";
+import { download, publish } from "./record_acts.js";
 
 const STARTS = { newest: "Newest", live: "Newest, live", oldest: "Oldest", offset: "Offset", time: "Time" };
-// A browser needs long to lay out more text than this.
-const TEXT_AT_ONCE = 100_000;
 
 export function recordsPage(visit) {
   const { topic } = visit.parameters;
+  const actions = h("div.row");
   let last;
 
   async function draw() {
@@ -21,6 +22,11 @@ export function recordsPage(visit) {
     // Only a live view asks again, for the records since its last answer.
     if (!search.found) search.found = await get("records", query);
     else if (live) search.found = await withNews(search.found, query);
+    const { may, partitions } = search.found;
+    show(actions, offered(may,
+      ["read", "Download", () => download({ name: topic, partitions }, visit.parameters)],
+      ["write", "Publish", () => publish({ name: topic, partitions })],
+    ));
     return results(search.found, topic, live, (cursor) => searchFor({ cursor }));
   }
   function searchFor(parameters) {
@@ -28,14 +34,15 @@ export function recordsPage(visit) {
     visit.change(parameters);
   }
   const trail = [["Topics", "topics"], [topic, "topic", { name: topic }]];
-  return { title: "Records", trail, tools: form(visit.parameters, searchFor), draw };
+  const acted = () => (last = undefined);
+  return { title: "Records", trail, tools: [actions, form(visit.parameters, searchFor)], draw, acted };
 }
 
-function queryOf({ topic, partition, from = "newest", offset, time, contains, limit, cursor }) {
+function queryOf({ topic, partition, from = "newest", offset, time, contains, field, equals, limit, cursor }) {
   const order = from === "newest" || from === "live" ? "newest" : "oldest";
   const time_ms = from === "time" && time ? new Date(time).getTime() : "";
   const start = { order, time_ms, offset: from === "offset" ? offset : "" };
-  return { topic, partition, ...start, contains, limit: limit || 50, cursor };
+  return { topic, partition, ...start, contains, field, equals: field && equals, limit: limit || 50, cursor };
 }
 
 async function withNews(found, query) {
@@ -67,22 +74,22 @@ function form(parameters, searchFor) {
     field("Partition", "partition", { type: "number", min: 0, placeholder: "all", class: "narrow" }),
     field("Limit", "limit", { type: "number", min: 1, max: 500, placeholder: "50", class: "narrow" }),
     field("Contains", "contains", { type: "search", placeholder: "key, value or header" }, "grow"),
+    field("Field of the value", "field", { placeholder: "customer.id", autocapitalize: "off" }, "share"),
+    field("Equals", "equals", { placeholder: "anything", autocapitalize: "off" }, "share"),
     h("button.primary", "Search"),
   );
 }
 
 function results(found, topic, live, goOn) {
-  const open = ({ partition, offset }) => attempt(async () => {
-    openRecord(topic, await get("record", { topic, partition, offset }));
-  });
+  const open = ({ partition, offset }) => openRecord({ topic, partition, offset }, found.may);
   const rows = table(found.records, (record) => `${record.partition} ${record.offset}`, [
     ["Partition", (record) => record.partition, "number.wide"],
-    ["Offset", (record) => button(String(record.offset), () => open(record), "link"), "number"],
+    ["Offset", (record) => button(String(record.offset), null, "link"), "number"],
     ["Time", (record) => moment(record.timestamp), "wide.muted"],
     ["Key", (record) => !record.note && preview(record.key), "key"],
     ["Value", valueCell, "value"],
     ["Size", (record) => record.value && bytes(record.value.size), "number.wide.muted"],
-  ]);
+  ], open);
   const none = found.more && !live ? "No match so far. The search has stopped at its limit." : "No records.";
   const footer = h("div.pager",
     h("span", `${plural(found.records.length, "record")} shown, ${count(found.searched)} searched`),
@@ -104,40 +111,4 @@ function preview(part) {
   if (!part) return h("span.muted", "null");
   const kind = part.problem ? badge("not decoded", "warn") : part.subject && badge(`v${part.version}`);
   return [kind || (part.hex && badge("hex")), h("code", part.text, part.cut && "…")];
-}
-
-function openRecord(topic, record) {
-  const headers = record.headers.map(([name, value]) => `${name}: ${value?.text ?? "null"}${value?.cut ? "…" : ""}`);
-  if (record.more_headers) headers.push(`and ${plural(record.more_headers, "more header")}`);
-  openDialog(`${topic}-${record.partition} at offset ${record.offset}`,
-    h("p.muted", moment(record.timestamp)),
-    record.note || [whole("Key", record.key), whole("Value", record.value)],
-    headers.length > 0 && [h("h3", "Headers"), h("pre", headers.join("\n"))],
-  );
-}
-
-function whole(title, part) {
-  if (!part) return h("h3", title, h("span.muted", " null"));
-  const text = part.text.length < TEXT_AT_ONCE ? indented(part.text) : part.text;
-  const block = h("pre", { tabindex: 0 }, text.slice(0, TEXT_AT_ONCE));
-  function showAll(event) {
-    block.textContent = text;
-    event.target.remove();
-  }
-  const rest = text.length > TEXT_AT_ONCE && button("Show the rest", showAll);
-  const about = ` ${bytes(part.size)}${part.hex ? ", as hex" : ""}${part.cut ? ", only its start" : ""}`;
-  const place = { name: part.subject, version: part.version };
-  const schema = part.subject && [", by ", link(`${part.subject} version ${part.version}`, "subject", place)];
-  const problem = part.problem && notice("warn", `Not decoded: ${part.problem}.`);
-  return [h("h3", title, h("span.muted", about, schema)), problem, block, rest];
-}
-
-/** JSON with indentation, unless parsing changes it, as it does with a 64-bit number. */
-function indented(text) {
-  try {
-    const pretty = JSON.stringify(JSON.parse(text), null, 2);
-    return pretty.replace(/\s/g, "") === text.replace(/\s/g, "") ? pretty : text;
-  } catch {
-    return text;
-  }
 }

@@ -1,10 +1,17 @@
 // The list of topics, and one topic with its partitions.
 
-import { get } from "./api.js";
+import { offered } from "./acts.js";
+import { get, getCalmly } from "./api.js";
 import { chart, rates, sparkline } from "./charts.js";
-import { h } from "./dom.js";
-import { bytes, count, short } from "./format.js";
-import { address, badge, card, empty, filter, link, listing, pager, table, tiles } from "./parts.js";
+import { h, show } from "./dom.js";
+import { bytes, count, sentence, short } from "./format.js";
+import { address, badge, button, card, empty, filter, link, listing, pager, rowButton, table, tiles } from "./parts.js";
+import { publish } from "./record_acts.js";
+import { settingsTable } from "./settings.js";
+import { configureTopic, createTopic, deleteTopic, growTopic, trimTopic } from "./topic_acts.js";
+
+// These settings are shown even if the topic inherits them.
+const MAIN_SETTINGS = ["cleanup.policy", "max.message.bytes", "min.insync.replicas", "retention.bytes", "retention.ms"];
 
 export const PROBLEMS = {
   offline: ["offline", "bad"],
@@ -17,8 +24,10 @@ const health = ({ problem }) => badge(...(PROBLEMS[problem] ?? ["in sync", "good
 const written = (topic, at) => rates(`topic ${topic.name}`, at, topic.written);
 
 export function topicsPage(visit) {
+  const actions = h("div.row");
   async function draw() {
-    const list = await get("topics", listing(visit));
+    const [list, { may }] = await Promise.all([get("topics", listing(visit)), getCalmly("access")]);
+    show(actions, offered(may, ["create_topic", "Create topic", createTopic, "primary"]));
     if (!list.total && visit.parameters.match) return card("", empty("No topic has this in its name."));
     if (!list.total) return card("", empty("There are no topics yet.", "logeion topic create orders"));
     const rows = table(list.rows, (topic) => topic.name, [
@@ -34,15 +43,21 @@ export function topicsPage(visit) {
     ]);
     return card("", [rows, pager(visit, list)]);
   }
-  return { title: "Topics", tools: filter(visit, "Filter topics"), draw };
+  return { title: "Topics", tools: h("div.row", filter(visit, "Filter topics"), actions), draw };
 }
 
 export function topicPage(visit) {
   const { name } = visit.parameters;
+  const tools = h("div.row");
+  let settings;
+
   async function draw() {
     const topic = await get("topic", { name, ...listing(visit) });
-    const settings = Object.entries(topic.configs);
-    const columns = [["Name", ([key]) => key, "name"], ["Value", ([, value]) => value, "name"]];
+    // The page does not wait for the settings, because it must stay fresh while a node is silent.
+    if (topic.may.includes("see_settings")) {
+      getCalmly("topic/settings", { name }).catch((error) => ({ error })).then((answer) => (settings = answer));
+    }
+    show(tools, topicTools(topic));
     return [
       tiles(
         ["Partitions", count(topic.partitions)],
@@ -52,18 +67,41 @@ export function topicPage(visit) {
       ),
       card("Partitions", [partitionTable(topic), pager(visit, topic)]),
       chart("Records per second", [["written", written(topic, topic.at_ms)]]),
-      settings.length > 0 && card("Settings", table(settings, ([key]) => key, columns)),
+      topic.may.includes("see_settings") && settings && settingsCard(visit, topic, settings),
     ];
   }
-  const tools = h("div.row",
-    h("a.button", { href: address("groups", { topic: name }) }, "Show groups"),
-    h("a.button.primary", { href: address("records", { topic: name }) }, "Browse records"),
-  );
   return { title: name, trail: [["Topics", "topics"]], tools, draw };
 }
 
+function topicTools(topic) {
+  const { name, may } = topic;
+  return [
+    offered(may,
+      ["delete", "Delete", () => deleteTopic(topic), "risky"],
+      ["trim", "Trim", () => trimTopic(topic), "risky"],
+      ["grow", "Grow", () => growTopic(topic)],
+      ["write", "Publish", () => publish(topic)],
+    ),
+    h("a.button", { href: address("groups", { topic: name }) }, "Show groups"),
+    may.includes("read") && h("a.button.primary", { href: address("records", { topic: name }) }, "Browse records"),
+  ];
+}
+
+function settingsCard(visit, { name, may }, { rows, destroying, error }) {
+  if (error) return card("Settings", empty(sentence(error.message)));
+  const all = visit.parameters.settings === "all";
+  const shown = rows.filter((row) => all || row.source === "topic" || MAIN_SETTINGS.includes(row.name));
+  const change = (row) =>
+    !row.read_only && rowButton("Change", row.name, () => configureTopic(name, row, destroying.includes(row.name)));
+  const toggle = () => visit.change({ settings: all ? "" : "all" });
+  const more = button(all ? "Show fewer" : `Show all ${rows.length}`, toggle, "link");
+  return card("Settings", settingsTable(shown, "topic", may.includes("configure") && change), more);
+}
+
 function partitionTable(topic) {
-  const records = ({ partition }) => link(`Partition ${partition}`, "records", { topic: topic.name, partition });
+  const records = ({ partition }) => (topic.may.includes("read")
+    ? link(`Partition ${partition}`, "records", { topic: topic.name, partition })
+    : `Partition ${partition}`);
   return table(topic.rows, (row) => row.partition, [
     ["Partition", records],
     ["State", health],

@@ -1,0 +1,69 @@
+// One record, in a dialog or on a page of its own.
+
+import { attempt, offered } from "./acts.js";
+import { get, getCalmly } from "./api.js";
+import { openDialog } from "./dialogs.js";
+import { h } from "./dom.js";
+import { bytes, indented, moment, plural } from "./format.js";
+import { address, button, card, copyButton, link, notice } from "./parts.js";
+import { placeOf, sendAgain } from "./record_acts.js";
+
+// A browser needs long to lay out more text than this.
+const TEXT_AT_ONCE = 100_000;
+
+export function openRecord(place, may) {
+  const permalink = h("a.button", { href: address("record", place) }, "Open as a page");
+  return attempt(async () => {
+    openDialog(placeOf(place), details(place.topic, await get("record", place), may, permalink));
+  });
+}
+
+export function recordPage({ parameters: { topic, partition, offset } }) {
+  let content;
+
+  // A record never changes, so it is asked for once.
+  async function draw() {
+    if (content?.isConnected) return undefined;
+    const asked = [get("record", { topic, partition, offset }), getCalmly("topic", { name: topic, limit: 1 })];
+    const [record, { may }] = await Promise.all(asked);
+    const onward = h("a.button", { href: address("records", { topic, partition, from: "offset", offset }) }, "Read on");
+    content = h("div.body", details(topic, record, may, onward));
+    return card("", content);
+  }
+  const trail = [["Topics", "topics"], [topic, "topic", { name: topic }]];
+  return { title: `Partition ${partition}, offset ${offset}`, trail, draw };
+}
+
+function details(topic, record, may, further) {
+  const place = { topic, partition: record.partition, offset: record.offset };
+  const headers = record.headers.map(([name, value]) => `${name}: ${value?.text ?? "null"}${value?.cut ? "…" : ""}`);
+  if (record.more_headers) headers.push(`and ${plural(record.more_headers, "more header")}`);
+  const tools = h("div.row.record",
+    h("span.muted", moment(record.timestamp)),
+    copyButton("Copy link", new URL(address("record", place), location).href, ""),
+    further,
+    !record.note && offered(may, ["write", "Send again", () => sendAgain(place)]),
+  );
+  return [
+    tools,
+    record.note || [whole("Key", record.key), whole("Value", record.value)],
+    headers.length > 0 && [h("h3", "Headers"), h("pre", headers.join("\n"))],
+  ];
+}
+
+function whole(title, part) {
+  if (!part) return h("h3", title, h("span.muted", " null"));
+  const text = part.text.length < TEXT_AT_ONCE ? indented(part.text) : part.text;
+  const block = h("pre", { tabindex: 0 }, text.slice(0, TEXT_AT_ONCE));
+  function showAll(event) {
+    block.textContent = text;
+    event.target.remove();
+  }
+  const rest = text.length > TEXT_AT_ONCE && button("Show the rest", showAll);
+  const about = ` ${bytes(part.size)}${part.hex ? ", as hex" : ""}${part.cut ? ", only its start" : ""}`;
+  const place = { name: part.subject, version: part.version };
+  const schema = part.subject && [", by ", link(`${part.subject} version ${part.version}`, "subject", place)];
+  const problem = part.problem && notice("warn", `Not decoded: ${part.problem}.`);
+  const copy = !part.cut && copyButton(`Copy ${title.toLowerCase()}`, part.text);
+  return [h("div.caption", h("h3", title, h("span.muted", about, schema)), copy), problem, block, rest];
+}

@@ -1,0 +1,113 @@
+// The forms that publish a record, send one again, and download records.
+
+import { act } from "./acts.js";
+import { getFile, post } from "./api.js";
+import { dialog } from "./dialogs.js";
+import { h } from "./dom.js";
+import { bytes } from "./format.js";
+import { pairs } from "./forms.js";
+import { link } from "./parts.js";
+import { piped, quote, UNSEEN } from "./shell.js";
+import { isoTime, partitionField } from "./topic_acts.js";
+
+// The browser needs the file's address until it has begun to save.
+const SAVING_MS = 60_000;
+
+const published = (place) => ["Published ", link(placeOf(place), "record", place), "."];
+
+export function placeOf({ topic, partition, offset }) {
+  return `${topic}-${partition} at offset ${offset}`;
+}
+
+export function publish(topic) {
+  const recordOf = ({ key, value = null, headers, partition }) =>
+    ({ key: key || null, value, headers: pairs(headers), partition });
+  act({
+    title: `Publish to ${topic.name}`,
+    fields: [
+      { name: "key", label: "Key", placeholder: "none", half: true },
+      partitionField(topic, "by key"),
+      { name: "tombstone", label: "No value (a tombstone)", type: "checkbox" },
+      { name: "value", label: "Value", type: "lines", rows: 5, when: ({ tombstone }) => !tombstone },
+      { name: "headers", label: "Headers", type: "lines", hint: "One on each line, such as source=console" },
+    ],
+    verb: "Publish",
+    command: (logeion, values) => produceCommand(logeion, topic.name, recordOf(values)),
+    send: async (values) => published(await post("record/publish", { topic: topic.name, ...recordOf(values) })),
+  });
+}
+
+function produceCommand(logeion, topic, record) {
+  const { key, value, partition } = record;
+  const headers = record.headers.map(([name, text]) => (text === null ? name : `${name}=${text}`));
+  const plain = value !== null && !UNSEEN.test([key, value, headers].join()) && record.headers.every(([name]) => name);
+  if (!plain) return piped(JSON.stringify(record)) + logeion("produce", [topic], { "--input": "json" });
+  return piped(value) + logeion("produce", [topic], { "-k": key, "-p": partition, "-H": headers });
+}
+
+export function sendAgain(place) {
+  const { topic, partition, offset } = place;
+  act({
+    title: `Send ${placeOf(place)} again`,
+    intro: h("p", "The copy has the same key, value and headers, and a new time. In another topic, its key places it."),
+    fields: [{ name: "to_topic", label: "To topic", value: topic, required: true }],
+    verb: "Send",
+    command: (logeion, { to_topic }) => [
+      logeion("consume", [topic], { "-p": partition, "--from": offset, "-n": 1, "--raw": true, "-o": "json" }),
+      `jq -c 'del(.timestamp${to_topic === topic ? "" : ", .partition"})'`,
+      logeion("produce", [to_topic || "TOPIC"], { "--input": "json" }),
+    ].join(" | "),
+    send: async ({ to_topic }) => published(await post("record/resend", { ...place, to_topic })),
+  });
+}
+
+/** `search` has the parameters of the page of records. */
+export function download(topic, { partition, contains, field, equals }) {
+  const file = `${topic.name}.jsonl`;
+  const options = { all: "All records", offset: "By offset", time: "By time" };
+  const bound = (type, name, label) =>
+    ({ name, label, type: type === "time" ? type : "number", half: true, when: ({ range }) => range === type });
+  const filters = Boolean(contains || field);
+
+  async function send({ range, filtered, ...bounds }) {
+    const closing = new AbortController();
+    dialog.addEventListener("close", () => closing.abort(), { once: true });
+    try {
+      const query = { topic: topic.name, ...bounds, ...(filtered && { contains, field, equals: field && equals }) };
+      const lines = await getFile("download", query, closing.signal);
+      if (!lines.size) throw new Error("this range has no such records");
+      const href = URL.createObjectURL(lines);
+      h("a", { href, download: file }).click();
+      setTimeout(() => URL.revokeObjectURL(href), SAVING_MS);
+      return `Downloaded ${file}, ${bytes(lines.size)}.`;
+    } catch (error) {
+      if (closing.signal.aborted) return "Cancelled the download.";
+      throw error;
+    }
+  }
+  act({
+    title: `Download from ${topic.name}`,
+    intro: h("p", "Each record becomes a line of JSON. ", h("code", "logeion produce --input json"), " reads it."),
+    fields: [
+      { name: "range", label: "Range", type: "select", options, half: true },
+      { ...partitionField(topic, "all"), value: partition },
+      bound("offset", "offset", "From offset"),
+      bound("offset", "end_offset", "Before offset"),
+      bound("time", "time_ms", "From local time"),
+      bound("time", "end_time_ms", "Before local time"),
+      { name: "filtered", label: "Apply the page's filter", type: "checkbox", value: true, when: () => filters },
+      { name: "committed", label: "Leave out open and aborted transactions", type: "checkbox" },
+    ],
+    verb: "Download",
+    command: (logeion, values) => `${consumeCommand(logeion, topic.name, values)} > ${quote(file)}`,
+    send,
+  });
+}
+
+function consumeCommand(logeion, topic, { partition, offset, end_offset, time_ms, end_time_ms, filtered, committed }) {
+  if (filtered) throw new RangeError("consume has no such filter");
+  const from = time_ms === undefined ? offset : `@${isoTime(time_ms)}`;
+  const read = logeion("consume", [topic], { "-p": partition, "--from": from, "--committed": committed, "-o": "json" });
+  if (end_offset !== undefined) return `${read} | jq -c 'select(.offset < ${end_offset})'`;
+  return end_time_ms === undefined ? read : `${read} | jq -c 'select(.timestamp < ${end_time_ms})'`;
+}

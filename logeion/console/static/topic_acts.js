@@ -1,0 +1,132 @@
+// The forms that create, configure, grow, trim and delete a topic.
+
+import { act } from "./acts.js";
+import { post } from "./api.js";
+import { h } from "./dom.js";
+import { count, plural } from "./format.js";
+import { pairs } from "./forms.js";
+import { address, previewTable } from "./parts.js";
+
+export function createTopic() {
+  const settings = (text) => pairs(text).map(([key, value]) => [key.trim(), value?.trim() ?? ""]);
+  act({
+    title: "Create a topic",
+    fields: [
+      { name: "name", label: "Name", required: true, maxlength: 249, placeholder: "orders" },
+      { name: "partitions", label: "Partitions", type: "number", min: 1, placeholder: "default", half: true },
+      { name: "replicas", label: "Replicas", type: "number", min: 1, placeholder: "default", half: true },
+      { name: "settings", label: "Settings", type: "lines", hint: "One on each line, such as retention.ms=86400000" },
+    ],
+    verb: "Create",
+    command: (logeion, values) => logeion("topic create", [values.name || "NAME"], {
+      "-p": values.partitions,
+      "-r": values.replicas,
+      "-c": settings(values.settings).map((pair) => pair.join("=")),
+    }),
+    async send(values) {
+      await post("topic/create", { ...values, settings: Object.fromEntries(settings(values.settings)) });
+      location.hash = address("topic", { name: values.name });
+      return `Created ${values.name}.`;
+    },
+  });
+}
+
+/** `destroys`: a new value of this setting can delete records. */
+export function configureTopic(name, setting, destroys) {
+  const inherit = { name: "inherit", label: `Use the inherited value: ${setting.inherited}`, type: "checkbox" };
+  act({
+    title: `Change ${setting.name} of ${name}`,
+    intro: [setting.doc && h("p", setting.doc), destroys && h("p", "A change of this setting can delete records.")],
+    fields: [
+      { ...inherit, when: () => setting.source === "topic" },
+      { name: "value", label: "Value", value: setting.value, when: (values) => !values.inherit },
+    ],
+    confirm: destroys ? name : undefined,
+    verb: "Change",
+    command: (logeion, { inherit, value }) =>
+      logeion("topic config", [name], inherit ? { "--unset": setting.name } : { "--set": `${setting.name}=${value}` }),
+    async send({ inherit, value, confirm }) {
+      const change = inherit ? { unset: [setting.name] } : { set: { [setting.name]: value.trim() } };
+      await post("topic/configure", { name, confirm, ...change });
+      return `Changed ${setting.name} of ${name}.`;
+    },
+  });
+}
+
+export function growTopic({ name, partitions: now }) {
+  act({
+    title: `Add partitions to ${name}`,
+    intro: h("p", `It has ${count(now)}. New records of a key may then go to another partition. Old records stay.`),
+    fields: [
+      { name: "partitions", label: "Partitions in all", type: "number", min: now + 1, value: now + 1, required: true },
+    ],
+    verb: "Grow",
+    command: (logeion, { partitions }) => logeion("topic grow", [name, partitions ?? "N"]),
+    async send({ partitions }) {
+      await post("topic/grow", { name, partitions });
+      return `Grew ${name} to ${plural(partitions, "partition")}.`;
+    },
+  });
+}
+
+/** The fields for the offset or the time that a field named "to" asks for. */
+export const PLACE_FIELDS = [
+  { name: "offset", label: "Offset", type: "number", required: true, half: true, when: ({ to }) => to === "offset" },
+  { name: "time_ms", label: "Local time", type: "time", required: true, half: true, when: ({ to }) => to === "time" },
+];
+
+export function partitionField({ partitions }, placeholder) {
+  return { name: "partition", label: "Partition", type: "number", max: partitions - 1, placeholder, half: true };
+}
+
+/** A time for a command. It names its zone, because the command may run in another one. */
+export function isoTime(ms) {
+  return ms === undefined ? "TIME" : new Date(ms).toISOString().replace(".000", "");
+}
+
+export function trimTopic(topic) {
+  const { name } = topic;
+  const options = { offset: "Records before an offset", time: "Records before a time", latest: "All records" };
+  async function preview({ confirm, ...values }) {
+    const { rows } = await post("topic/trim", { name, ...values, dry_run: true });
+    return previewTable(rows, [
+      ["Partition", (row) => row.partition],
+      ["First offset", (row) => count(row.start), "number"],
+      ["New first", (row) => count(row.new), "number"],
+      ["Deleted", (row) => h("b", count(row.new - row.start)), "number"],
+    ]);
+  }
+  act({
+    title: `Trim ${name}`,
+    intro: h("p", "This deletes the oldest records for good. The topic and its offsets stay."),
+    fields: [{ name: "to", label: "Delete", type: "select", options }, ...PLACE_FIELDS, partitionField(topic, "all")],
+    preview,
+    confirm: name,
+    verb: "Delete records",
+    command: (logeion, { to, offset, time_ms, partition }) =>
+      logeion("topic trim", [partition === undefined ? name : `${name}:${partition}`], {
+        "--before-offset": to === "offset" && (offset ?? "N"),
+        "--before-time": to === "time" && isoTime(time_ms),
+        "--all": to === "latest",
+      }),
+    async send(values) {
+      const { rows } = await post("topic/trim", { name, ...values });
+      return `Trimmed ${name} by ${plural(rows.reduce((sum, row) => sum + row.new - row.start, 0), "offset")}.`;
+    },
+  });
+}
+
+export function deleteTopic({ name, partitions }) {
+  act({
+    title: `Delete ${name}`,
+    intro: h("p", `This deletes the topic with its ${plural(partitions, "partition")} and all records, for good.`),
+    confirm: name,
+    verb: "Delete topic",
+    command: (logeion) => logeion("topic delete", [name]),
+    async send({ confirm }) {
+      await post("topic/delete", { name, confirm });
+      location.hash = address("topics");
+      return `Deleted ${name}.`;
+    },
+  });
+}
