@@ -29,6 +29,7 @@ cluster/test_full_disk.py
 cluster/test_group_records.py
 console/test_console.py
 console/test_other_sites.py
+console/test_forms.py
 console/test_proxy.py
 console/test_schemas.py
 console/test_security_metrics.py::test_the_alerts_fire

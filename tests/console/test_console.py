@@ -12,22 +12,19 @@ from pathlib import Path
 
 import httpx
 import pytest
-from playwright.sync_api import Browser, Locator, Page, expect
+from playwright.sync_api import Browser, Page, expect
 from prometheus_client.parser import text_string_to_metric_families
 
 import logeion
 from logeion.cli.generate import grafana, prometheus
 from logeion.testing.clusters import Cluster
 from tests.console import dashboards
+from tests.console.pages import MARKUP, click, fill, row, slow_move, submit, watched
 from tests.harness.browser import PHONE, address, chromium, running, token
 from tests.harness.group_offsets import commit
 from tests.harness.polling import until
 from tests.harness.share_member import busy_queue
 from tests.harness.tools import ROOT, require_tool
-
-expect.set_options(timeout=30_000)
-
-MARKUP = """"><img src=x onerror=alert(1)><script>alert(1)</script>&amp;?#%"""
 
 
 @pytest.fixture(scope="module")
@@ -53,27 +50,10 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture
 def page(browser: Browser, nodes: Cluster) -> Iterator[Page]:
-    """A page without the token. A script error, an alert or a violation of the security policy fails the test."""
-    faults: list[object] = []
-    opened = browser.new_page(base_url=address(nodes), timezone_id="UTC")
-    opened.on("pageerror", lambda error: faults.append(error))
-    opened.on("dialog", lambda dialog: (faults.append(dialog.message), dialog.dismiss()))
-    opened.on("console", lambda line: "Failed to load resource" in line.text or faults.append(line.text))
-    yield opened
-    opened.close()
-    nodes.heal()
-    assert not faults
-
-
-def row(page: Page, text: str) -> Locator:
-    return page.locator("tbody tr", has_text=text).first
-
-
-def click(page: Page, *names: str) -> None:
-    for name in names:
-        page.get_by_role("link", name=name, exact=True).or_(
-            page.get_by_role("button", name=name, exact=True)
-        ).first.click()
+    """A page without the token."""
+    with watched(browser, address(nodes)) as opened:
+        yield opened
+        nodes.heal()
 
 
 def test_the_files_are_under_150_kb() -> None:
@@ -240,6 +220,32 @@ def test_one_click_finds_the_actor_that_keeps_crashing(page: Page, nodes: Cluste
         json.loads(line) for line in nodes.log.read_text().splitlines() if '"actor.failed"' in line and topic in line
     ]
     assert lines[0]["fields"] == {"actor": f"partition/{topic}-0", "status": -9}
+
+
+def test_a_reassignment_shows_how_far_it_is(page: Page, nodes: Cluster) -> None:
+    with slow_move(nodes) as topic:
+        page.goto(f"/#token={token(nodes)}")
+        click(page, "Show the progress")
+        expect(row(page, f"{topic}-0")).to_contain_text("4 MB")
+        bar = row(page, f"{topic}-0").get_by_label("Copied")
+        until(lambda: 0 < float(bar.get_attribute("value") or 0) < 1, 60, "a part is copied")
+        expect(page.get_by_label("Used")).to_have_count(3)
+    expect(page.locator("main")).to_contain_text("No partition is being moved.")
+
+
+def test_only_the_token_is_offered_the_acts(page: Page, nodes: Cluster) -> None:
+    topic = nodes.topic()
+    page.goto(f"/#/topic?name={topic}")
+    expect(row(page, "Partition 0")).to_be_visible()
+    expect(page.locator("#heading button")).to_have_count(0)
+    click(page, "Token")
+    fill(page, {"Token": token(nodes)})
+    click(page, "Use token", "Publish")
+    fill(page, {"Value": "by token"})
+    submit(page)
+    page.locator("#done a").click()
+    expect(page.locator("main pre")).to_have_text("by token")
+    assert [read.value for read in nodes.records(topic)] == [b"by token"]
 
 
 def test_a_fault_needs_the_token_and_gets_a_timeline(page: Page, nodes: Cluster) -> None:

@@ -17,7 +17,8 @@ import logeion
 from logeion.schemas import parse
 from logeion.schemas.framing import VALUE_HEADER, prefix
 from logeion.testing.clusters import Cluster
-from tests.console.test_console import MARKUP, browser, click, page, row  # noqa: F401
+from tests.console.pages import MARKUP, click, row
+from tests.console.test_console import browser, page  # noqa: F401
 from tests.harness.browser import PHONE, address, running
 from tests.harness.polling import until
 from tests.harness.registry import Rest
