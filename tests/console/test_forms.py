@@ -28,10 +28,12 @@ from logeion.client.blocking.admin import Admin
 from logeion.client.positions import TopicPartition
 from logeion.testing.secured import MECHANISM, SecuredBroker, secured_broker
 from tests.console.pages import MARKUP, click, control, fill, log_in, row, submit, visit, watched
-from tests.harness.browser import OTHER_HOST, PHONE, address, chromium
+from tests.harness.browser import PHONE, address, chromium
 from tests.harness.polling import until
 from tests.harness.tools import require_tool
 
+# A name of 127.0.0.1 that the browser takes for another site, and for a host across the network.
+OTHER_HOST = "other.test"
 PRIVATE = {"http.private": "true", "http.hosts": OTHER_HOST}
 PASSWORD = "it's a $ecret"
 # The text also tries to leave a shell's quotes.
@@ -121,7 +123,7 @@ def shop() -> Iterator[Shop]:
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
-    with chromium() as started:
+    with chromium(loopback_name=OTHER_HOST) as started:
         yield started
 
 
@@ -506,8 +508,6 @@ ANOTHER_SITE = """async ([node, token, password]) => {
   const json = { "content-type": "application/json" };
   const read = (path, options) => fetch(`${node}/api/${path}`, { credentials: "include", ...options })
     .then((answer) => answer.text(), () => "");
-  const frame = document.body.appendChild(Object.assign(document.createElement("iframe"), { src: node }));
-  await new Promise((loaded) => (frame.onload = loaded));
   const texts = await Promise.all([
     read("access"),
     read("records?topic=shop-orders", { headers: { "logeion-token": token } }),
@@ -524,7 +524,8 @@ FORM = """<body><form method=post enctype=text/plain action="{}/api/topic/delete
 
 
 @pytest.mark.parametrize("host", [OTHER_HOST, "127.0.0.1"])
-def test_a_page_of_another_site_can_do_nothing(shop: Shop, browser: Browser, tmp_path: Path, host: str) -> None:
+def test_another_site_cannot_use_a_login(shop: Shop, browser: Browser, tmp_path: Path, host: str) -> None:
+    """test_other_sites.py tries every route without a login."""
     node = address(shop.broker)
     (tmp_path / "index.html").write_text(FORM.format(node))
     handler = partial(SimpleHTTPRequestHandler, directory=str(tmp_path))
@@ -538,7 +539,6 @@ def test_a_page_of_another_site_can_do_nothing(shop: Shop, browser: Browser, tmp
             # The same tab goes to the other site, which even knows the token and the password.
             page.goto(f"http://{host}:{site.server_port}/")
             assert page.evaluate(ANOTHER_SITE, [node, token, PASSWORD]) == ""
-            assert page.frames[1].url.startswith("chrome-error:")
             with page.expect_response(lambda response: response.request.method == "POST") as answer:
                 click(page, "Win")
             assert answer.value.status == 401

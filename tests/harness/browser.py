@@ -13,8 +13,6 @@ from logeion.testing.clusters import Cluster
 from logeion.testing.running import Running
 from tests.harness.tools import require_tool
 
-# A name of 127.0.0.1 that the browser takes for another site, and for a host across the network.
-OTHER_HOST = "other.test"
 FLAGS = [
     "--disable-gpu",
     "--disable-quic",
@@ -23,7 +21,7 @@ FLAGS = [
     "--disable-component-update",
     "--disable-sync",
     "--no-proxy-server",
-    f"--host-resolver-rules=MAP {OTHER_HOST} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 ]
 PHONE = {"width": 375, "height": 740}
 
