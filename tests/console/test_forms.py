@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 import threading
@@ -375,7 +376,7 @@ def test_a_download_is_what_its_command_writes(shop: Shop, viewer: Page, tmp_pat
     expect(row(viewer, "Partition 0")).to_be_visible()
     expect(control(viewer, "Browse records")).to_have_count(0)
     visit(viewer, "records?topic=shop-private")
-    expect(viewer.locator("#trouble")).to_contain_text("shop-private")
+    expect(viewer.locator("#trouble")).to_contain_text("User:viewer lacks the right READ")
     expect(control(viewer, "Download")).to_have_count(0)
 
 
@@ -448,7 +449,7 @@ def test_a_user_without_rights_sees_nothing_and_logs_out(shop: Shop, page: Page)
     expect(page.locator("main")).to_contain_text("no topics")
     for place in ("nodes", "access", "actors", "topic?name=salaries"):
         visit(page, place)
-        expect(page.locator("#trouble")).to_contain_text("stranger", ignore_case=True)
+        expect(page.locator("#trouble")).to_contain_text(re.compile("the right|admin token"))
         expect(page.locator("#page")).to_be_empty()
     headers = {"logeion-token": token_of(page)}
     click(page, "Log out")
