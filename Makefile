@@ -118,6 +118,11 @@ registry-kills: install ## 100 kills of registries, leaders and nodes under regi
 queue-kills: install ## KILLS=500 of a queue's workers, its actors and nodes, judged: SEED=0
 	$(PY) -m tests.soak.queue_kills --kills $(KILLS) --seed $(SEED)
 
+.PHONY: stream-kills
+stream-kills: KILLS = 200
+stream-kills: install ## KILLS=200 of a stream processor's instances and of brokers, beside an undisturbed run: SEED=0
+	$(PY) -m tests.soak.stream_kills --kills $(KILLS) --seed $(SEED)
+
 .PHONY: tools
 tools: install ## fetch the foreign clients and brokers that the interop tests and benchmarks use into .tools/
 	$(PY) -m tests.harness.peers fetch
@@ -176,6 +181,7 @@ bench: tools ## every figure of docs/internals/performance.md (two hours, needs 
 	$(PY) -m bench.transactions
 	$(PY) -m bench.transactions --flush ack
 	$(PY) -m bench.queues
+	$(PY) -m bench.streams
 	$(PY) -m bench.jobs
 	$(PY) -m bench.neighbours
 	$(PY) -m bench.large_work

@@ -150,8 +150,12 @@ def fetch_tansu() -> None:
     stamp.write_text(TANSU_PACKAGE)
 
 
-# Clients whose pins clash with those of others: an environment each.
-ENVIRONMENTS = {"faststream": "faststream[kafka]==0.7.8", "quixstreams": "quixstreams==3.28.1"}
+# Clients whose pins clash with those of others: an environment each. Only bench/streams.py fetches bytewax.
+ENVIRONMENTS = {
+    "faststream": "faststream[kafka]==0.7.8",
+    "quixstreams": "quixstreams==3.28.1",
+    "bytewax": "bytewax==0.21.1 confluent-kafka msgspec",
+}
 
 
 def fetch_environment(name: str) -> None:
@@ -161,7 +165,7 @@ def fetch_environment(name: str) -> None:
         return
     subprocess.run([sys.executable, "-m", "venv", "--clear", str(venv)], check=True)
     pip = [str(venv / "bin/python"), "-m", "pip", "--quiet", "--disable-pip-version-check"]
-    subprocess.run([*pip, "install", package], check=True, stdin=subprocess.DEVNULL)
+    subprocess.run([*pip, "install", *package.split()], check=True, stdin=subprocess.DEVNULL)
     stamp.write_text(package)
 
 
@@ -169,14 +173,14 @@ FETCHERS: dict[str, Callable[[], None]] = {
     "kafka": fetch_kafka,
     "mirror": fetch_mirror,
     "avro": partial(fetch_jars, KAFKA_POM.with_name("avro.xml"), AVRO_LIBS),
+    "streams": partial(fetch_jars, KAFKA_POM.with_name("streams.xml"), STREAMS_LIBS),
     "node": fetch_node,
     "tansu": fetch_tansu,
-    **{name: partial(fetch_environment, name) for name in ENVIRONMENTS},
+    **{name: partial(fetch_environment, name) for name in ("faststream", "quixstreams")},
 }
 # Fetched only by name: they are large, and only `make exactly-once` and the trials of queues need them.
 FRAMEWORKS: dict[str, Callable[[], None]] = {
     "queues": partial(fetch_jars, KAFKA_POM, QUEUES_LIBS, f"-Dkafka.version={QUEUES_VERSION}"),
-    "streams": partial(fetch_jars, KAFKA_POM.with_name("streams.xml"), STREAMS_LIBS),
     "flink": partial(fetch_jars, KAFKA_POM.with_name("flink.xml"), FLINK_LIBS),
 }
 

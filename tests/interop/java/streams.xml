@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Kafka Streams with RocksDB, and the file connectors of Kafka Connect.
+<!-- Kafka Streams with RocksDB and its test driver, and the file connectors of Kafka Connect.
      tests/harness/peers.py copies the jars into .tools/streams/. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
@@ -11,6 +11,11 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka-streams</artifactId>
+      <version>4.3.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka-streams-test-utils</artifactId>
       <version>4.3.1</version>
     </dependency>
     <dependency>
