@@ -18,8 +18,8 @@ from .source import Chunk, Span, bounds_of, chunks
 
 log: logging.Logger = logging.getLogger("logeion.client")
 Policy = Literal["raise", "skip", "keep"]
-# One batch has at most so many rows, and fewer if the rows are wide.
-BATCH_ROWS, BATCH_CELLS = 16_384, 400_000
+# One batch has at most so many rows, and fewer if the rows are wide. Larger batches were slower.
+BATCH_ROWS, BATCH_CELLS = 4096, 200_000
 
 
 class Piece(NamedTuple):

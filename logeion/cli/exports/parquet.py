@@ -16,7 +16,7 @@ from logeion.client.frames.source import Span
 from .folder import Folder
 
 # In Arrow's bytes. A row group is held in memory, and a kill costs the work on one file.
-GROUP_BYTES, FILE_BYTES = 16 * 2**20, 512 * 2**20
+GROUP_BYTES, FILE_BYTES = 8 * 2**20, 512 * 2**20
 
 
 class Written(msgspec.Struct):
