@@ -46,12 +46,13 @@ second-tier: tools ## only what `make test-all` adds to `make test`
 	$(PYTEST) -m second_tier $(TESTS)
 
 .PHONY: check
-check: install ## lint, format, types, layers, links, documents, wheel
+check: install ## lint, format, types, layers, house rules, links, documents, wheel
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check --output-format concise .
 	$(BIN)/mypy -p logeion
 	$(BIN)/lint-imports --no-logo
 	$(PY) .ci/check_tree.py
+	$(PY) -m pytest -q tests/test_tidy.py
 
 .PHONY: types
 types: install ## what a user's type checker sees of the built wheel: everything has a type
