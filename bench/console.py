@@ -1,21 +1,26 @@
 """What metrics and the console cost a cluster of three nodes, and how soon the console shows things.
 
 python -m bench.console --topics 1000 --groups 10000
+
+The cluster has ACLs. Pages are opened without a login, and by a user whose ACLs show all topics and groups. Ends with 1
+if a first paint takes 1 s or more.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import json
 import os
 import statistics
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from urllib.request import ProxyHandler, build_opener
+from urllib.request import ProxyHandler, Request, build_opener
 
 from playwright.sync_api import Browser, Page
 
@@ -24,13 +29,19 @@ from bench.harness import report
 from bench.harness.processes import cpu_seconds
 from logeion.client.blocking.background import background
 from logeion.testing.clusters import Cluster
-from tests.harness.browser import address, chromium, running
+from tests.harness.browser import address, chromium, running, token
 from tests.harness.group_offsets import commit
 
 SCRAPE_EVERY_S, SCRAPES, KILLS, WATCH_S, FLOOD_CLIENTS = 15, 15, 5, 4, 30
 # Coordinators end soon, so that they make room for those of the next groups.
-SETTINGS = {"groups.idle_exit_ms": "200"}
-WINDOW_S = 2
+SETTINGS = {
+    "groups.idle_exit_ms": "200",
+    "listeners.more": json.dumps([{"protocol": "SASL_PLAINTEXT", "port": 0, "bind": ["127.0.0.1"]}]),
+    "acls.enabled": "true",
+    "acls.super_users": "User:ANONYMOUS",
+}
+WINDOW_S, PAINT_MAX_MS = 2, 1000
+USER = {"user": "reader", "password": "a password"}
 DRAWN = """new Promise(function look(done, fail) {
   if (performance.now() > 30000) return fail(new Error("the page has no rows"));
   const drawn = () => setTimeout(() => done(performance.now()));
@@ -43,7 +54,8 @@ Figures = Iterator[tuple[str, float]]
 
 def ask_ms(cluster: Cluster, path: str, node: int = 1) -> float:
     began = time.monotonic()
-    with HTTP.open(address(cluster, node) + path, timeout=30) as answer:
+    request = Request(address(cluster, node) + path, headers={"logeion-token": token(cluster)})
+    with HTTP.open(request, timeout=30) as answer:
         answer.read()
     return (time.monotonic() - began) * 1000
 
@@ -81,8 +93,12 @@ def kills(cluster: Cluster, browser: Browser) -> Figures:
 
 
 async def fill(bootstrap: str, topics: int) -> None:
-    """Topics of one partition with three replicas, each with a record."""
+    """Topics of one partition with three replicas, each with a record; and the user."""
     async with logeion.aio.connect(bootstrap) as client, client.producer() as producer:
+        await client.admin.set_user(*USER.values())
+        await client.admin.create_acls(
+            logeion.Acl(USER["user"], "describe", kind, f"{kind}-", prefixed=True) for kind in ("topic", "group")
+        )
         for first in range(0, topics, 100):
             names = [f"topic-{number}" for number in range(first, min(first + 100, topics))]
             await asyncio.gather(*map(client.admin.create_topic, names))
@@ -111,18 +127,28 @@ def scrapes(cluster: Cluster) -> Figures:
         yield f"{path}, slowest ms", max(times)
 
 
-def paints(cluster: Cluster, browser: Browser) -> Figures:
+def log_in(cluster: Cluster) -> str:
+    request = Request(f"{address(cluster)}/api/login", json.dumps(USER).encode(), {"content-type": "application/json"})
+    with HTTP.open(request, timeout=30) as answer:
+        return str(json.load(answer)["token"])
+
+
+def paints(cluster: Cluster, browser: Browser, login: str = "") -> Figures:
     """From the navigation in a new tab until the first row of data is drawn."""
-    for name in ("", "topics", "actors", "groups"):
+    whose = " for a user" if login else ""
+    for name in ("", "topics", "groups") if login else ("", "topics", "actors", "groups"):
         page = browser.new_page()
+        if login:
+            page.add_init_script(f"sessionStorage.setItem('token', {json.dumps(login)})")
         # The browser is busy with a new window for a while.
         time.sleep(WINDOW_S)
         page.goto(f"{address(cluster)}/#/{name}", wait_until="commit")
-        yield f"first paint of {name or 'overview'}, ms", float(page.evaluate(DRAWN))
+        yield f"first paint of {name or 'overview'}{whose}, ms", float(page.evaluate(DRAWN))
+        if login:
+            shown(page, "body", USER["user"])
         if name == "groups":
-            yield "cluster with groups open, % of a core", cores(cluster) * 100
+            yield f"cluster with groups open{whose}, % of a core", cores(cluster) * 100
         page.close()
-    yield "cluster with the console closed, % of a core", cores(cluster) * 100
 
 
 def flood(cluster: Cluster) -> Figures:
@@ -141,7 +167,9 @@ def figures(cluster: Cluster, browser: Browser, topics: int, groups: int) -> Fig
     cluster.wait_healthy()
     yield from scrapes(cluster)
     commit(cluster.bootstrap, ((f"group-{number}", f"topic-{number % topics}", 0) for number in range(groups)))
+    yield from paints(cluster, browser, log_in(cluster))
     yield from paints(cluster, browser)
+    yield "cluster with the console closed, % of a core", cores(cluster) * 100
     yield "/metrics/cluster with the groups, ms", ask_ms(cluster, "/metrics/cluster")
     yield from flood(cluster)
     yield "load average", os.getloadavg()[0]
@@ -157,6 +185,7 @@ def main() -> None:
             result[name] = value
             print(f"{report.show(value):>8}  {name}", flush=True)
     report.append("console", vars(arguments), result)
+    sys.exit(any(value >= PAINT_MAX_MS for name, value in result.items() if name.startswith("first paint")))
 
 
 if __name__ == "__main__":

@@ -335,3 +335,30 @@ def test_the_disks_and_settings_of_all_nodes_and_a_slow_reassignment(users: User
         lambda: [row for row in http.get("/api/reassignments").json()["rows"] if row["copied"] is not None], WITHIN_S
     )
     assert (row["adding"], row["removing"]) == ([3 - old], [old]) and row["copied"] < 5_400_000 < row["size"]
+
+
+def test_a_node_without_the_socket_for_consoles_is_named(users: Users, http: httpx.Client) -> None:
+    """An older release has no such socket."""
+    inbox = Path(users.nodes.details["nodes"][1]["token_file"]).with_name("run") / "console.in"
+    hidden = inbox.rename(inbox.with_suffix(".hidden"))
+    try:
+        assert [bool(disk["error"]) for disk in http.get("/api/disks").json()["rows"]] == [False, True]
+        answer = http.get("/api/node/settings?node=2")
+        assert answer.status_code == 503 and "older release" in answer.json()["error"]
+    finally:
+        hidden.rename(inbox)
+
+
+def test_a_change_with_an_unknown_outcome_says_so_and_is_an_event(users: Users, http: httpx.Client) -> None:
+    topic, steering = users.nodes.topic(replication_factor=1), users.with_token()
+    post(steering, "actor", verb="pause", targets=[f"partition/{topic}-0"])
+    assert "not known" in post(http, "record/publish", 503, topic=topic)["error"]
+    post(steering, "actor", verb="resume", targets=[f"partition/{topic}-0"])
+    (event,) = http.get(f"/api/events?match=may have published a record in topic '{topic}'").json()["events"]
+    assert (event["level"], event["fields"]["user"]) == ("warning", "root")
+
+
+def test_a_node_imports_the_client_only_for_the_first_act() -> None:
+    node = "logeion.actors.node"
+    check = f"import sys, {node}.actor, {node}.http.routes; print('logeion.client' in sys.modules)"
+    assert subprocess.check_output([sys.executable, "-c", check], text=True, timeout=WITHIN_S) == "False\n"

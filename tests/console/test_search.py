@@ -7,6 +7,7 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -54,6 +55,15 @@ def test_searches_that_continue_each_other_find_each_match_once(offsets: list[in
     matches = [offset for offset in offsets if wanted.low <= offset < wanted.high and wanted.contains in str(offset)]
     assert [record.offset for page in found for record in page.records] == sorted(matches, reverse=wanted.backward)
     assert all(len(page.records) <= wanted.limit and (wanted.share == 1 or page.searched <= size) for page in found)
+
+
+@pytest.mark.parametrize("backward", [False, True])
+def test_a_search_by_field_ends_before_a_value_that_it_has_no_room_to_send_whole(backward: bool) -> None:
+    batch = build_batch([Record(offset, 0, None, bytes(10)) for offset in range(5)])
+    found = pages(batch, Search(partition=0, high=5, backward=backward, field="id", whole_bytes=25))
+    assert [len(page.records) for page in found] == [2, 2, 1]
+    sent = [record.offset for page in found for record in page.records if record.value and record.value.whole]
+    assert sent == sorted(range(5), reverse=backward)
 
 
 def test_a_damaged_batch_and_a_huge_one_are_named_and_passed() -> None:
