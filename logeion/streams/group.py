@@ -36,6 +36,7 @@ class Group:
     ) -> None:
         """Joins the group, in the background. ``fail`` gets the error that ends the membership."""
         self._assigned = False
+        self._outdated: GroupIdentity | None = None
         self._claims = Consumer(cluster)
         settings = {
             "group_instance_id": instance_id,
@@ -73,6 +74,8 @@ class Group:
         finally:
             self.member.last_back = clock.now()
             self.member.back.clear()
+        if self.identity(()) == self._outdated:
+            return {}, False
         return {position.tp.partition: position for position in self._claims.positions}, self._assigned
 
     def identity(self, claims: Iterable[Position]) -> GroupIdentity:
@@ -83,6 +86,10 @@ class Group:
         if lost := [claim.tp.partition for claim in claims if claim.gone]:
             raise IllegalGenerationError(f"group {self.member.group!r} has taken the tasks {lost} from this process")
         return GroupIdentity(self.member.group, *self.member.identity[:3])
+
+    def outdated(self, identity: GroupIdentity) -> None:
+        """Notes that the coordinator has refused this identity. Work is in vain until a heartbeat has found out why."""
+        self._outdated = identity
 
     async def close(self) -> None:
         """Ends the membership."""

@@ -344,7 +344,13 @@ class Runtime:
         claims = [task.claim for task in self._tasks.values()]
 
         async def send() -> None:
-            await self._writer.producer.send_offsets_to_transaction(offsets, self._group.identity(claims))
+            identity = self._group.identity(claims)
+            try:
+                await self._writer.producer.send_offsets_to_transaction(offsets, identity)
+            except TransactionFailedError as error:
+                if isinstance(error.__cause__, errors.IllegalGenerationError | errors.UnknownMemberIdError):
+                    self._group.outdated(identity)
+                raise
             await self._writer.producer.flush()
 
         self._wait(send())

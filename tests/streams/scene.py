@@ -97,7 +97,7 @@ class Scene(contextlib.ExitStack):
         def now() -> list[int]:
             with contextlib.suppress(logeion.errors.GroupIdNotFoundError):
                 group = self.admin.group(self.name)
-                return sorted(len(member.assignment) for member in group.members if group.state == "Stable")
+                return sorted(len(member.partitions) for member in group.members if group.state == "Stable")
             return []
 
         until(lambda: now() == sorted(sizes), WAIT_S, now)

@@ -483,16 +483,16 @@ def test_the_processor_of_the_readme_has_fifteen_lines_and_runs(scene: Scene) ->
     blocks = re.findall(r"^```python\n(.*?)^```", (ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL)
     (program,) = [block for block in blocks if "streams.run" in block]
     assert len(program.splitlines()) == 15
-    clicks, alerts = Topic(f"{scene.name}-clicks", key=str), Topic(f"{scene.name}-alerts", key=str, value=str)
-    scene.create(clicks, alerts)
-    scene.send(clicks, ["ada"] * 101 + ["bob"], b"", timestamp_ms=0)
-    scene.send(clicks, ["bob"], b"", timestamp_ms=2 * streams.MINUTE)
-    program = re.sub(r'"(clicks|alerts|watch)"', rf'"{scene.name}-\1"', program).replace(
+    orders, sales = (Topic(f"{scene.name}-{name}", key=str, value=float) for name in ("orders", "sales"))
+    scene.create(orders, sales)
+    scene.send(orders, ["ada", "ada"], 1.5, timestamp_ms=0)
+    scene.send(orders, ["bob"], 1.0, timestamp_ms=2 * streams.MINUTE)
+    program = re.sub(r'"(orders|sales|shop)"', rf'"{scene.name}-\1"', program).replace(
         "localhost:9092", scene.bootstrap
     )
     with subprocess.Popen([sys.executable, "-c", program], cwd=scene.folder) as process:
         try:
-            assert [(one.key, one.value) for one in scene.read(alerts, 1)] == [("ada", "101 clicks in a minute")]
+            assert [(one.key, one.value) for one in scene.read(sales, 1)] == [("ada", 3.0)]
         finally:
             process.terminate()
     assert process.returncode == 0
