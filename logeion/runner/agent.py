@@ -37,6 +37,8 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # How often the Agent looks at its instances, at their memory, and for orders.
 TICK_S, MEMORY_S, ORDERS_S = 0.2, 1.0, 0.5
+# The pause after a failed report, or a failed look for orders.
+RETRY_S = 2.0
 # How long one call to the cluster may take, and how long the clearing up after a death.
 CALL_S, CLEAR_S = 4.0, 5.0
 # What a stop may take after the instances have ended: to clear up, and to send the last report.
@@ -91,8 +93,7 @@ class AgentShell:
             self._note_status()
             if machine.over:
                 break
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._turn.wait(), TICK_S)
+            await _wait(self._turn, TICK_S)
         for task in self._tasks:
             task.cancel()
         if "report" not in self._problems:
@@ -186,7 +187,7 @@ class AgentShell:
             self._tried("abort transactions", self._remains.abort_transactions(instance_id)),
             self._tried("find members", self._remains.find_members(instance_id, named, dead)),
         )
-        reached = all(done) or await self._tried("reach the cluster", self._cluster.start())
+        reached = all(done) or await self._is_reachable()
         if not effect.returns:
             await self._remove(dead)
         self._machine.cleared(effect.number, reached=reached)
@@ -194,6 +195,14 @@ class AgentShell:
         if effect.returns:
             await asyncio.sleep(due - self._loop.time())
             await self._remove([member for member in dead if not member.kept])
+
+    async def _is_reachable(self) -> bool:
+        """A cluster that refuses the runner's login counts as reachable: the program has a login of its own."""
+        try:
+            await self._cluster.retrying(self._cluster.start, what="the list of brokers")
+        except LogeionError as error:
+            return not advise(error).retry
+        return True
 
     async def _remove(self, dead: list[remains.DeadMember]) -> None:
         await asyncio.gather(*(self._tried("remove a member", self._remains.remove(one)) for one in dead))
@@ -210,9 +219,9 @@ class AgentShell:
                 raise
 
         while True:
-            await self._tried("take orders", take_orders())
+            worked = await self._tried("take orders", take_orders())
             self._turn.set()
-            await asyncio.sleep(ORDERS_S)
+            await asyncio.sleep(ORDERS_S if worked else RETRY_S)
 
     def _note_status(self) -> None:
         for number, instance in self._machine.instances.items():
@@ -230,11 +239,10 @@ class AgentShell:
         while True:
             self._news.clear()
             if not await self._tried("report", self._topics.report(self._status)):
-                await asyncio.sleep(REPORT_MS / 5000)
+                await asyncio.sleep(RETRY_S)
                 continue
             await asyncio.sleep(TICK_S)
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._news.wait(), REPORT_MS / 1000)
+            await _wait(self._news, REPORT_MS / 1000)
 
     async def _tried(self, what: str, call: Coroutine[Any, Any, None]) -> bool:
         """Whether a call to the cluster has worked. Of failures in a row, only the first is logged."""
@@ -250,6 +258,13 @@ class AgentShell:
         if self._problems.pop(what, None):
             log.info("can %s again", what)
         return True
+
+
+async def _wait(event: asyncio.Event, seconds: float) -> None:
+    # In Python 3.11, ``wait_for`` swallows a cancellation that comes together with the event.
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()
 
 
 def _number(actor: str) -> int:

@@ -123,10 +123,13 @@ def test_acls_say_for_each_job_who_reports_who_sees_and_who_steers(tmp_path: Pat
                 forged = run_logeion(
                     "produce", topic, "-b", address, f"--profile={tmp_path}/{user}.properties", given="{}"
                 )
-                assert forged.returncode == 6, forged.stderr
+                assert forged.returncode and "lacks the right WRITE" in forged.stderr
             says(broker.bootstrap, lines[3])
             as_user("bob", "job pause billing")
             runner.instance(0, "paused")
+        (tmp_path / "alice.properties").write_text((tmp_path / "alice.properties").read_text().strip() + "wrong")
+        with running_job(tmp_path, address, "refused", ["true"], "--profile=./alice.properties") as runner:
+            assert runner.wait() == 0
 
 
 @pytest.mark.parametrize(

@@ -43,7 +43,6 @@ def run(user: str | None, name: str, command: tuple[str, ...], bootstrap: str, *
         raise click.UsageError(f"a unit cannot name the working directory {directory!r}")
     options["max_instances"] = most_of(options)
     options["state_dir"] = os.path.abspath(options["state_dir"] or f"/var/lib/logeion-jobs/{name}")
-    del options["timeout_s"]
     if source := profiles.current().source:
         options["profile"] = os.path.abspath(profiles.path_of(source))
     words = [sys.executable, "-m", "logeion", "run", f"--name={name}", f"--bootstrap={bootstrap}"]

@@ -155,6 +155,8 @@ def restart(name: str, bootstrap: str, timeout_s: float) -> None:
         after = await _until(topics, runner, None, lambda now: not now.restarting)
         if after.restart_error:
             raise CliError(f"{runner.host}: {after.restart_error}", "mend the program, and restart again")
+        if after.state != "running":
+            raise CliError(f"the runner on {runner.host} was {after.state} during the restart")
         say(f"restarted {count(after.wanted, 'instance')} on {runner.host}")
 
     async def work(topics: JobTopics, runners: list[RunnerStatus]) -> None:

@@ -62,6 +62,9 @@ def run_options(command: F) -> F:
     ]  # fmt: skip
     for option in reversed(options):
         command = option(command)
+    # A runner waits for its cluster without a limit.
+    parameters = vars(command)["__click_params__"]
+    parameters[:] = [parameter for parameter in parameters if parameter.name != "timeout_s"]
     return command
 
 
@@ -82,7 +85,7 @@ def program_of(command: tuple[str, ...]) -> str:
 
 @click.command(context_settings=SETTINGS)
 @run_options
-def run(name: str, command: tuple[str, ...], bootstrap: str, timeout_s: float, **options: Any) -> None:
+def run(name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> None:
     """Run COMMAND several times on this host, and keep it running until Ctrl-C or SIGTERM.
 
     An instance that crashes or hangs is started again, and its group does not wait for a timeout. An instance that
@@ -102,8 +105,8 @@ def run(name: str, command: tuple[str, ...], bootstrap: str, timeout_s: float, *
     from logeion.runner.plan import Plan
 
     try:
-        # Not connected yet. The Agent connects, and waits for a cluster that is down.
-        cluster = new_cluster(bootstrap, timeout_s)
+        # This only checks the address and the profile. The Agent connects, and waits for a cluster that is down.
+        cluster = new_cluster(bootstrap, 0)
     except ConfigError as error:
         raise click.UsageError(str(error)) from error
     host = options["host"] or "-".join(NAME.findall(socket.gethostname()))[:100] or "host"
