@@ -102,9 +102,13 @@ def test_a_command_that_destroys_data_first_names_the_cluster_in_use(prod_in_use
     assert run(*command.split(), capsys=capsys)[2].startswith("cluster: prod at 127.0.0.2:1\nerror: cannot connect")
 
 
-def test_a_registry_of_its_own_is_named_without_its_password(prod_in_use, capsys):
+def test_a_registry_of_its_own_is_named_without_its_password(prod_in_use, capsys, monkeypatch):
     said = run("schema", "delete", "a", "--registry", "http://ada:tea@127.0.0.5:1", capsys=capsys)[2]
     assert said.startswith("registry: http://127.0.0.5:1\nerror:")
+    run("profile", "set", "prod", "schema.registry.url=http://127.0.0.2:1", capsys=capsys)
+    monkeypatch.setenv("LOGEION_REGISTRY", "http://127.0.0.6:1")
+    assert "registry: http://127.0.0.6:1" in run("schema", "delete", "a", capsys=capsys)[2]
+    assert "registry: http://127.0.0.2:1" in run("schema", "delete", "a", "--profile", "prod", capsys=capsys)[2]
 
 
 def test_no_profile_stays_in_use_that_cannot_name_a_cluster(prod_in_use, capsys):

@@ -121,6 +121,7 @@ def check_secrets(host: Host, node: int) -> None:
 
 def test_the_manual_secures_three_hosts_and_a_fourth_joins(hosts: list[Host], shared: Path, tmp_path: Path) -> None:
     """All commands of setup.md run as they stand, in one shell. Only the clone's path is filled in."""
+    require_tool("curl", "apt-get install curl")
     own = tmp_path / "operator"
     clone = shutil.copytree(shared / "clone", own / "clone", symlinks=True)
     write_ssh(own, hosts)
@@ -136,9 +137,11 @@ def test_the_manual_secures_three_hosts_and_a_fourth_joins(hosts: list[Host], sh
     settings[1] += f":{own}/venv/bin"
     nodes = json.loads(typed("logeion cluster nodes -o json"))
     assert [(node["state"], node["replicas"] > 0) for node in nodes] == [("running", True)] * 4
-    fetch = "import sys, urllib.request as u; print(u.urlopen(sys.argv[1]).read())"
-    console = f"SSL_CERT_FILE=deploy/certs/ca.pem python3 -c '{fetch}' https://{ADDRESSES[3]}:9644"
-    assert "<html" in typed(console) and "Error 401" in typed(f"! {console}/api/topics")
+    console = f"curl -sS --cacert deploy/certs/ca.pem -H content-type:application/json https://{ADDRESSES[3]}:9644"
+    assert "<html" in typed(console) and "error: 401" in typed(f"! {console}/api/topics --fail")
+    password = re.findall(r"sasl.password=(.*)", (own / "deploy/admin.properties").read_text())[0]
+    (own / "login").write_text(json.dumps({"user": "admin", "password": password}))
+    assert json.loads(typed(f"{console}/api/login --data @login"))["user"] == "admin"
     for node, host in enumerate(hosts, 1):
         check_secrets(host, node)
 
@@ -194,21 +197,33 @@ def test_ansible_secures_three_hosts_adds_one_and_systemd_keeps_them_running(hos
 def test_the_installer_leaves_no_node_dead_and_calls_no_dead_node_started(hosts: list[Host], shared: Path) -> None:
     out, [host] = shared / "one", hosts
     install = "/shared/one/install.sh 1 /shared/wheels/logeion-*"
-    run("generate", "systemd", *ADDRESSES[:3], "--out", out)
+    run("generate", "ansible", *ADDRESSES[:3], "--out", out, "--registry-port", 8081)
+    shutil.copy(next(shared.glob("wheels/logeion-*")), out)
+    (out / "inventory.ini").write_text((out / "inventory.ini").read_text().partition("node-2")[0])
     settings = out / "node-1.toml"
     good = re.sub(r', "2@.*"', "", settings.read_text())
     # The unit hides /home from the node, but not from the check.
     hidden = f'{good}[http]\ncert_file = "/home/node-1.pem"\nkey_file = "/home/node-1.key"\n'
     run("generate", "certs", "--out", host.root / "home")
     settings.write_text(good)
-    assert "is started" in host.sh(install)
+    write_ssh(out, hosts)
+    assert "is started" in call(*CLEAN, f"PATH={out}:/usr/bin", out / "push.sh", 1, f"root@{ADDRESSES[0]}")
+    assert play(out, hosts) == [1]  # it only copies the files
+    host.sh(f"echo '{{}}' | logeion schema register any - --type json-schema -b {ADDRESSES[0]}:9092")
 
+    (out / "node-1.files").write_text("own/note\n")
+    (out / "own").mkdir()
+    (out / "own/note").write_text("earlier")
+    assert "is started" in host.sh(install)
+    (out / "own/note").write_text("later")
     before = host.unit("MainPID")
     settings.write_text(hidden)
     assert "node-1.key: Permission denied" in host.sh(install, code=1) and host.unit("MainPID") == before
+    assert host.sh("cat /etc/logeion/own/note") == "earlier"
     host.sh("chown logeion /home/node-1.key")
     assert "runs again with its earlier" in host.sh(install, code=1)
     assert (host.root / "etc/logeion/node.toml").read_text() == good
+    assert host.sh("cat /etc/logeion/own/note") == "earlier"
     settings.write_text(f"{good}[http]\nprivate = true\n")
     assert "is started" in host.sh(install) and "is unchanged" in host.sh(install)
 
@@ -250,16 +265,18 @@ def test_the_secured_services_of_compose_work_without_an_engine(hosts: list[Host
     out, first = shared / "secured", hosts[0]
     logeion = "LOGEION_PROFILE=/root/admin.properties logeion"
     build_image(hosts)
-    for host, service in zip(hosts[:3], services(out, "--secure", *ADDRESSES[:3]).values(), strict=True):
+    three = services(out, "--secure", "--registry-port", "8081", *ADDRESSES[:3])
+    for host, service in zip(hosts[:3], three.values(), strict=True):
         start_secured(host, service)
     first.sh(f"sed 's|{out}|/shared/secured|' /shared/secured/admin.properties > /root/admin.properties")
     assert "3 nodes" in first.sh(f"{logeion} cluster health --wait 120; echo kept | {logeion} produce orders")
     start_secured(hosts[3], services(out, "--add", ADDRESSES[3])["node-4"])
     until(lambda: "4 nodes" in first.sh(f"{logeion} cluster health --wait 120"), 120)
     assert "kept" in first.sh(f"{logeion} consume orders -b {ADDRESSES[3]}:9093")
+    first.sh(f"echo '{{}}' | {logeion} schema register any - --type json-schema")
     probe = json.loads(re.findall(r"^ +CMD (.*)", (ROOT / "Dockerfile").read_text(), re.M)[0])
     first.sh(shlex.join(probe))
-    assert set(first.sh("ps -e -o uid=,args= | grep 'logeion[[]' | cut -c 1-5").split()) == {"9092"}
+    assert set(re.findall(r"(\d+) logeion\[", first.sh("ps -e -o uid=,args="))) == {"9092"}
     local = services(shared / "local-secured", "--secure")
     assert [item["ports"][0]["published"] for item in local.values()] == ["9093", "9094", "9095"]
 

@@ -31,6 +31,7 @@ class Profile:
     def __init__(self, source: str, properties: Mapping[str, str]) -> None:
         self.source = source
         self.properties = properties
+        self.remembered: bool = False  # only ``profile use`` has chosen it
         # The same properties, with Kafka's spelling of each key.
         self.values: dict[str, str] = {}
         if properties:
@@ -185,6 +186,7 @@ def fall_back(context: click.Context) -> None:
         if name not in names():
             raise click.UsageError(f"the profile in use, {name!r}, is gone; choose one with `logeion profile use`")
         context.meta[_CHOSEN] = load(name)
+        current().remembered = True
 
 
 def keep(profile: Profile) -> None:

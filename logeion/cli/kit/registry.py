@@ -29,7 +29,7 @@ def _choose(context: click.Context, option: click.Parameter, url: str | None) ->
 
 
 def registry_option(command: F) -> F:
-    """--registry. As with -b, the option beats the profile, and the profile beats the environment."""
+    """--registry. As with -b, the order is: the option, a named profile, the environment, the profile in use."""
     return click.option(
         "--registry", metavar="URL", envvar="LOGEION_REGISTRY", show_envvar=True, expose_value=False, callback=_choose,
         help="The schema registry.  [default: the profile's, else the brokers' own]",
@@ -43,7 +43,9 @@ def given_url() -> str:
     context = click.get_current_context(silent=True)
     meta = context.meta if context is not None else {}
     url, typed = meta.get(_URL, (os.environ.get("LOGEION_REGISTRY"), False))
-    return str((url if typed else profiles.current().values.get("schema.registry.url") or url) or "")
+    profile = profiles.current()
+    first = typed or (url and profile.remembered)
+    return str((url if first else profile.values.get("schema.registry.url") or url) or "")
 
 
 def name_registry() -> None:
