@@ -98,7 +98,7 @@ def test_a_profile_logs_in_with_the_stores_of_keytool_and_leaves_no_key_on_the_d
     assert "not trusted" in tried("trust.jks", "other.jks")[1]
     assert "ssl.keystore.password is wrong" in tried("of-keys", "guessed")[1]
     assert "it needs ssl.truststore.password" in tried("of-trust", "")[1]
-    for password, said in (("of-trust", "Connection refused"), ("guessed", "password is wrong")):
+    for password, said in (("of-trust", "cannot be reached"), ("guessed", "password is wrong")):
         own = f"schema.registry.ssl.truststore.location=trust.jks\nschema.registry.ssl.truststore.password={password}"
         Path("registry.properties").write_text(f"schema.registry.url=https://127.0.0.1:1\n{own}")
         assert said in run("schema", "ls", "--profile", "./registry.properties", capsys=capsys)[2]
