@@ -449,7 +449,7 @@ def test_a_user_without_rights_sees_nothing_and_logs_out(shop: Shop, page: Page)
     expect(page.locator("main")).to_contain_text("no topics")
     for place in ("nodes", "access", "actors", "topic?name=salaries"):
         visit(page, place)
-        expect(page.locator("#trouble")).to_contain_text(re.compile("the right|admin token"))
+        expect(page.locator("#trouble")).to_contain_text(re.compile("the right|needs a token"))
         expect(page.locator("#page")).to_be_empty()
     headers = {"logeion-token": token_of(page)}
     click(page, "Log out")
@@ -464,7 +464,7 @@ def test_a_form_outlives_the_end_of_its_login(shop: Shop, page: Page) -> None:
     click(page, "Publish")
     fill(page, {"Value": "two\nlines"})
     httpx.post(f"{address(shop.broker)}/api/logout", json={}, headers={"logeion-token": token_of(page)}, timeout=60)
-    expect(page.locator("#trouble")).to_contain_text("login")
+    expect(page.locator("#trouble")).to_contain_text("login has ended")
     expect(page.locator("#page")).to_be_empty()
     submit(page)
     control(page.locator("dialog"), "Log in").click()

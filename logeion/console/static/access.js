@@ -27,7 +27,7 @@ const LISTS = {
       ["Principal", (acl) => acl.principal, "name"],
       ["Operation", (acl) => badge(operation(acl), acl.deny ? "bad" : "good")],
       ["Resource", resource, "name"],
-      ["From", (acl) => (acl.host === "*" ? h("span.muted", "any host") : acl.host), "wide"],
+      ["From", (acl) => (acl.host === "*" ? h("span.muted", "any host") : acl.host)],
     ],
     actions: (acl) => rowButton("Delete", `${acl.principal} ${operation(acl)} ${acl.name}`, () => deleteAcl(acl)),
   },
@@ -74,7 +74,7 @@ export function accessPage(visit) {
     return card("", [
       top,
       list.total
-        ? [table(list.rows, (row) => JSON.stringify(row), [...columns, ...last]), pager(visit, list)]
+        ? [h("div.stacked", table(list.rows, (row) => JSON.stringify(row), [...columns, ...last])), pager(visit, list)]
         : empty(visit.parameters.match ? "Nothing has this in its name." : none),
       changes && name === "users" && !safe(may) && h("div.pager", "Passwords can be set only over HTTPS."),
     ]);

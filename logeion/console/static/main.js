@@ -92,7 +92,9 @@ async function refused(error) {
     await showAccess();
   }
   if (page !== shown) return;
-  show(part("trouble"), notice(barred ? "warn" : "bad", sentence(error.message), unlock(error, access)));
+  // The node's own words name only the token.
+  const text = error.status === 401 && access.login && !access.ended ? "this page needs a login" : error.message;
+  show(part("trouble"), notice(barred ? "warn" : "bad", sentence(text), unlock(error, access)));
 }
 
 const refreshHealth = repeated(

@@ -87,7 +87,7 @@ export function download(topic, { partition, contains, field, equals }) {
   }
   act({
     title: `Download from ${topic.name}`,
-    intro: h("p", "Each record becomes a line of JSON. ", h("code", "logeion produce --input json"), " reads it."),
+    intro: h("p", "The file has the JSON lines that ", h("code", "produce --input json"), " reads."),
     fields: [
       { name: "range", label: "Range", type: "select", options, half: true },
       { ...partitionField(topic, "all"), value: partition },

@@ -22,7 +22,7 @@ export function settingsTable(rows, own, change) {
 
 /** The exact value, and what a large number means. */
 function shown(name, value) {
-  if (!value) return h("span.muted", value === null ? "hidden" : "empty");
+  if (!value) return h("span.muted", value === null ? "unset or secret" : "empty");
   const unit = name.endsWith(".ms") ? duration : name.endsWith(".bytes") && bytes;
   return [value, unit && /^\d{4,15}$/.test(value) && h("span.muted.meaning", ` (${unit(Number(value))})`)];
 }

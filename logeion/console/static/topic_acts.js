@@ -3,9 +3,9 @@
 import { act } from "./acts.js";
 import { post } from "./api.js";
 import { h } from "./dom.js";
-import { count, plural } from "./format.js";
+import { count, plural, sentence } from "./format.js";
 import { pairs } from "./forms.js";
-import { address, previewTable } from "./parts.js";
+import { address, notice, previewTable } from "./parts.js";
 
 export function createTopic() {
   const settings = (text) => pairs(text).map(([key, value]) => [key.trim(), value?.trim() ?? ""]);
@@ -36,7 +36,7 @@ export function configureTopic(name, setting, destroys) {
   const inherit = { name: "inherit", label: `Use the inherited value: ${setting.inherited}`, type: "checkbox" };
   act({
     title: `Change ${setting.name} of ${name}`,
-    intro: [setting.doc && h("p", setting.doc), destroys && h("p", "A change of this setting can delete records.")],
+    intro: [setting.doc && h("p", sentence(setting.doc)), destroys && notice("warn", "A change can delete records.")],
     fields: [
       { ...inherit, when: () => setting.source === "topic" },
       { name: "value", label: "Value", value: setting.value, when: (values) => !values.inherit },
@@ -98,7 +98,7 @@ export function trimTopic(topic) {
   }
   act({
     title: `Trim ${name}`,
-    intro: h("p", "This deletes the oldest records for good. The topic and its offsets stay."),
+    intro: h("p", "This deletes the oldest records for good. The other records keep their offsets."),
     fields: [{ name: "to", label: "Delete", type: "select", options }, ...PLACE_FIELDS, partitionField(topic, "all")],
     preview,
     confirm: name,

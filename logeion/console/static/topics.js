@@ -76,14 +76,14 @@ export function topicPage(visit) {
 function topicTools(topic) {
   const { name, may } = topic;
   return [
-    offered(may,
-      ["delete", "Delete", () => deleteTopic(topic), "risky"],
-      ["trim", "Trim", () => trimTopic(topic), "risky"],
-      ["grow", "Grow", () => growTopic(topic)],
-      ["write", "Publish", () => publish(topic)],
-    ),
-    h("a.button", { href: address("groups", { topic: name }) }, "Show groups"),
     may.includes("read") && h("a.button.primary", { href: address("records", { topic: name }) }, "Browse records"),
+    h("a.button", { href: address("groups", { topic: name }) }, "Show groups"),
+    offered(may,
+      ["write", "Publish", () => publish(topic)],
+      ["grow", "Grow", () => growTopic(topic)],
+      ["trim", "Trim", () => trimTopic(topic), "risky"],
+      ["delete", "Delete", () => deleteTopic(topic), "risky"],
+    ),
   ];
 }
 
