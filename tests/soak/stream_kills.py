@@ -99,7 +99,7 @@ class Input:
 
 
 def create(client: logeion.Client, topic: str) -> None:
-    client.admin.create_topic(topic, partitions=PARTITIONS, replication_factor=NODES)
+    client.admin.create_topic(topic, partitions=PARTITIONS, replication_factor=len(client.admin.cluster().brokers))
 
 
 class Instances(Workload):
@@ -326,12 +326,12 @@ def differences(kind: str, found: Contents, right: Contents) -> Iterator[str]:
 def run(folder: Path, victims: Sequence[str], seed: int, *, planted: bool = False) -> dict[str, Any]:
     """The figures and the verdict of one run. The folder gets the data, the state, and the logs.
 
-    With ``planted`` the instances have a bug, which the judge must find.
+    With ``planted`` the instances have a bug, which the judge must find; one node is enough for that.
     """
     began = time.monotonic()
     print(f"seed {seed}", flush=True)
     with (
-        running_cluster(folder / "cluster", NODES, environment=ENVIRONMENT) as cluster,
+        running_cluster(folder / "cluster", 1 if planted else NODES, environment=ENVIRONMENT) as cluster,
         logeion.connect(cluster.bootstrap) as client,
     ):
         load = Instances(cluster, client, folder, seed, planted=planted)

@@ -47,8 +47,9 @@ class Scene(contextlib.ExitStack):
         self._processes: list[Process] = []
 
     def create(self, *topics: Topic[Any, Any], partitions: int = 1) -> None:
+        # Many records have the timestamps of 1970, which the default retention would delete under the test.
         for topic in topics:
-            self.admin.create_topic(topic.name, partitions=partitions)
+            self.admin.create_topic(topic.name, partitions=partitions, configs={"retention.ms": "-1"})
 
     def counter(self, partitions: int = 1, **options: Any) -> Counter:
         counter = Counter(self.name, **options)
