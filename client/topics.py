@@ -134,6 +134,11 @@ class Topic(Generic[K, V]):
         """(the type of the keys, the type of the values, the codec)."""
         return self._types
 
+    @property
+    def coders(self) -> tuple[Callable[[K], bytes], Callable[[V], bytes], Callable[[bytes], V]]:
+        """The functions that encode a key, encode a value and decode a value, for loops that never pass them None."""
+        return self._encode_key, self._encode_value, self._decode_value
+
     def with_tombstones(self) -> Topic[K, V | None]:
         """This topic, but a record without a value is read with the value None, whatever the type."""
         topic: Topic[Any, Any] = copy.copy(self)

@@ -32,6 +32,8 @@ else:
 EVERY_PARTITION = -1
 # Apache Kafka refuses a timestamp that is further ahead.
 AHEAD_MAX_MS = 3_600_000
+# By default a topic takes batches of 1 MiB. A larger record must fail its own call, and not the whole commit.
+RECORD_BYTES_MAX = 1_048_000
 
 
 class Output(NamedTuple):
@@ -86,8 +88,10 @@ class Draft:
                 raise ValueError(f"the time {due_ms} is too large: times are milliseconds since 1970")
             if due_ms < self.soonest_ms:
                 self.soonest_ms = due_ms
+        if (size := len(key) + (len(value) if value else 0)) > RECORD_BYTES_MAX:
+            raise _too_large("a key with its value", size)
         self._undo.append((rows, key, rows.put(key, (value, due_ms))))
-        self.size += OVERHEAD_BYTES + len(key) + (len(value) if value else 0)
+        self.size += OVERHEAD_BYTES + size
 
     def send(
         self,
@@ -101,14 +105,20 @@ class Draft:
         """Adds an encoded output. Its timestamp is the call's event time, if a broker would take that."""
         if timestamp_ms is None:
             timestamp_ms = self.time_ms if 0 <= self.time_ms < self.wall_ms + AHEAD_MAX_MS else self.wall_ms
+        if (size := size_bound(key, value, headers)) > RECORD_BYTES_MAX:
+            raise _too_large("an output", size)
         self.outputs.append(Output(topic, value, key, headers, partition, timestamp_ms))
-        self.size += OVERHEAD_BYTES + size_bound(key, value, headers)
+        self.size += OVERHEAD_BYTES + size
 
     def saved(self) -> None:
         """Notes that all is committed, and written to the store."""
         for rows in self.rows.values():
             rows.saved()
         self.outputs, self.late, self.size = [], 0, 0
+
+
+def _too_large(what: str, size: int) -> ValueError:
+    return ValueError(f"{what} has {size} bytes, but may have at most {RECORD_BYTES_MAX}")
 
 
 # The draft of the task whose handler runs in this thread.

@@ -20,7 +20,7 @@ from .machine import Counts, Machine
 from .processor import Processor
 from .rows import NEVER
 from .store import Store
-from .tables import Lookup
+from .tables import Lookup, of_all_tasks
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -84,10 +84,10 @@ class Driver:
         return [topic.read(where, raw) for where, raw in self._outputs[topic.name]]
 
     def table(self, table: Lookup[K, V]) -> dict[K, V]:
-        """The keys and values of all tasks."""
+        """The keys and values of all tasks. Raises StreamsError for a key that two tasks have."""
         topic = table.topic
         stores = self._stores[-1:] if table in self.processor.everywhere else self._stores[:-1]
-        items = (item for store in stores for item in store.items(topic.name))
+        items = of_all_tasks(table, [store.items(topic.name) for store in stores])
         return {topic.decode_key(key): topic.decode_value(value) for key, value in items}
 
     def crash(self) -> None:

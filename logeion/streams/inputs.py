@@ -7,8 +7,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from logeion.client.partitioner import by_crc32, by_murmur2
 from logeion.client.positions import TopicPartition
+from logeion.client.producer.placement import PARTITIONERS
 from logeion.client.producer.record_bytes import checked_timestamp
 from logeion.client.registry.readers import Read, SchemaNeededError
 from logeion.wire.records import Record as RawRecord
@@ -17,7 +17,6 @@ from .errors import StreamsError
 from .processor import Source
 from .stream_time import MARK_HEADER, Mark
 
-PARTITIONERS = {"murmur2": by_murmur2, "crc32": by_crc32}
 # With two partitions, ten keys of two inputs fit the wrong partitioners once in half a million times.
 SAMPLE_KEYS = 10
 

@@ -65,6 +65,11 @@ async def prepare(cluster: Cluster, processor: Processor) -> dict[str, TopicInfo
                 await Admin(cluster).create_topic(
                     name, partitions=len(first), replication_factor=replicas, configs=CHANGELOG_CONFIGS
                 )
+        elif (policy := await _setting(cluster, name, "cleanup.policy")) not in ("compact", None):
+            raise StreamsError(
+                f"the changelog {name} has cleanup.policy={policy}, so retention would delete state",
+                f"logeion topic config {name} --set cleanup.policy=compact",
+            )
         topics[name] = await cluster.retrying(lambda: cluster.topic(name), what=f"metadata of {name!r}")
         if len(topics[name].partitions) != len(first):
             raise _resized(processor, processor.first_input, len(topics[name].partitions), len(first))
@@ -94,11 +99,15 @@ async def changed(cluster: Cluster, processor: Processor, topics: Mapping[str, T
 
 async def tombstones_kept_ms(cluster: Cluster, topic: str) -> int:
     """The topic's ``delete.retention.ms``, or Kafka's default if this user may not see it."""
-    with contextlib.suppress(TopicAuthorizationFailedError):
-        for setting in await Admin(cluster).topic_configs(topic):
-            if setting.name == "delete.retention.ms" and setting.value is not None:
-                return int(setting.value)
-    return TOMBSTONES_KEPT_MS
+    return int(await _setting(cluster, topic, "delete.retention.ms") or TOMBSTONES_KEPT_MS)
+
+
+async def _setting(cluster: Cluster, topic: str, name: str) -> str | None:
+    try:
+        settings = await Admin(cluster).topic_configs(topic)
+    except TopicAuthorizationFailedError:
+        return None
+    return next((setting.value for setting in settings if setting.name == name), None)
 
 
 def _resized(processor: Processor, topic: str, before: int, now: int) -> StreamsError:

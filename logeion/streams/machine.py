@@ -26,6 +26,8 @@ from .windows import Windows
 
 # An idle task repeats its mark, because retention deletes the earlier ones.
 MARK_AGAIN_MS = 60_000
+# While a row waits to be due, a restart sets the time of an idle task back by at most this much.
+RUN_ON_MS = 10_000
 ERROR_TEXT_MAX = 1000
 
 
@@ -176,14 +178,15 @@ class Machine:
         if first is None or due_ms > now_ms:
             return due_ms
         draft.begin(due_ms)
-        call = first.expire(draft, draft.rows[first], key)
-        if call is not None:
+        due = first.expire(draft, draft.rows[first], key)
+        if due is not None:
             if self._processor.policy != "stop":
                 draft.begin(due_ms)  # a failed call is not repeated, so its row stays removed
             try:
-                call(self._task)
+                due.call(self._task)
             except Exception as error:
-                self._failed(TopicPartition(first.topic.name, self.partition), RawRecord(-1, due_ms, key), error)
+                raw = RawRecord(-1, due_ms, due.key, due.value)
+                self._failed(TopicPartition(first.topic.name, self.partition), raw, error)
         return -1
 
     def _failed(
@@ -202,7 +205,10 @@ class Machine:
         if action == "stop":
             raise ProcessingError(*where, raw.offset, text) from error
         if dead_letters:
-            self._draft.send(dead_letters, raw.value, raw.key, failure_headers(where, raw, text))
+            try:
+                self._draft.send(dead_letters, raw.value, raw.key, failure_headers(where, raw, text))
+            except ValueError:  # too large: the letter only names the record's place
+                self._draft.send(dead_letters, None, None, failure_headers(where, RawRecord(raw.offset), text))
         self._draft.size += len(text)
         self.failures.append(text)
 
@@ -239,7 +245,9 @@ class Machine:
     @property
     def uncommitted(self) -> bool:
         """Whether there is anything to commit."""
-        return bool(self._draft.size) or self.offsets != self._checkpoint.offsets
+        draft, checkpoint = self._draft, self._checkpoint
+        has_run_on = draft.soonest_ms < NEVER and self._time.now_ms >= checkpoint.times.stream_ms + RUN_ON_MS
+        return bool(draft.size) or has_run_on or self.offsets != checkpoint.offsets
 
     @property
     def outputs(self) -> list[Output]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import re
 from collections.abc import Callable
@@ -66,7 +67,7 @@ class Processor:
         """Decorates a handler of this topic's records. ``time`` gives a record's event time; default: its timestamp."""
 
         def add(handler: Handler[K, V]) -> Handler[K, V]:
-            self._source(topic, time, is_table=False).handlers.append(_plain(handler))
+            self._source(topic, time, is_table=False).handlers.append(_plain(handler, "record", "task"))
             return handler
 
         return add
@@ -81,7 +82,7 @@ class Processor:
 
     def table_of(self, topic: Topic[K, V], *, everywhere: bool = False) -> Lookup[K, V]:
         """The newest value of each key of ``topic``, in the task's partition or ``everywhere``. A tombstone deletes."""
-        name = f"of-{topic.name}"
+        name = f"of-{_typed(topic).name}"
         changelog = self._changelog(name)
         if everywhere:
             self._check_unused(topic.name)
@@ -101,7 +102,7 @@ class Processor:
             raise ConfigError(f"clock={clock!r}: must be 'event' or 'wall'")
 
         def add(fire: Callable[[K, Task], object]) -> Timer[K]:
-            timer = Timer(name, Topic(self._changelog(name), key=key), clock, _plain(fire))
+            timer = Timer(name, Topic(self._changelog(name), key=key), clock, _plain(fire, "key", "task"))
             self.states.append(timer)
             return timer
 
@@ -130,8 +131,16 @@ class Processor:
             raise ConfigError(f"window {name!r}: start={start!r} does not tell its type; add value=, such as list[int]")
 
         def add(function: Callable[[A, V], A]) -> Callable[[A, V], A]:
-            changelog: Topic[Any, Any] = Topic(self._changelog(name), key=topic.types[0], value=value or type(start))
-            aggregation = Aggregation(start, _plain(function), merge, to if isinstance(to, Topic) else _plain(to), late)
+            changelog: Topic[Any, Any] = Topic(
+                self._changelog(name), key=_typed(topic).types[0], value=value or type(start)
+            )
+            aggregation = Aggregation(
+                start,
+                _plain(function, "total", "value"),
+                merge and _plain(merge, "total", "other_total"),
+                to if isinstance(to, Topic) else _plain(to, "window", "task"),
+                late and _typed(late),
+            )
             windows = (
                 SessionWindows(name, changelog, kind, aggregation)
                 if isinstance(kind, Session)
@@ -148,7 +157,7 @@ class Processor:
 
         Each task then also sends its stream time there, and the other processor's time waits for the slowest task.
         """
-        self._check_unused(topic.name)
+        self._check_unused(_typed(topic).name)
         self.fed.append(topic.name)
 
     @property
@@ -171,13 +180,13 @@ class Processor:
         return f"{self.name}-{name}-changelog"
 
     def _source(self, topic: Topic[Any, Any], time: EventTime[Any, Any] | None, *, is_table: bool) -> Source:
-        source = self.sources.get(topic.name)
+        source = self.sources.get(_typed(topic).name)
         if source is None or source.is_table or is_table:
             self._check_unused(topic.name)
             source = self.sources[topic.name] = Source(topic, is_table)
         if source.topic.types != topic.types or (time and source.time and time is not source.time):
             raise ConfigError(f"all handlers of topic {topic.name!r} need the same types, and at most one time=")
-        source.time = source.time or time
+        source.time = source.time or (time and _plain(time, "record"))
         return source
 
     def _check_unused(self, topic: str) -> None:
@@ -192,7 +201,20 @@ def _check_name(name: str) -> None:
         raise ConfigError(f"the name {name!r} becomes part of a topic's name: use letters, digits, '.', '_' and '-'")
 
 
-def _plain(function: A) -> A:
+def _typed(topic: Topic[K, V]) -> Topic[K, V]:
+    if not isinstance(topic, Topic):
+        raise ConfigError(f"a processor takes topics with their types: write Topic({topic!r}, key=…, value=…)")
+    return topic
+
+
+def _plain(function: A, *arguments: str) -> A:
+    """Raises ConfigError for a function that would fail at each call: "skip" would then drop all records."""
+    wanted = f"{function!r} must be a plain function of ({', '.join(arguments)}), without async and yield"
     if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function) or not callable(function):
-        raise ConfigError(f"{function!r} must be a plain function, without async and yield")
+        raise ConfigError(wanted)
+    with contextlib.suppress(ValueError):  # some built-in functions have no signature
+        try:
+            inspect.signature(function).bind(*arguments)
+        except TypeError as cause:
+            raise ConfigError(wanted) from cause
     return function

@@ -180,9 +180,11 @@ class Runtime:
             return
         inputs = [TopicPartition(name, number) for name in processor.sources for number in new]
         changelogs = [TopicPartition(name, number) for name in processor.changelogs for number in new]
-        # In this order: once the offsets are stable, no earlier owner can commit anything beyond the ends.
+        # In this order. Once the offsets are stable, no earlier owner can commit anything beyond the ends. If a later
+        # owner commits meanwhile, no checkpoint is read that lies beyond the other ends.
         committed = self._wait(self._offsets.committed(processor.name, inputs, stable=True))
-        spans = self._wait(self._reader.spans(inputs + changelogs))
+        spans = self._wait(self._reader.spans(tp for tp in changelogs if tp.topic == processor.checkpoints))
+        spans |= self._wait(self._reader.spans(tp for tp in inputs + changelogs if tp not in spans))
         group_offsets = {tp: one.offset for tp, one in committed.items()}
         for number in new:
             of_changelogs = {tp: spans[tp] for tp in changelogs if tp.partition == number}

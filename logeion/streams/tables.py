@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from typing import Any, Generic, TypeVar, overload
+import heapq
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Generic, NamedTuple, TypeVar, overload
 
 from logeion.client.producer.record_bytes import checked_timestamp
 from logeion.client.topics import Topic
@@ -15,9 +16,15 @@ from .rows import Rows
 K = TypeVar("K")
 V = TypeVar("V")
 D = TypeVar("D")
-# The program's part of a row that is due.
-Call = Callable[[Task], object]
 _REQUIRED: Any = object()
+
+
+class Due(NamedTuple):
+    """The program's part of a row that is due, with the key and value for a dead letter."""
+
+    call: Callable[[Task], object]
+    key: bytes
+    value: bytes | None
 
 
 class State(Generic[K, V]):
@@ -29,32 +36,33 @@ class State(Generic[K, V]):
         self.topic: Topic[K, V] = topic
         self.shape: str = f"{kind} with keys of {key_type.__name__ if isinstance(key_type, type) else key_type}"
         self.by_wall_clock: bool = False
+        self._encode_key, self._encode_value, self._decode_value = topic.coders
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.name!r})"
 
-    def expire(self, draft: Draft, rows: Rows, key: bytes) -> Call | None:
+    def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due | None:
         """Removes a row that is due. Returns what the program has to do about it."""
         draft.put(rows, key, None)
         return None
 
     def encoded_key(self, key: K | None) -> bytes:
         """The key as it is stored. Raises TypeError."""
-        encoded = self.topic.encode(None, key)[1]
-        if encoded is None:
+        if key is None:
             raise TypeError(f"{self!r} needs a key, not None")
-        return encoded
+        return self._encode_key(key)
 
     def encoded_value(self, value: V) -> bytes:
         """The value as it is stored. Raises TypeError, also for a value that could not be read again."""
-        encoded = self.topic.encode(value, None)[0]
-        if encoded is None:
-            raise TypeError(f"{self!r} cannot hold None")
         try:
-            self.topic.decode_value(encoded)
-        except ValueError as cause:
-            raise TypeError(f"the value does not fit the type of {self!r}: {cause}") from cause
+            encoded = self._encode_value(value)
+            self._decode_value(encoded)
+        except (TypeError, ValueError) as cause:
+            raise TypeError(self._misfit(value, cause)) from cause
         return encoded
+
+    def _misfit(self, value: object, cause: Exception) -> str:
+        return f"{self!r} cannot hold {value!r:.80}: {cause}"
 
     def decoded(self, decode: Callable[[bytes], D], stored: bytes) -> D:
         """A stored key or value. Raises StreamsError."""
@@ -85,7 +93,7 @@ class Lookup(State[K, V]):
     def get(self, key: K, default: Any = None) -> Any:
         """The key's value, or ``default``."""
         stored = self._stored(self.encoded_key(key))
-        return default if stored is None else self.decoded(self.topic.decode_value, stored)
+        return default if stored is None else self.decoded(self._decode_value, stored)
 
     def __getitem__(self, key: K) -> V:
         value: V = self.get(key, _REQUIRED)
@@ -97,12 +105,20 @@ class Lookup(State[K, V]):
         return self._stored(self.encoded_key(key)) is not None
 
     def __iter__(self) -> Iterator[K]:
+        return self.keys()
+
+    def keys(self) -> Iterator[K]:
+        """The keys of ``items``."""
         return (key for key, _ in self.items())
+
+    def values(self) -> Iterator[V]:
+        """The values of ``items``."""
+        return (value for _, value in self.items())
 
     def items(self) -> Iterator[tuple[K, V]]:
         """All keys and values, in order of the keys' bytes. A task has only the keys of its partition."""
         for key, value in self._stored_items():
-            yield self.decoded(self.topic.decode_key, key), self.decoded(self.topic.decode_value, value)
+            yield self.decoded(self.topic.decode_key, key), self.decoded(self._decode_value, value)
 
 
 class TableOf(Lookup[K, V]):
@@ -178,8 +194,23 @@ class Timer(State[K, bytes]):
             draft, rows = current(self)
             draft.put(rows, self.encoded_key(key), None)
 
-    def expire(self, draft: Draft, rows: Rows, key: bytes) -> Call:
+    def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due:
         """Removes the key's time. Returns the call of the program's function."""
         decoded = self.decoded(self.topic.decode_key, key)
         draft.put(rows, key, None)
-        return lambda task: self._fire(decoded, task)
+        return Due(lambda task: self._fire(decoded, task), key, None)
+
+
+def of_all_tasks(
+    table: Lookup[Any, Any], tasks: Iterable[Iterable[tuple[bytes, bytes]]]
+) -> Iterator[tuple[bytes, bytes]]:
+    """The stored items of all tasks, in order of the keys. Raises StreamsError for a key that two tasks have."""
+    before = None
+    for key, value in heapq.merge(*tasks):
+        if key == before:
+            raise StreamsError(
+                f"several tasks have their own value for the key {key!r} of {table!r}",
+                "use the record's key, or keep a total under task.partition and add the values up",
+            )
+        before = key
+        yield key, value

@@ -46,6 +46,8 @@ class OwnedTask:
                 )
         offsets = {tp: self._offset(checkpoint, tp, span) for tp, span in self.inputs.items()}
         checkpoint.topic_ids = {tp.topic: span.topic_id for tp, span in self.inputs.items()}
+        if any(self._group_offsets.get(tp) != offset for tp, offset in offsets.items()):
+            checkpoint.offsets = {}  # so that a commit follows, which gives the group its offsets back
         starts = {tp.topic: (offset, reads[tp.topic]) for tp, offset in offsets.items()}
         stores = self.copy.store, everywhere
         self.machine = Machine(processor, self.claim.tp.partition, partitions, stores, checkpoint, starts)

@@ -17,7 +17,7 @@ from .errors import StreamsError
 from .layout import existing
 from .reader import Reader
 from .store import Store, paged
-from .tables import Everywhere, Lookup
+from .tables import Everywhere, Lookup, of_all_tasks
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -47,7 +47,8 @@ class View(Lookup[K, V]):
         spans = self._background.run(self._reader.spans(self._partitions))
         self._offsets = {tp: span.start for tp, span in spans.items()}
         self._lag = sum(span.end - span.start for span in spans.values())
-        self._store = Store("", [info.name])
+        self._tasks = [str(tp.partition) for tp in self._partitions]  # the store keeps their rows apart
+        self._store = Store("", self._tasks)
         for tp, span in spans.items():
             self._background.loop.call_soon_threadsafe(self._reader.place, tp, span.start, span)
         self._thread = threading.Thread(target=self._follow, name=f"logeion-view-{self.name}", daemon=True)
@@ -94,15 +95,16 @@ class View(Lookup[K, V]):
     def _stored(self, key: bytes) -> bytes | None:
         with self._news:
             self._check()
-            return self._store.get(self.topic.name, key)[0]
+            values = [self._store.get(task, key)[0] for task in self._tasks]
+        return dict(of_all_tasks(self, [[(key, value)] for value in values if value is not None])).get(key)
 
-    def _page(self, topic: str, first: bytes) -> list[tuple[bytes, bytes]]:
+    def _page(self, task: str, first: bytes) -> list[tuple[bytes, bytes]]:
         with self._news:
             self._check()
-            return self._store.page(topic, first)
+            return self._store.page(task, first)
 
     def _stored_items(self) -> Iterator[tuple[bytes, bytes]]:
-        return paged(self._page, self.topic.name)
+        return of_all_tasks(self, [paged(self._page, task) for task in self._tasks])
 
     def _follow(self) -> None:
         wanted = [[tp] for tp in self._partitions]
@@ -114,7 +116,7 @@ class View(Lookup[K, V]):
                     self._lag = sum(fetched.lag for fetched in news.values())
                     for tp, fetched in news.items():
                         if fetched.offset > self._offsets[tp]:
-                            self._store.write({tp.topic: rows_of(fetched.records)}, {})
+                            self._store.write({str(tp.partition): rows_of(fetched.records)}, {})
                             self._offsets[tp] = fetched.offset
                             self._news.notify_all()
         except LogeionError as error:

@@ -14,7 +14,7 @@ from logeion.wire.errors import ConfigError
 
 from .draft import Draft, Record, Task, current
 from .rows import Rows
-from .tables import Call, State
+from .tables import Due, State
 
 K = TypeVar("K")
 A = TypeVar("A")
@@ -93,7 +93,14 @@ class Windows(State[Any, Any], abc.ABC):
         try:
             self._start = self.encoded_value(aggregation.start)  # each window decodes a copy of its own
         except TypeError as cause:
-            raise ConfigError(f"start={aggregation.start!r}: {cause}") from cause
+            raise ConfigError(f"start={aggregation.start!r}: {cause.__cause__}") from cause
+
+    def __repr__(self) -> str:
+        return f"window {self.name!r}"
+
+    def _misfit(self, value: object, cause: Exception) -> str:
+        advice = "the function must return the total" if value is None else "change start= or value=, such as to 0.0"
+        return f"the total of {self!r} cannot be {value!r:.80} ({cause}): {advice}"
 
     def take(self, record: Record[Any, Any], task: Task) -> None:
         """The handler of the input."""
@@ -110,11 +117,11 @@ class Windows(State[Any, Any], abc.ABC):
         """Adds a record's value to its open windows. Returns whether it has any."""
 
     def _total(self, stored: bytes | None) -> Any:
-        return self.decoded(self.topic.decode_value, self._start if stored is None else stored)
+        return self.decoded(self._decode_value, self._start if stored is None else stored)
 
-    def _closed(self, key: bytes, start_ms: int, end_ms: int, total: bytes | None) -> Call:
+    def _closed(self, key: bytes, start_ms: int, end_ms: int, total: bytes | None) -> Due:
         window = Window(self.decoded(self.topic.decode_key, key), start_ms, end_ms, self._total(total))
-        return functools.partial(self._emit, window)
+        return Due(functools.partial(self._emit, window), key, total)
 
     def _emit(self, window: Window[Any, Any], task: Task) -> None:
         current(self)[0].time_ms = window.end_ms - 1
@@ -144,7 +151,7 @@ class FixedWindows(Windows):
             start_ms -= self._every_ms
         return start_ms != newest_ms
 
-    def expire(self, draft: Draft, rows: Rows, key: bytes) -> Call:
+    def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due:
         """Deletes a window. Returns the call that emits it."""
         start_ms = int.from_bytes(key[:8])
         emit = self._closed(key[8:], start_ms, start_ms + self._size_ms, rows.get(key)[0])
@@ -180,7 +187,7 @@ class SessionWindows(Windows):
         self._keep(draft, rows, key, sorted([session, *(one for one in sessions if one not in joined)]))
         return True
 
-    def expire(self, draft: Draft, rows: Rows, key: bytes) -> Call:
+    def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due:
         """Deletes the key's first session. Returns the call that emits it."""
         first, *later = self._sessions(rows, key)
         emit = self._closed(key, *first)

@@ -50,7 +50,8 @@ class Writer:
         place, last = self.producer.place, {}
         for topic, value, key, headers, partition, timestamp_ms in outputs:
             if not isinstance(topic, str):
-                topic, (value, key) = topic.name, self._registered.framed(topic, value, key)
+                value, key = self._registered.framed(topic, value, key)
+                topic = topic.name
             if partition == EVERY_PARTITION:
                 every = range(self._partitions[topic])
                 await self.send([Output(topic, value, key, headers, index, timestamp_ms) for index in every])

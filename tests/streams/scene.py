@@ -114,7 +114,7 @@ class Scene(contextlib.ExitStack):
 
         def made() -> bool:
             with contextlib.suppress(logeion.errors.TopicAlreadyExistsError):
-                self.admin.create_topic(topic, partitions=1)
+                self.admin.create_topic(topic, partitions=1, configs={"cleanup.policy": "compact"})
                 return True
             return False
 

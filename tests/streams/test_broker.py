@@ -39,13 +39,13 @@ def counted(scene: Scene, counter: Counter, rounds: int, keys: list[str] = KEYS)
 
 
 def once_before(
-    monkeypatch: pytest.MonkeyPatch, step: str, when: Callable[[], object], act: Callable[[], None]
+    monkeypatch: pytest.MonkeyPatch, step: str, when: Callable[[], object], act: Callable[[Runtime], None]
 ) -> None:
     unwrapped, acts = getattr(Runtime, step), [act]
 
     def wrapped(self: Runtime) -> None:
         if acts and when():
-            acts.pop()()
+            acts.pop()(self)
         unwrapped(self)
 
     monkeypatch.setattr(Runtime, step, wrapped)
@@ -94,7 +94,7 @@ def test_an_expelled_member_cannot_commit_what_only_a_timer_has_done(
             alarm.set(key, task.wall_time_ms + 20)
 
     counter.processor.on(counter.source)(lambda record, task: alarm.set(record.key, 0))
-    once_before(monkeypatch, "send_offsets", lambda: fired, scene.expel)
+    once_before(monkeypatch, "send_offsets", lambda: fired, lambda _: scene.expel())
     scene.send(counter.source, "a")
     process = scene.start(counter.processor)
     scene.read(counter.sink, 1)
@@ -109,7 +109,7 @@ def test_a_dead_letter_is_part_of_the_transaction(scene: Scene, monkeypatch: pyt
     scene.create(dead)
     scene.send(counter.source, "a", "bad")
 
-    def expel() -> None:
+    def expel(_: Runtime) -> None:
         scene.read(dead, 1, "read_uncommitted")
         scene.expel()
 
@@ -240,6 +240,9 @@ def test_the_checkpoint_decides_when_the_groups_offsets_are_gone_or_behind(scene
         scene.send(counter.source, "a")
         scene.run(counter.processor)
     assert scene.values(counter.sink, 3) == [1, 2, 3]
+    scene.admin.delete_group(scene.name)
+    scene.run(counter.processor)  # without any record, the group gets its offsets back
+    until(lambda: list(scene.admin.group_offsets(scene.name).values()) == [3], WAIT_S)
 
 
 def test_changelogs_are_compacted_in_small_segments_and_follow_the_tasks_partition(scene: Scene) -> None:
@@ -290,9 +293,9 @@ def test_one_three_and_one_processes_share_the_work_while_a_view_follows(scene: 
 def test_a_process_may_join_in_the_middle_of_a_commit(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     counter = scene.counter(partitions=2)
 
-    def join() -> None:
+    def join(first: Runtime) -> None:
         scene.start(counter.processor, "b")
-        scene.shares(0, 1)  # the first process has not given the other task up yet
+        until(lambda: first._group.member.wanted_back, WAIT_S)
 
     once_before(monkeypatch, "send_offsets", lambda: counter.calls, join)
     scene.send(counter.source, KEYS)
@@ -457,15 +460,38 @@ def test_lost_input_stops_with_a_command_that_lets_the_processor_go_on(scene: Sc
 
 
 @pytest.mark.parametrize(
-    ("output", "said"), [({"value": b"x" * 2_000_000}, "cannot commit"), ({"partition": 5}, "no partition 5")]
+    ("output", "said"), [({"value": b"x" * 2000}, "cannot commit"), ({"partition": 5}, "no partition 5")]
 )
 def test_an_output_that_no_broker_takes_stops_the_processor(scene: Scene, output: dict[str, Any], said: str) -> None:
     counter = scene.counter()
-    counter.processor.on(counter.source)(lambda record, task: task.send(Topic(counter.sink.name), **output))
+    small = Topic(f"{scene.name}-small")
+    scene.admin.create_topic(small.name, partitions=1, configs={"max.message.bytes": "1000"})
+    counter.processor.on(counter.source)(lambda record, task: task.send(small, **output))
     scene.send(counter.source, "a")
     with pytest.raises(streams.StreamsError, match=said):
         scene.run(counter.processor)
     assert scene.values(counter.sink) == []
+
+
+def test_a_changelog_that_is_not_compacted_is_refused(scene: Scene) -> None:
+    counter = scene.counter()
+    scene.create(counter.counts.topic)
+    with pytest.raises(streams.StreamsError, match="retention would delete state"):
+        scene.run(counter.processor)
+
+
+def test_a_view_refuses_a_table_that_has_never_run_and_a_key_that_two_tasks_have(scene: Scene) -> None:
+    counter = scene.counter(partitions=2)
+    with pytest.raises(streams.StreamsError, match="start the table's processor"):
+        streams.view(scene.client, counter.counts)
+    scene.send(counter.source, "ab", partition=0)
+    scene.send(counter.source, "b", partition=1)
+    scene.run(counter.processor)
+    with streams.view(scene.client, counter.counts) as view:
+        assert (view["a"], "c" in view) == (1, False)
+        for read in (lambda: view["b"], lambda: list(view.values())):
+            with pytest.raises(streams.StreamsError, match="several tasks"):
+                read()
 
 
 def test_two_processes_cannot_have_one_instance_id_in_one_folder(scene: Scene) -> None:

@@ -98,12 +98,26 @@ def test_ttl_writes_tombstones() -> None:
 
 @pytest.mark.parametrize(
     ("kind", "value", "said"),
-    [(float, math.nan, "does not fit"), (Order, Order("x"), "does not fit"), (int, None, "cannot hold None")],
+    [
+        (float, math.nan, "cannot hold nan"),
+        (Order, Order("x"), "cannot hold Order"),
+        (int, None, "cannot hold None"),
+        pytest.param(bytes, bytes(1 << 20), "may have at most", id="large"),
+    ],
 )
 def test_a_value_that_could_not_be_read_again_fails_its_own_call(kind: type, value: object, said: str) -> None:
     driver, _ = with_table(lambda table, record, task: table.__setitem__(record.key, value), kind)
     with pytest.raises(streams.ProcessingError, match=said):
         driver.send(IN, 0, "a")
+
+
+def test_a_key_that_two_tasks_have_is_not_shown_as_one() -> None:
+    counter = Counter()
+    driver = Driver(counter.processor, partitions=2)
+    for partition in (0, 1):
+        driver.send(counter.source, "", "all", partition=partition)
+    with pytest.raises(streams.StreamsError, match="several tasks"):
+        driver.table(counter.counts)
 
 
 def test_a_table_outside_a_handler_names_the_view() -> None:
@@ -237,6 +251,15 @@ def test_a_failed_call_leaves_no_write_timer_or_output(on_error: str) -> None:
     )
 
 
+def test_an_output_that_is_too_large_fails_its_own_call_and_the_letter_names_the_place() -> None:
+    processor, source = Processor("p", on_error="dead-letter:dead"), Topic("in")
+    processor.on(source)(lambda record, task: task.send(Topic("out"), record.value))
+    driver = Driver(processor)
+    driver.send(source, bytes(1 << 20))
+    (letter,) = driver.output(Topic("dead"))
+    assert (letter.value, dict(letter.headers)["logeion.dead-letter.offset"]) == (None, b"0")
+
+
 def test_a_topics_own_policy_decides_about_what_cannot_be_decoded() -> None:
     processor = Processor("p")
     processor.on(Topic("in", value=int, on_decode_error="dead-letter:dead"))(lambda record, task: None)
@@ -299,6 +322,8 @@ async def waiting(record: object, task: object) -> None: ...
         (lambda p: p.table("T", key=str, value=int), "named 'T' already"),
         (lambda p: p.table("u", key=str, value=int, ttl=1.5), "whole milliseconds"),
         (lambda p: p.on(IN)(waiting), "without async"),
+        (lambda p: p.on(IN)(lambda record: None), r"function of \(record, task\)"),
+        (lambda p: p.on("in")(print), r"write Topic\('in'"),
         (lambda p: p.on(Topic("in"))(print), "the same types"),
         (lambda p: p.table_of(IN), "uses topic 'in' already"),
         (lambda p: p.feeds(IN), "uses topic 'in' already"),
@@ -323,7 +348,9 @@ def test_the_last_window_of_a_silent_input_closes_by_the_clock(idle: float | Non
     shop = Shop(idle=idle)
     driver = Driver(shop.processor)
     driver.send(shop.orders, Order(1), "a", timestamp_ms=0)
-    driver.advance(10 * SECOND + MINUTE + 5 * SECOND - 1)
+    driver.advance(10 * SECOND + 30 * SECOND)
+    driver.crash()  # the time so far is kept, and the wait begins again
+    driver.advance(10 * SECOND + 35 * SECOND - 1)
     assert values(driver, shop.sales) == []
     driver.advance(1)
     assert values(driver, shop.sales) == closed

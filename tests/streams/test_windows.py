@@ -90,3 +90,20 @@ def test_a_record_without_a_key_fails_in_a_window() -> None:
     processor.window("w", IN, Tumbling(10), start=0, to=OUT)(operator.add)
     with pytest.raises(streams.ProcessingError, match="needs a key"):
         Driver(processor).send(IN, 1)
+
+
+@pytest.mark.parametrize(("total", "said"), [(None, "must return the total"), (1.5, "change start=")])
+def test_a_wrong_total_is_explained(total: object, said: str) -> None:
+    processor = Processor("p")
+    processor.window("w", IN, Tumbling(10), start=0, to=OUT)(lambda *_: total)
+    with pytest.raises(streams.ProcessingError, match=f"the total of window 'w' .*{said}"):
+        Driver(processor).send(IN, 1, "a")
+
+
+def test_the_dead_letter_of_a_window_has_its_key_and_total() -> None:
+    processor = Processor("p", on_error="dead-letter:out")
+    processor.window("w", IN, Tumbling(10), start=0, to=lambda window, task: 1 / 0)(operator.add)
+    driver = Driver(processor)
+    driver.send(IN, 7, "a", timestamp_ms=0)
+    driver.send(IN, 1, "b", timestamp_ms=10)
+    assert [(one.key, one.value) for one in driver.output(OUT)] == [("a", 7)]
