@@ -17,13 +17,11 @@ from logeion.wire import apis, errors
 from ... import messages as m
 from ..core.cluster_view import ClusterView
 from ..core.pace import counted, paced
-from ..core.requests import Deadline, ask_in_pieces, check_count, error_text, until_running
+from ..core.requests import Deadline, ask_in_pieces, check_count, error_text, until_a_broker, until_running
 from ..port.connection import Exchange
 from .config_rows import VALUE_MAX, topic_rows
 
 _GONE = (errors.UnknownTopicOrPartitionError.code, errors.UnknownTopicIdError.code)
-# A starting node takes clients a moment before the controller lets it in. A new topic waits so long for a broker.
-BROKER_S = 2.0
 
 
 async def _creation(topic: apis.CreatableTopic) -> m.TopicToCreate:
@@ -105,9 +103,7 @@ async def create_topics(
         else:
             results[topic.name] = apis.CreatableTopicResult(name=topic.name)  # keeps the order of the request
     if wanted:
-        await cluster.wait_until(
-            lambda: any(map(cluster.image.eligible, cluster.image.brokers)), min(BROKER_S, deadline.left / 2)
-        )
+        await until_a_broker(cluster, deadline)
         message = m.CreateTopics(topics=wanted, validate_only=request.validate_only)
         absent = {topic.name async for topic in paced(wanted) if cluster.image.topic(topic.name) is None}
         try:

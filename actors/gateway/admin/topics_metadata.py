@@ -14,7 +14,7 @@ from ...rules.topic_names import INTERNAL_TOPICS, check_name
 from ..core.brokers import alive, controller_among, endpoints
 from ..core.cluster_view import ClusterView
 from ..core.pace import finished, in_order, paced
-from ..core.requests import Deadline, ask_in_pieces, check_count, most_named, until_running
+from ..core.requests import Deadline, ask_in_pieces, check_count, most_named, until_a_broker, until_running
 from ..core.rights import CLUSTER, DESCRIBE, NOT_ASKED, TOPIC, Rights
 from ..port.connection import Exchange
 from .metadata_cache import MetadataCache
@@ -126,6 +126,7 @@ async def _create(cluster: ClusterView, names: list[str]) -> dict[str, int]:
     failed: dict[str, int] = {}
     try:
         check_count(cluster, len(names), "topics")
+        await until_a_broker(cluster, deadline)
         message = m.CreateTopics(topics=[m.TopicToCreate(name=name) async for name in paced(names)])
         reply, _ = await ask_in_pieces(cluster, message, ["topics"], m.TopicsChanged, deadline)
     except errors.KafkaError as error:

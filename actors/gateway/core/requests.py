@@ -35,6 +35,8 @@ NAMED_MIN = 25_000
 
 # How long an answer may wait for the leaders of new partitions; a Produce that comes before they run is held.
 RUNNING_S = 5.0
+# How long a new topic waits for a broker that may lead.
+BROKER_S = 2.0
 
 # The pause before a request is sent again after the controller went away.
 AGAIN_S = 0.05
@@ -181,6 +183,13 @@ async def until_applied(cluster: ClusterView, committed: int, deadline: Deadline
     """
     if not await cluster.wait_applied(committed, deadline.left):
         raise errors.RequestTimedOutError("the change is committed but not yet visible on this node")
+
+
+async def until_a_broker(cluster: ClusterView, deadline: Deadline) -> None:
+    """Wait a little for a broker that may lead: a starting node takes clients before the controller lets it in."""
+    await cluster.wait_until(
+        lambda: any(map(cluster.image.eligible, cluster.image.brokers)), min(BROKER_S, deadline.left / 2)
+    )
 
 
 async def until_running(cluster: ClusterView, topic_ids: Iterable[str], deadline: Deadline) -> bool:
