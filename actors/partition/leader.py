@@ -271,7 +271,7 @@ class LeaderService:
         if claims_transaction(frame.view) and self.machine.check_epoch(mail.epoch) is None:
             self._verifying().take_batch(mail)
         elif frame.last and (frame.alone or not mail.writer):
-            # Its gateway has no further batch in this turn. Coordinators have a lane each, so more may follow.
+            # The sender has no further batch in this turn. Coordinators have a lane each, so theirs must be alone.
             self._mail.append(mail)
             self._crowded = not frame.alone
             self._drain()

@@ -167,3 +167,7 @@ async def test_a_bundle_within_one_process_overtakes_no_frame_in_the_socket(worl
             await until(lambda: len(heard) == 3)
     await until(lambda: len(heard) == len(sizes))
     assert heard == sizes
+    append, stream = Append(epoch=1, acks=1, timeout_ms=60_000), lane.multiplexer.other_end._stream
+    frames = stream.frames
+    await lane.request(append, [b"x"], timeout_s=60)
+    assert stream.frames == frames, "once the socket is empty, bundles pass without it again"
