@@ -144,7 +144,7 @@ class Progress:
             return False
         if fetch.last_epoch >= 0:
             epoch, end = self._epoch_end(fetch.last_epoch)
-            if epoch < fetch.last_epoch or end < fetch.offset:
+            if epoch < fetch.last_epoch or end < fetch.offset or self._cannot_compare(fetch):
                 follower.offset = -1
                 effects.append(self._cut(lane, fetch, end, self._nothing(diverging_epoch=epoch, diverging_end=end)))
                 return False
@@ -189,6 +189,15 @@ class Progress:
         if peer is not None and fetch.broker_epoch < peer.broker_epoch:
             return StaleBrokerEpochError.code
         return 0
+
+    def _cannot_compare(self, fetch: FetchLog) -> bool:
+        """Whether the follower's last records are deleted here, and may differ from those that this log had.
+
+        The follower then begins anew. A member of the ISR has all committed records, and only such are deleted.
+        """
+        start = self._offsets.log_start
+        ends_at_start = fetch.log_start < fetch.offset == start and fetch.last_epoch < self.epochs.epoch_at(start)
+        return ends_at_start and fetch.node not in self.isr.maximal
 
     def _epoch_end(self, asked: int) -> tuple[int, int]:
         """The largest epoch not above the one asked, and where it ends in our log."""

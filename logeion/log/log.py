@@ -240,8 +240,8 @@ class Log:
         self._now_ms = now_ms
         whole, start, latest = memoryview(view), self.start_offset, self.epochs.latest
         headers = list(iter_headers(whole))
-        if headers and not self.size and headers[0][1].base_offset < start <= headers[0][1].last_offset:
-            # An empty log may start in the middle of a batch. The leader sends the whole batch.
+        if headers and start == self.end_offset and headers[0][1].base_offset < start <= headers[0][1].last_offset:
+            # A log without records may start in the middle of a batch. The leader sends the whole batch.
             self.reset(headers[0][1].base_offset)
         self._appender.append_fetched(whole, headers, latest, self.config, now_ms)
         if start > self.start_offset:

@@ -471,12 +471,20 @@ def test_holes_of_a_compacted_leader_survive_a_power_cut_on_the_follower(disk: M
     assert records_of(open_log(disk)) == records_of(leader)
 
 
-def test_a_follower_that_begins_in_the_middle_of_a_batch_takes_it_whole_and_hides_its_head() -> None:
+@pytest.mark.parametrize("has_deleted_records", [False, True])
+def test_a_follower_that_begins_in_the_middle_of_a_batch_takes_it_whole_and_hides_its_head(has_deleted_records) -> None:
     leader, follower = open_log(MemoryDisk()), open_log(MemoryDisk())
     leader.become_leader(0)
     append(leader, b"a", b"b", b"c")
     append(leader, b"d")
-    follower.reset(1)
+    if has_deleted_records:
+        follower.become_leader(0)
+        append(follower, b"never committed")
+        follower.advance_high_watermark(1)
+        follower.delete_before(1)
+        assert follower.size
+    else:
+        follower.reset(1)
     data = b"".join(bytes(part) for _header, part in batches_of(leader))
     assert follower.append_fetched(data, now_ms=NOW) == 4
     assert (follower.start_offset, follower.high_watermark) == (1, 1)
