@@ -161,17 +161,17 @@ def flood(cluster: Cluster) -> Figures:
     yield f"nodes fenced under {FLOOD_CLIENTS} clients", cluster.log.read_text().count(" is fenced") - before
 
 
-def figures(cluster: Cluster, browser: Browser, topics: int, groups: int) -> Figures:
-    yield from kills(cluster, browser)
+def figures(cluster: Cluster, browser: Browser, topics: int, groups: int, only_paints: bool) -> Figures:
+    yield from () if only_paints else kills(cluster, browser)
     background().run(fill(cluster.bootstrap, topics), 600)
     cluster.wait_healthy()
-    yield from scrapes(cluster)
+    yield from () if only_paints else scrapes(cluster)
     commit(cluster.bootstrap, ((f"group-{number}", f"topic-{number % topics}", 0) for number in range(groups)))
     yield from paints(cluster, browser, log_in(cluster))
     yield from paints(cluster, browser)
     yield "cluster with the console closed, % of a core", cores(cluster) * 100
     yield "/metrics/cluster with the groups, ms", ask_ms(cluster, "/metrics/cluster")
-    yield from flood(cluster)
+    yield from () if only_paints else flood(cluster)
     yield "load average", os.getloadavg()[0]
 
 
@@ -179,9 +179,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--topics", type=int, default=1000)
     parser.add_argument("--groups", type=int, default=10_000)
+    parser.add_argument("--only-paints", action="store_true", help="leave out the kills, the scrapes and the flood")
     arguments, result = parser.parse_args(), {}
     with tempfile.TemporaryDirectory() as folder, running(Path(folder), 3, SETTINGS) as cluster, chromium() as browser:
-        for name, value in figures(cluster, browser, arguments.topics, arguments.groups):
+        for name, value in figures(cluster, browser, arguments.topics, arguments.groups, arguments.only_paints):
             result[name] = value
             print(f"{report.show(value):>8}  {name}", flush=True)
     report.append("console", vars(arguments), result)
