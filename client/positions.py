@@ -91,7 +91,7 @@ class Position:
         self.next_record: int = offset
         self.stop_at: int | None = stop_at
         self.high_watermark: int = -1
-        self.heard_at: float = 0.0  # when the leader last answered a fetch of it without an error
+        self.heard_at: float = 0.0  # when the last fetch that was answered without an error was sent
         self.gone: bool = False  # its fetched records must not be handed out any more
         self.paused: bool = False
         # The batches of each answer, with the aborted transactions in them: (producer id, first offset).

@@ -309,7 +309,7 @@ def _encode_text(value: Any) -> bytes:
 
 
 def _decode_text(data: bytes) -> str:
-    return bytes(data).decode()
+    return str(data, "utf-8")
 
 
 def _allows_none(kind: Any) -> bool:

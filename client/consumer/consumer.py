@@ -431,6 +431,7 @@ class Consumer:
             forgotten_topics_data=ask.forgotten,
         )
         timeout_s = self._cluster.request_timeout_s + self._fetch_max_wait_ms / 1000
+        asked_at = clock.now()
         try:
             answered = await self._cluster.call(
                 FETCH, request, node=node, timeout_s=timeout_s, purpose=self._purpose, by_id=by_id
@@ -478,9 +479,8 @@ class Consumer:
                     self._arrived.set()
                 else:
                     position.high_watermark = entry.high_watermark
-        now = clock.now()
         for position, _ in asked.values():  # a fetch session leaves out the partitions without news
-            position.heard_at = now
+            position.heard_at = asked_at
         if trouble is not None:
             await self._after(trouble, ())
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import operator
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import msgspec
 
 from logeion.client import topics
 from logeion.client.producer.record_bytes import Headers, checked_headers, checked_timestamp, size_bound
@@ -36,7 +38,7 @@ AHEAD_MAX_MS = 3_600_000
 RECORD_BYTES_MAX = 1_048_000
 
 
-class Output(NamedTuple):
+class Output(msgspec.Struct, gc=False):
     """A record to be sent. ``topic`` is a Topic only if key or value still need the id of a schema."""
 
     topic: str | Topic[Any, Any]

@@ -65,6 +65,7 @@ class Input:
         try:
             if raw.value is None and raw.headers and raw.headers[0][0] == MARK_HEADER:
                 self.head = msgspec.json.decode(raw.headers[0][1] or b"", type=Mark)
+                self.time_ms = self.head.time_ms
                 return
             self.head = self._read(self.where, raw)
             self.time_ms = raw.timestamp if time is None else checked_timestamp(time(self.head))

@@ -59,12 +59,13 @@ class Machine:
     ) -> None:
         """``stores`` are the task's own and that of the ``everywhere`` tables. ``starts`` has each input's offset."""
         self.partition: int = partition
+        self.runs_to_end: bool = False
         self.failures: list[str] = []  # of the uncommitted calls that were skipped or dead-lettered
         self._processor = processor
         self._partitions = partitions
         self._checkpoint = checkpoint
         self._checkpoint_rows: dict[bytes, Row] = {}
-        self._time = StreamTime(checkpoint.times, processor.idle_s)
+        self._time = StreamTime(checkpoint.times, processor.idle_s, processor.sources)
         rows: dict[object, Rows] = {
             state: Rows(state.topic.name, stores[0]) for state in (*processor.states, *processor.everywhere)
         }
@@ -97,6 +98,16 @@ class Machine:
         return sum(len(one.records) for one in self._inputs)
 
     @property
+    def waits(self) -> bool:
+        """Whether nothing can be processed before a record of an input that lags has arrived."""
+        return any(one.lags and not one.records for one in self._inputs)
+
+    @property
+    def laggard(self) -> str | None:
+        """See ``StreamTime.laggard``."""
+        return self._time.laggard
+
+    @property
     def hungry(self) -> list[TopicPartition]:
         """The inputs without a record."""
         return [one.where for one in self._inputs if not one.records]
@@ -124,7 +135,8 @@ class Machine:
                     break
             else:
                 self._rested = True
-            self._send_mark(idle=self._time.idle)
+            is_empty = self.runs_to_end and self.at_end and self._time.now_ms < 0
+            self._send_mark(idle=self._time.idle or is_empty)
         finally:
             CURRENT.reset(token)
         return not self._rested
@@ -143,6 +155,8 @@ class Machine:
             return time.waited(draft.wall_ms, confirmed=confirmed)
         if type(one.head) is Mark:
             time.marked(one.where.topic, one.head, draft.wall_ms)
+        elif one.source.is_table:
+            self._handle(one)  # moves no time: one changed row would make all records of a backfill late
         else:
             time.saw(one.time_ms, draft.wall_ms)
             if draft.soonest_ms <= time.now_ms:
@@ -247,7 +261,7 @@ class Machine:
         """Whether there is anything to commit."""
         draft, checkpoint = self._draft, self._checkpoint
         has_run_on = draft.soonest_ms < NEVER and self._time.now_ms >= checkpoint.times.stream_ms + RUN_ON_MS
-        return bool(draft.size) or has_run_on or self.offsets != checkpoint.offsets
+        return bool(draft.size) or has_run_on or not self.offsets.items() <= checkpoint.offsets.items()
 
     @property
     def outputs(self) -> list[Output]:
@@ -269,7 +283,8 @@ class Machine:
     def changes(self) -> Iterator[Output]:
         """The records for the changelogs: each changed key once, and a checkpoint. Call it once for a commit."""
         checkpoint = self._checkpoint
-        checkpoint.offsets, checkpoint.times = self.offsets, self._time.times
+        checkpoint.offsets |= self.offsets  # another version of the processor may have more inputs
+        checkpoint.times = self._time.times
         for topic, rows in self.changed_rows.items():
             checkpoint.written[topic] = checkpoint.written.get(topic, 0) + len(rows)
         self._checkpoint_rows = {CHECKPOINT_KEY: (msgspec.json.encode(checkpoint), None)}

@@ -16,9 +16,10 @@ import msgspec
 
 from logeion.client import clock
 from logeion.client.blocking.background import background
-from logeion.client.consumer.group_offsets import GroupOffsets
+from logeion.client.consumer.group_offsets import CommittedOffset, GroupOffsets
 from logeion.client.errors import TransactionFailedError, said
 from logeion.client.net.cluster import Cluster
+from logeion.client.net.retries import backoff_s
 from logeion.client.positions import Position, TopicPartition
 from logeion.client.producer.deliveries import Delivery
 from logeion.client.registry.readers import Readers, SchemaNeededError
@@ -34,17 +35,18 @@ from .machine import Counts, Machine
 from .processor import Processor
 from .reader import Reader, Span
 from .store import Store
-from .tasks import OwnedTask
+from .tasks import OWN_OFFSET, OwnedTask
 from .writer import Writer
 
 T = TypeVar("T")
 COMMIT_STEPS = ("send_outputs", "send_changes", "send_offsets", "commit_transaction", "save")
 COMMIT_S, COMMIT_BYTES = 0.1, 8 * 1024 * 1024
 CACHE_BYTES = 32 * 1024 * 1024
-# While the tasks hold this many records, only those that hold some get more.
+# While the tasks that can work hold this many records, only those that hold some get more.
 HELD_RECORDS = 30_000
 # How long a turn waits for a record, and how long while it may be the end of a restore that it waits for.
 WAIT_S, STARTING_WAIT_S = 0.1, 0.02
+ABORTS_MAX = 8
 # A commit that is refused for one of these would be refused again.
 FINAL = (
     errors.GroupAuthorizationFailedError,
@@ -81,6 +83,8 @@ class Runtime:
         self._everywhere: Copy | None = None
         self._ends: dict[TopicPartition, int] = {}  # of a run to the end
         self._busy = False
+        self._aborts = 0  # since the last commit
+        self._laggards: set[str] = set()  # those that the log has named
         self._committing: list[tuple[OwnedTask, Machine]] = []
         self._last_changes: dict[TopicPartition, Delivery] = {}
 
@@ -185,12 +189,11 @@ class Runtime:
         committed = self._wait(self._offsets.committed(processor.name, inputs, stable=True))
         spans = self._wait(self._reader.spans(tp for tp in changelogs if tp.topic == processor.checkpoints))
         spans |= self._wait(self._reader.spans(tp for tp in inputs + changelogs if tp not in spans))
-        group_offsets = {tp: one.offset for tp, one in committed.items()}
         for number in new:
             of_changelogs = {tp: spans[tp] for tp in changelogs if tp.partition == number}
             of_inputs = {tp: spans[tp] for tp in inputs if tp.partition == number}
             copy = self._copy(f"task-{number}", processor.changelogs, of_changelogs, follow=False)
-            self._tasks[number] = OwnedTask(processor, claims[number], copy, of_inputs, group_offsets)
+            self._tasks[number] = OwnedTask(processor, claims[number], copy, of_inputs, committed)
         self._start_restored()
 
     def _copy(self, name: str, topics: list[str], spans: dict[TopicPartition, Span], *, follow: bool) -> Copy:
@@ -210,8 +213,11 @@ class Runtime:
         for task in self._tasks.values():
             if task.machine is None and not task.copy.behind:
                 self._on_loop(self._reader.drop, task.copy.spans)
-                for tp, offset in task.start(self._partitions, self._everywhere.store, self._reads).items():
-                    stop_at = self._ends.get(tp, 0) if self._settings.to_end else None
+                to_end = self._settings.to_end
+                for tp, offset in task.start(
+                    self._partitions, self._everywhere.store, self._reads, to_end=to_end
+                ).items():
+                    stop_at = self._ends.get(tp, 0) if to_end else None
                     self._on_loop(self._reader.place, tp, offset, task.inputs[tp], stop_at)
 
     def _forget(self, number: int) -> None:
@@ -234,7 +240,7 @@ class Runtime:
         """Passes news of the partitions to the machines and files. Returns whether any record has come."""
         everywhere = self._everywhere
         assert everywhere is not None
-        full = sum(machine.held for machine in self._machines()) >= HELD_RECORDS
+        full = sum(machine.held for machine in self._machines() if not machine.waits) >= HELD_RECORDS
         wanted = [[tp] for tp in everywhere.spans]
         for task in self._tasks.values():
             if task.machine is None:
@@ -311,9 +317,14 @@ class Runtime:
             if isinstance(cause, FINAL):
                 hint = getattr(cause, "hint", "") or "mend the handler, or the topic's settings"
                 raise StreamsError(f"{self._processor!r} cannot commit: {said(cause)}", hint) from error
+            self._aborts += 1
+            if self._aborts == ABORTS_MAX:
+                raise
             log.warning("%r repeats its work since the last commit: %s", self._processor, said(cause))
             self._forget_all()
+            self._wait(clock.sleep(backoff_s(self._aborts)))
             return False
+        self._aborts = 0
         self.save()
         return True
 
@@ -322,7 +333,7 @@ class Runtime:
         outputs = [output for _, machine in self._committing for output in machine.outputs]
 
         async def send() -> None:
-            await self._writer.prepare({output[0] for output in outputs})
+            await self._writer.prepare({output.topic for output in outputs})
             await self._writer.producer.begin_transaction()
             await self._writer.send(outputs)
 
@@ -339,7 +350,7 @@ class Runtime:
         Unchanged offsets count too. By them the coordinator refuses an expelled member, and makes the next owner wait.
         """
         offsets = {
-            TopicPartition(topic, machine.partition): offset
+            TopicPartition(topic, machine.partition): CommittedOffset(offset, OWN_OFFSET)
             for machine in self._machines()
             for topic, offset in machine.offsets.items()
         }
@@ -368,5 +379,8 @@ class Runtime:
         for task, machine in self._committing:
             for failure in machine.failures:
                 log.warning("%r goes on after %s", self._processor, failure)
+            if (laggard := machine.laggard) is not None and laggard not in self._laggards:
+                self._laggards.add(laggard)
+                log.warning("the time of %r waits for %s", self._processor, laggard)
             task.copy.committed(machine.changed_rows, ends)
             machine.saved(self.counts)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Annotated
 
 import msgspec
@@ -10,12 +11,13 @@ from .rows import NEVER
 
 # The header of a record without key and value, whose content is a Mark.
 MARK_HEADER = "logeion.stream-time"
+FAR_MS = 3_600_000
 
 
 class Mark(msgspec.Struct, frozen=True):
     """The time of one of the ``tasks`` that feed a topic. Nobody need wait for a task that is ``idle``."""
 
-    processor: str
+    processor: Annotated[str, msgspec.Meta(pattern=r"^\S+$")]
     task: Annotated[int, msgspec.Meta(ge=0)]
     tasks: Annotated[int, msgspec.Meta(gt=0, le=100_000)]
     time_ms: int
@@ -37,10 +39,10 @@ class Times(msgspec.Struct):
 class StreamTime:
     """The highest event time, but no later than the wall clock or the slowest upstream task. It never goes back."""
 
-    def __init__(self, times: Times, idle_s: float | None) -> None:
+    def __init__(self, times: Times, idle_s: float | None, inputs: Container[str]) -> None:
         self.now_ms: int = times.stream_ms
         self._highest_ms = times.highest_ms
-        self._upstream = times.upstream
+        self._upstream = {source: one for source, one in times.upstream.items() if source.split()[0] in inputs}
         self._limit_ms = self._slowest()
         self._idle_ms = NEVER if idle_s is None else round(idle_s * 1000)
         self._quiet_ms = 0  # for how long fetches have confirmed that there is no record
@@ -53,8 +55,17 @@ class StreamTime:
 
     @property
     def idle(self) -> bool:
-        """Whether stream time runs on by the clock."""
-        return self._quiet_ms > self._idle_ms
+        """Whether stream time runs on by the clock, and waits for no upstream task."""
+        return self._quiet_ms > self._idle_ms and self._limit_ms == NEVER
+
+    @property
+    def laggard(self) -> str | None:
+        """The upstream task that holds stream time far back, if there is one."""
+        for source, times in self._upstream.items():
+            if min(times) + FAR_MS < self._highest_ms:
+                topic, processor = source.split(maxsplit=1)
+                return f"task {times.index(min(times))} of processor {processor!r}, which feeds {topic}"
+        return None
 
     def saw(self, event_ms: int, wall_ms: int) -> None:
         """Notes the event time of a record."""
@@ -78,13 +89,16 @@ class StreamTime:
             return False
         self._quiet_ms += wall_ms - since_ms
         before_ms = self.now_ms
-        if self.idle and self._highest_ms >= 0:
+        if self._quiet_ms > self._idle_ms and self._highest_ms >= 0:
             self._reach(self._highest_ms + min(wall_ms - since_ms, self._quiet_ms - self._idle_ms), wall_ms)
         return self.now_ms > before_ms
 
     def _reach(self, time_ms: int, wall_ms: int) -> None:
-        self._highest_ms = max(self._highest_ms, min(time_ms, wall_ms))
-        self.now_ms = max(self.now_ms, min(self._highest_ms, self._limit_ms))
+        # Nearly every record comes here, and min() and max() are slow.
+        if (time_ms := time_ms if time_ms < wall_ms else wall_ms) > self._highest_ms:
+            self._highest_ms = time_ms
+        if (time_ms := self._highest_ms if self._highest_ms < self._limit_ms else self._limit_ms) > self.now_ms:
+            self.now_ms = time_ms
 
     def _slowest(self) -> int:
         return min((min(times) for times in self._upstream.values()), default=NEVER)

@@ -31,10 +31,9 @@ class State(Generic[K, V]):
     """Something that a processor keeps by key. ``topic`` holds its rows; ``shape`` must not change while it has any."""
 
     def __init__(self, name: str, topic: Topic[K, V], kind: str) -> None:
-        key_type = topic.types[0]
         self.name: str = name
         self.topic: Topic[K, V] = topic
-        self.shape: str = f"{kind} with keys of {key_type.__name__ if isinstance(key_type, type) else key_type}"
+        self.shape: str = f"{kind} with keys of {_described(topic.types[0])}"
         self.by_wall_clock: bool = False
         self._encode_key, self._encode_value, self._decode_value = topic.coders
 
@@ -214,3 +213,11 @@ def of_all_tasks(
             )
         before = key
         yield key, value
+
+
+def _described(key_type: Any) -> str:
+    """A type with its fields: one more field changes the bytes of every key."""
+    if not isinstance(key_type, type):
+        return str(key_type)
+    fields = getattr(key_type, "__struct_encode_fields__", None) or getattr(key_type, "__annotations__", ())
+    return f"{key_type.__name__}({', '.join(fields)})" if fields else key_type.__name__

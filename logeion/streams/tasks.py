@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from logeion.client.consumer.group_offsets import CommittedOffset
 from logeion.client.positions import Position, TopicPartition
 from logeion.client.registry.readers import Read
 
@@ -15,6 +16,9 @@ from .processor import Processor
 from .reader import Span
 from .store import Store
 
+# The metadata of the offsets that a processor commits. Any other offset of its group was set by a person.
+OWN_OFFSET = "logeion.streams"
+
 
 class OwnedTask:
     """``inputs`` has the span of each input, and ``group_offsets`` what the group has committed, both at the claim."""
@@ -25,7 +29,7 @@ class OwnedTask:
         claim: Position,
         copy: Copy,
         inputs: Mapping[TopicPartition, Span],
-        group_offsets: Mapping[TopicPartition, int],
+        group_offsets: Mapping[TopicPartition, CommittedOffset],
     ) -> None:
         self.claim: Position = claim
         self.copy: Copy = copy
@@ -34,7 +38,9 @@ class OwnedTask:
         self._processor = processor
         self._group_offsets = group_offsets
 
-    def start(self, partitions: int, everywhere: Store, reads: Mapping[str, Read]) -> dict[TopicPartition, int]:
+    def start(
+        self, partitions: int, everywhere: Store, reads: Mapping[str, Read], *, to_end: bool
+    ) -> dict[TopicPartition, int]:
         """Makes the machine of a restored task. Returns where to read each input. Raises StreamsError, StoreError."""
         processor = self._processor
         checkpoint = checkpoint_of(processor, self.copy.store)
@@ -45,21 +51,24 @@ class OwnedTask:
                     start_anew(processor),
                 )
         offsets = {tp: self._offset(checkpoint, tp, span) for tp, span in self.inputs.items()}
-        checkpoint.topic_ids = {tp.topic: span.topic_id for tp, span in self.inputs.items()}
-        if any(self._group_offsets.get(tp) != offset for tp, offset in offsets.items()):
-            checkpoint.offsets = {}  # so that a commit follows, which gives the group its offsets back
+        checkpoint.topic_ids |= {tp.topic: span.topic_id for tp, span in self.inputs.items()}
+        for tp, offset in offsets.items():
+            if self._group_offsets.get(tp) != CommittedOffset(offset, OWN_OFFSET):
+                checkpoint.offsets.pop(tp.topic, None)  # so that a commit follows, which tells the group
         starts = {tp.topic: (offset, reads[tp.topic]) for tp, offset in offsets.items()}
         stores = self.copy.store, everywhere
         self.machine = Machine(processor, self.claim.tp.partition, partitions, stores, checkpoint, starts)
+        self.machine.runs_to_end = to_end
         return offsets
 
     def _offset(self, checkpoint: Checkpoint, tp: TopicPartition, span: Span) -> int:
         """The checkpoint decides, since a group's offsets expire. They count only where a person has moved them on."""
-        offset, chosen = checkpoint.offsets.get(tp.topic), self._group_offsets.get(tp, -1)
+        offset, of_group = checkpoint.offsets.get(tp.topic), self._group_offsets.get(tp)
+        chosen = -1 if of_group is None or of_group.metadata == OWN_OFFSET else of_group.offset
         if offset is None:
             return span.start
         if checkpoint.topic_ids.get(tp.topic) != span.topic_id:
-            offset, why = chosen, "the topic was made again"  # the group's offsets went with the old topic
+            offset, why = chosen, "the topic was made again"
         else:
             offset = max(offset, chosen)
             why = f"it is at offset {offset}, but the partition goes from {span.start} to {span.end}"

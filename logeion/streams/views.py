@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from collections.abc import Iterator
 from typing import TypeVar
@@ -9,6 +10,7 @@ from typing import TypeVar
 from logeion.client.blocking.background import background
 from logeion.client.blocking.client import Client
 from logeion.client.errors import ClosedError, DeadlineError
+from logeion.client.forks import of_the_parent
 from logeion.client.positions import TopicPartition
 from logeion.wire.errors import LogeionError
 
@@ -85,7 +87,9 @@ class View(Lookup[K, V]):
                     raise DeadlineError(f"{self!r} is still {behind} offsets behind", "look for an open transaction")
 
     def close(self) -> None:
-        """Stops following, and deletes the file."""
+        """Stops following, and deletes the file. Does nothing in a forked child."""
+        if self._background.elsewhere:
+            return
         self._fail(ClosedError("the view was closed"))
         self._thread.join()
         self._background.end(self._reader.close())
@@ -93,14 +97,12 @@ class View(Lookup[K, V]):
             self._store.close()
 
     def _stored(self, key: bytes) -> bytes | None:
-        with self._news:
-            self._check()
+        with self._reading():
             values = [self._store.get(task, key)[0] for task in self._tasks]
         return dict(of_all_tasks(self, [[(key, value)] for value in values if value is not None])).get(key)
 
     def _page(self, task: str, first: bytes) -> list[tuple[bytes, bytes]]:
-        with self._news:
-            self._check()
+        with self._reading():
             return self._store.page(task, first)
 
     def _stored_items(self) -> Iterator[tuple[bytes, bytes]]:
@@ -127,7 +129,16 @@ class View(Lookup[K, V]):
             self._error = self._error or error
             self._news.notify_all()
 
+    @contextlib.contextmanager
+    def _reading(self) -> Iterator[None]:
+        self._check()  # first: in a forked child the lock may never be released
+        with self._news:
+            self._check()
+            yield
+
     def _check(self) -> None:
+        if self._background.elsewhere:
+            raise of_the_parent()
         if self._error is not None:
             raise self._error.with_traceback(None)
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+import msgspec
+
 from logeion.client.aio.clients import OpenClients, Producer
 from logeion.client.errors import BufferFullError
 from logeion.client.net.cluster import Cluster
@@ -48,7 +50,7 @@ class Writer:
     async def send(self, outputs: Sequence[Output]) -> dict[TopicPartition, Delivery]:
         """Adds records of prepared topics to the transaction. Returns the last of each partition that they name."""
         place, last = self.producer.place, {}
-        for topic, value, key, headers, partition, timestamp_ms in outputs:
+        for topic, value, key, headers, partition, timestamp_ms in map(msgspec.structs.astuple, outputs):
             if not isinstance(topic, str):
                 value, key = self._registered.framed(topic, value, key)
                 topic = topic.name

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import threading
 import time
+import types
 from collections import defaultdict
 from collections.abc import Callable
 from typing import Any
@@ -20,6 +21,7 @@ import logeion
 from logeion import Topic, TopicPartition, streams
 from logeion.client import instance
 from logeion.client.partitioner import by_crc32
+from logeion.client.producer.transaction_requests import TransactionRequests
 from logeion.streams import runtime
 from logeion.streams.runtime import COMMIT_STEPS, Runtime
 from tests.harness.polling import until
@@ -118,9 +120,45 @@ def test_a_dead_letter_is_part_of_the_transaction(scene: Scene, monkeypatch: pyt
     assert (scene.values(dead, 1), len(scene.read(dead, isolation="read_uncommitted"))) == ([b"bad"], 2)
 
 
+@pytest.mark.parametrize("took_effect", [False, True])
+def test_a_commit_with_an_unknown_result_ends_the_run_and_the_next_start_finds_out(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch, took_effect: bool
+) -> None:
+    counter, end = scene.counter(), TransactionRequests.end
+
+    async def unanswered(requests: TransactionRequests, *, commit: bool) -> None:
+        if took_effect:
+            await end(requests, commit=commit)
+        raise logeion.DeadlineError("no answer")
+
+    scene.send(counter.source, "a")
+    scene.run(counter.processor)
+    scene.send(counter.source, "a")
+    with monkeypatch.context() as patch, pytest.raises(logeion.TransactionPendingError):
+        patch.setattr(TransactionRequests, "end", unanswered)
+        scene.run(counter.processor)
+    scene.send(counter.source, "a")
+    assert scene.run(counter.processor).records == 2 - took_effect
+    assert scene.values(counter.sink, 3) == [1, 2, 3]
+
+
+def test_a_commit_that_fails_again_and_again_ends_the_run(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refused(*_: object) -> None:
+        raise logeion.errors.InvalidCommitOffsetSizeError("refused")
+
+    counter = scene.counter()
+    scene.send(counter.source, "a")
+    monkeypatch.setattr(TransactionRequests, "commit_offsets", refused)
+    monkeypatch.setattr(runtime, "ABORTS_MAX", 3)
+    with pytest.raises(logeion.TransactionFailedError, match="refused"):
+        scene.run(counter.processor)
+    assert counter.calls <= 3 and scene.values(counter.sink) == []
+
+
 def test_the_driver_and_a_cluster_agree(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runtime, "COMMIT_BYTES", 20_000)
     monkeypatch.setattr(runtime, "CACHE_BYTES", 5000)
+    monkeypatch.setattr(runtime, "HELD_RECORDS", 1)
     shop, dice = Shop(scene.name), random.Random(1)
     scene.create(*shop.topics, partitions=2)
     driver = streams.Driver(shop.processor, partitions=2)
@@ -182,6 +220,8 @@ def test_a_restore_ends_though_the_changelog_ends_in_markers_and_aborted_records
         aborted.begin_transaction()
         aborted.send(counter.counts.topic, 7, "a").result(WAIT_S)
         aborted.abort_transaction()
+    with streams.view(scene.client, counter.counts) as view:
+        assert view["a"] == 1
     for host in "ab":
         scene.send(counter.source, "a")
         scene.run(counter.processor, host)
@@ -378,7 +418,7 @@ def test_a_silent_input_does_not_stall_the_other_after_a_restart(scene: Scene) -
 
 def test_a_replay_through_a_new_key_makes_no_record_late(scene: Scene) -> None:
     source, by_key, totals = (Topic(f"{scene.name}-{name}", key=str, value=int) for name in ("in", "by-key", "totals"))
-    scene.create(source, by_key, totals, partitions=2)
+    scene.create(source, by_key, totals, partitions=3)  # one upstream task gets no record
     upstream, downstream = streams.Processor(f"{scene.name}-up"), streams.Processor(scene.name)
     upstream.feeds(by_key)
     upstream.on(source)(lambda record, task: task.send(by_key, 1, "all"))
@@ -480,7 +520,7 @@ def test_a_changelog_that_is_not_compacted_is_refused(scene: Scene) -> None:
         scene.run(counter.processor)
 
 
-def test_a_view_refuses_a_table_that_has_never_run_and_a_key_that_two_tasks_have(scene: Scene) -> None:
+def test_a_view_refuses_to_give_a_wrong_answer(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     counter = scene.counter(partitions=2)
     with pytest.raises(streams.StreamsError, match="start the table's processor"):
         streams.view(scene.client, counter.counts)
@@ -489,6 +529,9 @@ def test_a_view_refuses_a_table_that_has_never_run_and_a_key_that_two_tasks_have
     scene.run(counter.processor)
     with streams.view(scene.client, counter.counts) as view:
         assert (view["a"], "c" in view) == (1, False)
+        with monkeypatch.context() as patch, pytest.raises(logeion.ClosedError):
+            patch.setattr(view, "_background", types.SimpleNamespace(elsewhere=True))  # as in a forked child
+            view.get("a")
         for read in (lambda: view["b"], lambda: list(view.values())):
             with pytest.raises(streams.StreamsError, match="several tasks"):
                 read()

@@ -17,6 +17,7 @@ from logeion.streams import MINUTE, SECOND, Driver, Processor, Record, Task, Tum
 from logeion.streams.changelogs import checkpoint_of
 from logeion.streams.inputs import Fetched
 from logeion.streams.machine import Machine
+from logeion.streams.stream_time import MARK_HEADER, Mark
 from logeion.wire.records import Record as RawRecord
 from tests.streams.programs import PAY_MS, Counter, Order, Shop
 
@@ -310,6 +311,24 @@ def test_a_version_that_does_not_fit_the_state_stops_whatever_the_policy(change:
         driver.send(IN, 0, "a")
 
 
+def test_a_key_with_one_more_field_is_another_type() -> None:
+    driver = Driver(version(key=msgspec.defstruct("Key", [("a", int)])))
+    driver.processor = version(key=msgspec.defstruct("Key", [("a", int), ("b", int, 0)]))
+    with pytest.raises(streams.StreamsError, match=r"Key\(a\), and is now a table with keys of Key\(a, b\)"):
+        driver.crash()
+
+
+def test_an_older_version_keeps_the_offset_of_an_input_that_it_does_not_know() -> None:
+    older, newer, seen = version(), version(), []
+    newer.on(Topic("more"))(lambda record, task: seen.append(record.offset))
+    driver = Driver(newer)
+    driver.send(Topic("more"), b"")
+    for driver.processor in (older, newer):
+        driver.crash()
+        driver.send(IN, 0, "a")
+    assert seen == [0]
+
+
 async def waiting(record: object, task: object) -> None: ...
 
 
@@ -405,6 +424,43 @@ def test_records_with_a_new_key_wait_for_the_slowest_upstream_task(feeds: bool, 
     assert [one.value for one in reader.outputs] == [b"20" if feeds else b"10"] * 3
     reader.saved(counts)
     assert counts.late == late
+
+
+def mark(time_ms: int, task: int = 0, tasks: int = 1) -> RawRecord:
+    return RawRecord(headers=[(MARK_HEADER, msgspec.json.encode(Mark("up", task, tasks, time_ms, idle=False)))])
+
+
+def test_a_mark_does_not_overtake_the_older_records_of_another_input() -> None:
+    processor, counts = Processor("p"), streams.Counts()
+    processor.on(OUT)(lambda record, task: None)
+    processor.window("w", IN, Tumbling(10), start=0, to=OUT)(max)
+    machine = machine_of(processor)
+    machine.arrived("out", Fetched([mark(1000)], 1, 0, True))
+    machine.arrived("in", Fetched([RawRecord(0, 5, b"a", b"1")], 1, 0, True))
+    work(machine)
+    assert len(machine.outputs) == 1
+    machine.saved(counts)
+    assert counts.late == 0
+
+
+def test_a_task_that_waits_for_its_upstream_names_it_and_does_not_say_that_it_is_idle() -> None:
+    processor = Processor("p", idle=1)
+    processor.on(IN)(lambda record, task: None)
+    processor.feeds(OUT)
+    machine = machine_of(processor)
+    machine.arrived("in", Fetched([mark(streams.DAY, 0, 2), mark(5, 1, 2)], 2, 0, True))
+    for wall_ms in (streams.DAY, 2 * streams.DAY):
+        work(machine, wall_ms)
+    assert msgspec.json.decode(machine.outputs[-1].headers[0][1], type=Mark) == Mark("p", 0, 1, 5, idle=False)
+    assert machine.laggard == "task 1 of processor 'up', which feeds in"
+
+
+def test_a_new_row_of_a_table_makes_no_old_record_late() -> None:
+    shop = Shop()
+    driver = Driver(shop.processor)
+    driver.send(shop.users, "ada", "a")
+    driver.send(shop.orders, Order(1), "a", timestamp_ms=0)
+    assert driver.counts.late == 0
 
 
 def test_a_false_mark_is_a_bad_record() -> None:
