@@ -28,6 +28,7 @@ cluster/test_failover.py::test_five_requests*java
 cluster/test_full_disk.py
 cluster/test_group_records.py
 console/test_console.py
+console/test_jobs.py
 console/test_other_sites.py
 console/test_forms.py
 console/test_proxy.py
