@@ -78,10 +78,14 @@ def measure(folder: Path, bootstrap: str, name: str, kills: int, keys: int) -> l
             group = client.admin.group(name)
             return group.state == "Stable" and [bool(member.partitions) for member in group.members] == [True, True]
 
+        # The instances load bytecode as an installed program does, also where Python is told to keep none.
+        cached = {"PYTHONDONTWRITEBYTECODE": "", "PYTHONPYCACHEPREFIX": str(folder.parent / "bytecode")}
         loader, times = threading.Thread(target=load), []
         with (
             copies,
-            running_job(folder, bootstrap, name, python(PROGRAMS[name]), "-n2", "--max-restarts=1000") as runner,
+            running_job(
+                folder, bootstrap, name, python(PROGRAMS[name]), "-n2", "--max-restarts=1000", environment=cached
+            ) as runner,
         ):
             passes("first")
             until(balanced, PATIENCE_S, runner.tail, pause_s=0.1)

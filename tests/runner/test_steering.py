@@ -123,7 +123,7 @@ def test_acls_say_for_each_job_who_reports_who_sees_and_who_steers(tmp_path: Pat
                 forged = run_logeion(
                     "produce", topic, "-b", address, f"--profile={tmp_path}/{user}.properties", given="{}"
                 )
-                assert forged.returncode and "lacks the right WRITE" in forged.stderr
+                assert "not published: 1 of 1" in forged.stderr and "logeion acl allow" in forged.stderr
             says(broker.bootstrap, lines[3])
             as_user("bob", "job pause billing")
             runner.instance(0, "paused")
