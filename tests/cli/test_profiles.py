@@ -13,10 +13,12 @@ from prompt_toolkit.document import Document
 
 from logeion.cli.kit import profiles
 from logeion.cli.main import cli
+from logeion.cli.node.up import announce
 from logeion.cli.shells.completer import ShellCompleter
 from logeion.cli.shells.names import LiveNames
 from logeion.cli.shells.session import Session
 from logeion.client.kafka_names import translated
+from logeion.client.registry.access import Access
 from tests.cli.test_usage import run
 
 JAVA = """# for Kafka's tools
@@ -66,6 +68,7 @@ def prod_in_use(capsys, monkeypatch):
     for name in ("LOGEION_PROFILE", "LOGEION_BOOTSTRAP"):
         monkeypatch.setenv(name, "")  # so that the end of the test takes back what a shell sets
         monkeypatch.delenv(name)
+    monkeypatch.setattr(profiles, "_kept", [])
     run("profile", "set", "prod", "bootstrap.servers=127.0.0.2:1", capsys=capsys)
     run("profile", "set", "test", "bootstrap.servers=127.0.0.3:1", capsys=capsys)
     assert run("profile", "use", "prod", capsys=capsys) == (0, "using prod at 127.0.0.2:1\n", "")
@@ -81,6 +84,7 @@ def test_the_profile_in_use_counts_only_if_nothing_else_names_a_cluster(prod_in_
     run("profile", "set", "prod", "security.protocol=SASL_SSL", capsys=capsys)
     code, _, said = run("topic", "ls", "-b", "127.0.0.4:1", capsys=capsys)
     assert code == 5 and "only with --profile prod" in said
+    assert "SASL needs" in run("topic", "ls", "-b", "127.0.0.2:1", capsys=capsys)[2], "its own address"
     monkeypatch.setenv("LOGEION_BOOTSTRAP", "127.0.0.4:1")
     assert "127.0.0.4:1" in run("topic", "ls", capsys=capsys)[2]
     assert "unset LOGEION_BOOTSTRAP" in run("profile", "use", "prod", capsys=capsys)[2]
@@ -94,6 +98,8 @@ def test_the_profile_in_use_counts_only_if_nothing_else_names_a_cluster(prod_in_
         "group reset a --to-latest --yes",
         "queue delete a",
         "user delete a",
+        "topic config a --set retention.ms=1",
+        "cluster config --unset log.retention.ms",
         "schema delete a",
         "cluster elect a --unclean --yes",
     ],
@@ -111,6 +117,33 @@ def test_a_registry_of_its_own_is_named_without_its_password(prod_in_use, capsys
     assert "registry: http://127.0.0.2:1" in run("schema", "delete", "a", "--profile", "prod", capsys=capsys)[2]
 
 
+def test_the_profile_in_use_lends_neither_its_name_nor_its_passwords(prod_in_use, capsys, monkeypatch):
+    said = run("topic", "delete", "a", "--profile", "prod", "-b", "127.0.0.4:1", capsys=capsys)[2]
+    assert said.startswith("cluster: 127.0.0.4:1\n")
+    assert "job's own profile" in run("generate", "systemd", "run", "--name", "a", "--", "true", capsys=capsys)[2]
+    logins, login = [], Access.login
+
+    async def watched(access, url):
+        logins.append(await login(access, url))
+        return logins[-1]
+
+    monkeypatch.setattr(Access, "login", watched)
+    run("profile", "set", "prod", "schema.registry.url=http://127.0.0.2:1", "basic.auth.user.info=a:b", capsys=capsys)
+    for more, sent in (("", True), ("--registry http://127.0.0.5:1", False)):
+        logins.clear()
+        run("schema", "ls", *more.split(), capsys=capsys)
+        assert bool(logins[0]) == sent
+
+
+def test_up_says_that_bare_commands_go_elsewhere(prod_in_use, capsys, tmp_path):
+    (tmp_path / "token").write_text("a")
+    node = {"listeners": ["127.0.0.1:9092"], "console": "http://127.0.0.1:1", "token_file": str(tmp_path / "token")}
+    node |= {"node": 1, "role": "voter", "leads": 0, "actors": [], "pid": os.getpid(), "advertises": ""}
+    announce([node], 1.0, tmp_path)
+    said = capsys.readouterr().out
+    assert "The profile prod is in use" in said and "-b 127.0.0.1:9092" in said
+
+
 def test_no_profile_stays_in_use_that_cannot_name_a_cluster(prod_in_use, capsys):
     run("profile", "set", "bare", "client.id=x", capsys=capsys)
     assert [run("profile", "use", *words, capsys=capsys)[0] for words in (["bare"], ["gone"], [])] == [1, 3, 2]
@@ -125,6 +158,8 @@ def test_no_profile_stays_in_use_that_cannot_name_a_cluster(prod_in_use, capsys)
 def test_a_shell_begins_with_the_profile_in_use_and_stays_there(prod_in_use, capsys, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.StringIO("topic delete a\n"))
     assert run("shell", capsys=capsys)[2].startswith("cluster: prod at 127.0.0.2:1")
+    monkeypatch.setattr("sys.stdin", io.StringIO("topic delete a -b 127.0.0.4:1\n"))
+    assert run("shell", capsys=capsys)[2].startswith("error: cannot connect to 127.0.0.4:1"), "without the profile"
     monkeypatch.setattr("sys.stdin", io.StringIO("profile use test\n"))
     assert "stays with its cluster" in run("shell", capsys=capsys)[2] and profiles.in_use() == "prod"
 

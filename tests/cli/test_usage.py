@@ -73,6 +73,8 @@ def test_every_example_is_a_valid_command(line: str, tmp_path: Path, monkeypatch
         ["topic", "trim", "t"],
         ["topic", "trim", "t", "--all", "--before-offset", "1"],
         ["topic", "trim", "t", "--before-time", "yesterday"],
+        ["topic", "trim", "t", "--before-time", "17000000000000"],
+        ["topic", "create", "t", "3"],
         ["cluster", "config", "--loggers"],
     ],
 )

@@ -78,6 +78,8 @@ def test_one_more_host_gets_the_files_that_it_would_have_had(kind: str, last: st
     for own, authority in (("node-4", "ca"), ("cluster-4", "cluster-ca")) if "--secure" in kind else ():
         pair = [x509.load_pem_x509_certificate((grown / f"certs/{name}.pem").read_bytes()) for name in (own, authority)]
         pair[0].verify_directly_issued_by(pair[1])
+        first, other = (profiles.load(str(folder / "admin.properties")) for folder in (grown, whole))
+        assert first.bootstrap == other.bootstrap and (grown / "admin.properties").stat().st_mode & 0o077 == 0
     assert "is the host of node 4" in run("generate", *kind.split(), "--add", new, "--out", grown, code=1)
 
 

@@ -177,7 +177,8 @@ def test_ansible_secures_three_hosts_adds_one_and_systemd_keeps_them_running(hos
     with (out / "node-2.toml").open("a") as file:
         file.write('[log]\nformat = "json"\n')
     run("generate", "ansible", "--add", ADDRESSES[3], "--out", out)
-    assert play(out, hosts) == [0, 2, 0, 2]
+    assert play(out, hosts) == [1, 2, 1, 2]  # each host gets the new address in the installer's profile
+    assert ADDRESSES[3] in first.sh("cat /etc/logeion/client.properties")
     assert [host.unit("MainPID") == pid for host, pid in zip(hosts, before, strict=True)] == [True, False, True, False]
     check_secrets(fourth, 4)
 

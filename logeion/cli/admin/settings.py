@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from logeion.cli.kit.common import F, print_json, print_table, setting_values
+from logeion.cli.kit.common import F, name_cluster, print_json, print_table, setting_values
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin, ConfigValue
@@ -25,7 +25,10 @@ def settings_options(command: F) -> F:
 
 def wanted_settings(changes: Iterable[str], unset: Iterable[str]) -> tuple[dict[str, str], list[str]]:
     """The values to set, and the names to reset. Raises a usage error."""
-    return setting_values(changes, "--set"), ",".join(unset).replace(",", " ").split()
+    wanted, keys = setting_values(changes, "--set"), ",".join(unset).replace(",", " ").split()
+    if wanted or keys:
+        name_cluster()  # a shorter retention destroys data too
+    return wanted, keys
 
 
 def check_unset(keys: Iterable[str], known: Iterable[ConfigValue], noun: str) -> None:

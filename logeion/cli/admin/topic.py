@@ -70,6 +70,8 @@ def create(
     timeout_s: float,
 ) -> None:
     """Create topics, all with the same settings. If one is refused, the others are still created."""
+    for number in filter(str.isdecimal, names[1:]):
+        raise click.UsageError(f"write -p {number} for the partitions; a topic named {number} must stand first")
     settings = setting_values(configs, "--config")
     created: list[TopicInfo] = []
     failed: list[CliError] = []

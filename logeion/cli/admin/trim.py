@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import TYPE_CHECKING
 
 import click
@@ -54,6 +55,8 @@ def trim(
     if [before_offset is not None, before_time is not None, everything].count(True) != 1:
         raise click.UsageError("give exactly one of --before-offset, --before-time and --all")
     when = time_of(before_time, "--before-time")
+    if when is not None and when > time.time() * 1000:
+        raise click.UsageError(f"--before-time {before_time} is in the future; --all deletes all records")
     plan = run_client(bootstrap, timeout_s, lambda cluster: _plan(cluster, topics, before_offset, when))
     rows = [(*where, *placed) for where, placed in plan.items()]
     cuts = {where: placed.offset for where, placed in plan.items() if placed.offset > placed.start}

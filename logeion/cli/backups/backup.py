@@ -14,6 +14,7 @@ from logeion.cli.kit.common import (
     connection_options,
     count,
     file_errors,
+    name_cluster,
     print_table,
     run_client,
     setting_values,
@@ -126,6 +127,8 @@ def restore(
     from logeion.cli.backups.restore import Restore, existing
     from logeion.cli.backups.shared import new_users
     from logeion.client.admin.admin import Admin
+
+    name_cluster()
 
     async def work(cluster: Cluster) -> None:
         there = await existing(cluster, chosen) if "existing" in skip else set()

@@ -9,7 +9,7 @@ import re
 import tempfile
 from pathlib import Path
 
-from logeion.actors.settings.config import Config, advertised, load, parse_address
+from logeion.actors.settings.config import Config, advertised, load, parse_address, show_address
 from logeion.addresses import canonical
 from logeion.cli.generate import layout
 from logeion.cli.generate.secured import CERTS, certify
@@ -34,7 +34,7 @@ def add_host(out: Path, host: str, marker: str, secure: bool) -> int:
         texts = {f"node-{node}.toml": settings} | ({f"node-{node}.files": listed} if listed else {})
         if (out / "install.sh").exists() and not (out / "push.sh").exists():
             texts["push.sh"] = layout.template("push.sh")  # the folders of 0.2.0 have none
-        edited = _edited(out, node, host, listed)
+        edited = _edited(out, node, host, nodes[last].listeners.port, listed)
         layout.check_new(out, texts)
         if listed:
             certify(out, {node: [host]})
@@ -106,11 +106,14 @@ def _check_moved(settings: str, node: int, host: str, model: Path) -> None:
         raise CliError(f"the id and the addresses in {model} are not in their generated form", _BY_HAND)
 
 
-def _edited(out: Path, node: int, host: str, listed: str) -> dict[Path, str]:
+def _edited(out: Path, node: int, host: str, port: int, listed: str) -> dict[Path, str]:
     """The new texts of the files that name all nodes."""
     edited = {}
     if (path := out / "inventory.ini").exists():
         edited[path] = _inserted(path, _read(path), r"logeion_node=\d+.*\n", layout.inventory_row(node, host))
+    for path in filter(Path.exists, (out / "admin.properties", out / "client.properties") if listed else ()):
+        # The profiles must still reach the cluster after its first hosts are replaced.
+        edited[path] = _inserted(path, _read(path), r"(?m)^bootstrap[.]servers *=.*", f",{show_address(host, port)}")
     if (path := out / "compose.yaml").exists():
         if layout.HOST_NETWORK not in (text := _read(path)):
             raise CliError(f"{path} runs all nodes on one machine", "--add is for a folder that was written for HOSTS")

@@ -43,6 +43,8 @@ def run(user: str | None, name: str, command: tuple[str, ...], bootstrap: str, *
         raise click.UsageError(f"a unit cannot name the working directory {directory!r}")
     options["max_instances"] = most_of(options)
     options["state_dir"] = os.path.abspath(options["state_dir"] or f"/var/lib/logeion-jobs/{name}")
+    if profiles.current().remembered:
+        raise click.UsageError("the profile in use is yours: name the job's own profile with --profile")
     if source := profiles.current().source:
         options["profile"] = os.path.abspath(profiles.path_of(source))
     words = [sys.executable, "-m", "logeion", "run", f"--name={name}", f"--bootstrap={bootstrap}"]

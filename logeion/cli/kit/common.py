@@ -73,17 +73,18 @@ def _addresses(context: click.Context, option: click.Parameter, text: str) -> st
     """The value of ``-b``, separated by commas.
 
     White space separates addresses too, for ``-b "$(cat FILE)"``: the ready file of ``up`` has one address a line.
-    The address of a profile counts unless ``-b`` is typed. The profile in use counts only if nothing names a cluster.
+    The address of a profile counts unless ``-b`` is typed. The profile in use yields to any other cluster.
     """
     source = context.get_parameter_source("bootstrap")
+    if not context.resilient_parsing:
+        profiles.fall_back(context, "" if source is ParameterSource.DEFAULT else text)
     if not context.resilient_parsing and source is not ParameterSource.COMMANDLINE:
-        profiles.current().check_address()
-        if not profiles.current().bootstrap and source is ParameterSource.DEFAULT:
+        profile = profiles.current()
+        profile.check_address()
+        if (profile.remembered or not profile.bootstrap) and source is ParameterSource.DEFAULT:
             for name in filter(os.environ.get, _MISTAKEN_VARIABLES):
                 raise click.UsageError(f"{name} in the environment is not read: call it LOGEION_BOOTSTRAP, or add -b")
-            profiles.fall_back(context)
-            profiles.current().check_address()
-        text = profiles.current().bootstrap or text
+        text = profile.bootstrap or text
     return ",".join(text.replace(",", " ").split())
 
 
@@ -132,8 +133,11 @@ def name_cluster() -> None:
     if context is None or "bootstrap" not in context.params or context.meta.get(NAMED):
         return
     context.meta[NAMED] = True
-    if source := profiles.current().source:
-        note(f"cluster: {source} at {context.params['bootstrap']}")
+    profile, addresses = profiles.current(), context.params["bootstrap"]
+    if profile.source:
+        note(
+            f"cluster: {profile.source} at {addresses}" if profile.names_one_of(addresses) else f"cluster: {addresses}"
+        )
 
 
 def confirm(question: str, yes: bool, *, unattended: bool) -> None:

@@ -64,7 +64,7 @@ def hint_for_no_connection(otherwise: str) -> str:
     if _bootstrap_from(ParameterSource.ENVIRONMENT) and not profile.bootstrap:
         return f"{otherwise}; LOGEION_BOOTSTRAP in the environment names this address"
     if used and _bootstrap_from(ParameterSource.COMMANDLINE) and not profile.source:
-        return f"{otherwise}; beside -b, the profile in use counts only with --profile {used}"
+        return f"{otherwise}; at this address, the profile in use counts only with --profile {used}"
     if used and _bootstrap_from(ParameterSource.DEFAULT) and profile.source == used:
         return f"{otherwise}; the profile in use, {used}, names this address"
     return otherwise

@@ -23,6 +23,8 @@ ADDRESS_KEYS = ("bootstrap.servers", "metadata.broker.list")
 _CHOSEN, VARIABLE = "logeion.profile", "LOGEION_PROFILE"
 # The profiles that cannot be read a second time, by their source.
 _piped: dict[str, Profile] = {}
+# The profile in use with which a shell has begun.
+_kept: list[Profile] = []
 
 
 class Profile:
@@ -40,6 +42,10 @@ class Profile:
             self.values = {dotted(key): value for key, value in properties.items()}
         self.bootstrap: str = next(filter(None, map(self.values.get, ADDRESS_KEYS)), "")
         self.admin_token: str = self.values.get(ADMIN_TOKEN, "")
+
+    def names_one_of(self, addresses: str) -> bool:
+        """Whether one of these addresses is the profile's."""
+        return not set(self.bootstrap.replace(",", " ").split()).isdisjoint(addresses.replace(",", " ").split())
 
     def check_address(self) -> None:
         """Raises a usage error if the profile has two addresses, or means one that is not read."""
@@ -180,18 +186,26 @@ def choose(context: click.Context, option: click.Parameter, source: str | None) 
         context.meta[_CHOSEN] = source
 
 
-def fall_back(context: click.Context) -> None:
-    """Takes the profile in use for a command that was given no address, unless another profile or none is chosen."""
-    if VARIABLE not in os.environ and not current().source and (name := in_use()):
-        if name not in names():
-            raise click.UsageError(f"the profile in use, {name!r}, is gone; choose one with `logeion profile use`")
-        context.meta[_CHOSEN] = load(name)
-        current().remembered = True
+def fall_back(context: click.Context, given: str) -> None:
+    """Takes the profile in use, unless another profile or none is chosen, or ``given`` has only other addresses."""
+    profile = current()
+    if VARIABLE not in os.environ and not profile.source and (name := in_use()):
+        try:
+            if name not in names():
+                raise click.UsageError(f"the profile in use, {name!r}, is gone; choose one with `logeion profile use`")
+            profile = load(name)
+            profile.remembered = True
+        except click.UsageError:
+            if not given:
+                raise
+    if profile.remembered:
+        context.meta[_CHOSEN] = profile if not given or profile.names_one_of(given) else Profile("", {})
 
 
 def keep(profile: Profile) -> None:
     """Makes this profile the default of all later commands of this process, in all threads."""
     os.environ[VARIABLE] = profile.source
+    _kept[:] = [profile] if profile.remembered else []
     if profile.source and not path_of(profile.source).is_file():
         _piped[profile.source] = profile
 
@@ -200,7 +214,8 @@ def current() -> Profile:
     """The profile of the running command: from ``--profile``, LOGEION_PROFILE or ``fall_back``, else an empty one."""
     context = click.get_current_context(silent=True)
     meta = context.meta if context is not None else {}
-    chosen: Profile | str | None = meta.get(_CHOSEN) or os.environ.get(VARIABLE)
+    named = os.environ.get(VARIABLE)
+    chosen: Profile | str | None = meta.get(_CHOSEN) or next((one for one in _kept if one.source == named), named)
     if not isinstance(chosen, Profile):
         # The file is read once, because it may be a pipe.
         chosen = meta[_CHOSEN] = (_piped.get(chosen) or load(chosen)) if chosen else Profile("", {})

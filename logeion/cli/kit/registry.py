@@ -62,7 +62,13 @@ def registry_of(cluster: Cluster) -> Registry:
     from logeion.client.registry.api import Registry
     from logeion.errors import ConfigError
 
-    cluster.settings = profiles.current().settings() | {"schema_registry_url": given_url()}
+    profile, url = profiles.current(), given_url()
+    settings = profile.settings()
+    if profile.remembered and url and url != profile.values.get("schema.registry.url"):
+        # The user has named no profile, so this registry gets none of its credentials.
+        of_registry = ("basic_auth_", "bearer_auth_", "schema_registry_")
+        settings = {name: value for name, value in settings.items() if not name.startswith(of_registry)}
+    cluster.settings = settings | {"schema_registry_url": url}
     try:
         return Registry(cluster, cluster.deadline_s, patient=False)
     except ConfigError as error:

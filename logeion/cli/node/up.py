@@ -15,6 +15,7 @@ from typing import Any
 
 import click
 
+from logeion.cli.kit import profiles
 from logeion.cli.kit.common import check_system
 from logeion.cli.kit.paths import UserPath
 
@@ -94,7 +95,8 @@ def announce(nodes: list[dict[str, Any]], took: float, directory: Path, again: s
     kafka = [node["listeners"][0] for node in nodes]
     _, _, port = kafka[0].rpartition(":")
     more = [":" + address.rpartition(":")[2] for address in kafka[1:]]
-    to = "" if port == "9092" else f" -b {kafka[0]}"
+    used = profiles.in_use()
+    to = "" if port == "9092" and not used else f" -b {kafka[0]}"
     click.echo(
         f"logeion {version('logeion')}   {len(nodes)} nodes ready in {took:.1f} s   (Ctrl-C stops, data is kept)"
     )
@@ -109,6 +111,8 @@ def announce(nodes: list[dict[str, Any]], took: float, directory: Path, again: s
         click.echo(f"  {name:<9}  {value}   {note}".rstrip())
     if again:
         click.echo(f"  To erase this data and start over: {again}")
+    if used:
+        click.echo(f"  The profile {used} is in use: commands without -b go to its cluster.")
     click.echo()
     rows: list[tuple[str, ...]] = [("NODE", "ROLE", "LEADS", "ACTORS", "MEMORY", "ADVERTISES")]
     for node in nodes:

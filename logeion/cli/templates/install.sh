@@ -57,7 +57,8 @@ fi
 unchanged() {
     cmp -s "$settings" /etc/logeion/node.toml && cmp -s "$here/logeion.service" $unit || return 1
     for file in $files; do
-        cmp -s "$here/$file" "/etc/logeion/$file" || return 1
+        # The node does not read the installer's profile.
+        [ "$file" = client.properties ] || cmp -s "$here/$file" "/etc/logeion/$file" || return 1
     done
 }
 
@@ -79,6 +80,7 @@ running=false
 if systemctl is-active --quiet logeion; then
     running=true
     if [ "$earlier" = "$release" ] && unchanged; then
+        case $files in *client.properties*) files=client.properties; put "$here" /etc/logeion ;; esac
         echo "node $1 is unchanged"
         exit
     fi
