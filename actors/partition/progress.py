@@ -193,10 +193,10 @@ class Progress:
     def _cannot_compare(self, fetch: FetchLog) -> bool:
         """Whether the follower's last records are deleted here, and may differ from those that this log had.
 
-        The follower then begins anew. A member of the ISR has all committed records, and only such are deleted.
+        The follower then begins anew. Records below its own watermark are committed, and so are those of the ISR.
         """
         start = self._offsets.log_start
-        ends_at_start = fetch.log_start < fetch.offset == start and fetch.last_epoch < self.epochs.epoch_at(start)
+        ends_at_start = fetch.high_watermark < fetch.offset == start and fetch.last_epoch < self.epochs.epoch_at(start)
         return ends_at_start and fetch.node not in self.isr.maximal
 
     def _epoch_end(self, asked: int) -> tuple[int, int]:

@@ -350,7 +350,10 @@ class FollowerService:
 
     def _reset(self, offset: int) -> None:
         log.warning(
-            "%s begins anew at %d: the leader's log does not contain offset %d", self.name, offset, self.log.end_offset
+            "%s begins anew at %d: the leader's log does not continue its end %d",
+            self.name,
+            offset,
+            self.log.end_offset,
         )
         if offset < self.log.high_watermark:
             self._keep_committed(offset)

@@ -242,6 +242,9 @@ class Log:
         headers = list(iter_headers(whole))
         if headers and start == self.end_offset and headers[0][1].base_offset < start <= headers[0][1].last_offset:
             # A log without records may start in the middle of a batch. The leader sends the whole batch.
+            if self.size:
+                # Deleted records go before the start falls. Otherwise a crash in between would bring them back.
+                self.reset(start)
             self.reset(headers[0][1].base_offset)
         self._appender.append_fetched(whole, headers, latest, self.config, now_ms)
         if start > self.start_offset:

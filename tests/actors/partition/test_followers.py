@@ -116,13 +116,15 @@ def test_a_leader_gives_up_if_a_follower_that_can_lead_would_cut_committed_recor
 
 
 @pytest.mark.parametrize(
-    ("isr", "last_epoch", "diverging_end"),
-    [([1, 3], 3, 20), ([1, 3], 7, -1), ([1, 2], 3, -1)],
-    ids=["its records may differ", "its epoch proves them", "the ISR proves them"],
+    ("isr", "last_epoch", "committed", "diverging_end"),
+    [([1, 3], 3, 19, 20), ([1, 3], 7, 19, -1), ([1, 2], 3, 19, -1), ([1, 3], 3, 20, -1)],
+    ids=["its records may differ", "its epoch proves them", "the ISR proves them", "its watermark proves them"],
 )
-def test_a_follower_that_ends_at_the_start_begins_anew_if_the_logs_cannot_be_compared(isr, last_epoch, diverging_end):
+def test_a_follower_that_ends_at_the_start_begins_anew_if_the_logs_cannot_be_compared(
+    isr, last_epoch, committed, diverging_end
+):
     machine = leader(isr, epochs=EpochCache([(7, 20)]), end=40, high_watermark=40, log_start=20)
-    effects = machine.fetched("lane2", fetch(2, 20, last_epoch=last_epoch), 0.0)
+    effects = machine.fetched("lane2", fetch(2, 20, last_epoch=last_epoch, high_watermark=committed), 0.0)
     if diverging_end < 0:
         assert len(only(effects, SendLog)) == 1
     else:
