@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 from enum import IntEnum
 from typing import Literal, TypedDict
 
@@ -65,6 +66,20 @@ def _word(kind: type[IntEnum], text: str) -> IntEnum:
 
 def _principal(text: str) -> str:
     return text if ":" in text else f"User:{text}"
+
+
+def matches_no_topic(name: str, prefixed: bool) -> bool:
+    """Whether an ACL about this name could never apply to a topic, because * is no pattern."""
+    return "*" in name and (name != WILDCARD or prefixed)
+
+
+def matches_no_host(host: str) -> bool:
+    """Whether an ACL with this host could never apply, because the host is no address or network."""
+    try:
+        ipaddress.ip_network(host, strict=False)
+    except ValueError:
+        return host != WILDCARD
+    return False
 
 
 def fields_of(acl: Acl) -> tuple[int, str, int, str, str, int, int]:

@@ -10,6 +10,7 @@ Bytes that are not valid UTF-8 are shown as ``\\xNN``. The line then also has ``
 
 from __future__ import annotations
 
+import codecs
 import json
 from base64 import b64encode
 from datetime import UTC, datetime, timedelta
@@ -19,6 +20,8 @@ from logeion.wire.records import Record
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 NO_TIMESTAMP = -1
+# Invalid bytes are slow to decode, and no other thread runs during one call. So one call gets only so many bytes.
+SLICE = 8_192
 
 
 class Decoded(NamedTuple):
@@ -85,7 +88,10 @@ def iso(timestamp_ms: int) -> str | None:
 
 def as_text(content: bytes | None) -> str | None:
     """The text of these bytes in UTF-8. Invalid bytes are shown as \\xNN."""
-    return None if content is None else content.decode(errors="backslashreplace")
+    if content is None or len(content) <= SLICE:
+        return None if content is None else content.decode(errors="backslashreplace")
+    slices = (content[at : at + SLICE] for at in range(0, len(content), SLICE))
+    return "".join(codecs.iterdecode(slices, "utf-8", "backslashreplace"))
 
 
 def _is_text(content: bytes) -> bool:

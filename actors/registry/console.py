@@ -11,7 +11,7 @@ from .. import messages as m
 from ..gateway.core.rights import Rights
 from .calls import may_read
 from .checkers import Checkers
-from .errors import RegistryError
+from .errors import Code, RegistryError
 from .jobs import Decode, Lay
 from .store import LATEST, LEVEL, Store
 
@@ -87,6 +87,8 @@ async def decoded(store: Store, checkers: Checkers, question: m.DecodeParts, rig
             continue
         if store.having(framed.schema_id):
             by_schema.setdefault(framed.schema_id, {})[place] = framed
+    if question.field and len(by_schema) > SCHEMAS_MAX:
+        raise RegistryError(Code.TOO_LARGE, f"they name more than {SCHEMAS_MAX} schemas")
     parts = {}
     for schema_id, frames in list(by_schema.items())[:SCHEMAS_MAX]:
         # The schema may also have been deleted during an earlier job.
@@ -99,6 +101,8 @@ async def decoded(store: Store, checkers: Checkers, question: m.DecodeParts, rig
             sources, framed_parts = store.sources(version.content), list(frames.values())
             results = await checkers.run(Decode(sources, framed_parts, question.cut, question.field, question.equals))
         except RegistryError as error:
+            if question.field:
+                raise  # an empty text would say that the field is missing
             results = [("", str(error))] * len(frames)
         for place, (text, problem) in zip(frames, results, strict=True):
             parts[place] = m.DecodedPart(subject=version.subject, version=version.number, text=text, problem=problem)

@@ -42,10 +42,13 @@ class Caller(msgspec.Struct, frozen=True, kw_only=True):
     """Who has sent a request, from the address ``host``. ``needs`` are those that the caller's token meets.
 
     ``login`` is the token of a login, and ``user`` its user while the login lasts. A user meets all needs, but is
-    limited by ACLs. ``exposure`` says why no password may travel as this request did.
+    limited by ACLs. ``exposure`` says why no password may travel as this request did. ``source`` is the browser's
+    address as a proxy on this host tells it, else ``host``. ``token`` says that the caller has a token of the node.
     """
 
     host: str = ""
+    source: str = ""
+    token: bool = False
     needs: frozenset[Need] = frozenset()
     login: str = ""
     user: str = ""
@@ -118,6 +121,12 @@ class Guard(msgspec.Struct, frozen=True, kw_only=True):
         if not known and (need is Need.READ or _may_be_rebound_page(headers)):
             return f"reading needs a token, because the host name {host!r} is not in http.hosts"
         return ""
+
+
+def source_of(headers: Mapping[str, str], peer: str) -> str:
+    """The address that a proxy on this host has added to X-Forwarded-For; else the peer's own."""
+    added = ip_of(headers.get("x-forwarded-for", "").rpartition(",")[2].strip())
+    return str(added) if added is not None and is_loopback(peer) else peer
 
 
 def _token_in(headers: Mapping[str, str]) -> str:

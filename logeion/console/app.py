@@ -17,7 +17,7 @@ from starlette.types import Send
 
 from logeion.console.time_slices import next_turn
 
-from .access import Caller, Guard, Need
+from .access import Caller, Guard, Need, source_of
 from .files import inline_script
 from .metrics import CONTENT_TYPE, pieces
 from .routes import Call, HttpError, Reply, Route, Users
@@ -40,6 +40,7 @@ _POLICY = (
 _HEADERS = {
     "cache-control": "no-store",
     "content-security-policy": _POLICY,
+    "cross-origin-opener-policy": "same-origin",
     "cross-origin-resource-policy": "same-origin",
     "referrer-policy": "no-referrer",
     "x-content-type-options": "nosniff",
@@ -73,8 +74,9 @@ def console(
     async def access(request: Request) -> Response:
         caller = caller_of(request)
         allowed = {need.value: need in caller.needs for need in (Need.READ, Need.RECORDS, Need.WRITE)}
-        valid = not msgspec.structs.replace(rules, private=True).refusal(Need.READ, request.headers)
-        return _response({**allowed, "token": valid or bool(caller.user), **(users.access(caller) if users else {})})
+        return _response(
+            {**allowed, "token": caller.token or bool(caller.user), **(users.access(caller) if users else {})}
+        )
 
     async def readyz(request: Request) -> Response:
         reasons = view.unready()
@@ -127,11 +129,16 @@ def _routes_of(view: View, measured: Measure | None) -> list[Route]:
 def _caller(guard: Guard, users: Users | None, request: Request) -> Caller:
     headers, host = request.headers, request.client.host if request.client else ""
     login = guard.login_in(headers)
-    user = users.user_of(login) if users and login else ""
+    exposure = guard.exposure(headers, host, tls=request.scope["scheme"] == "https")
+    # A login is worth as much as a password.
+    user = users.user_of(login) if users and login and not exposure else ""
     # A login that has ended does not turn into a visit without a token.
     needs = [need for need in Need if (user if login else not guard.refusal(need, headers))]
-    exposure = guard.exposure(headers, host, tls=request.scope["scheme"] == "https")
-    return Caller(host=host, needs=frozenset(needs), login=login, user=user, exposure=exposure)
+    token = not msgspec.structs.replace(guard, private=True).refusal(Need.READ, headers)
+    source = source_of(headers, host)
+    return Caller(
+        host=host, source=source, token=token, needs=frozenset(needs), login=login, user=user, exposure=exposure
+    )
 
 
 def _admit(route: Route, guard: Guard, caller: Caller, headers: Mapping[str, str]) -> None:
@@ -141,7 +148,7 @@ def _admit(route: Route, guard: Guard, caller: Caller, headers: Mapping[str, str
         if route.post and headers.get("content-type", "").partition(";")[0].strip().lower() != "application/json":
             raise HttpError(415, "the body must be JSON", "send the header 'Content-Type: application/json'")
     elif caller.login and not caller.user:
-        raise HttpError(401, "the login has ended, or is that of another node", "log in again")
+        raise HttpError(401, caller.exposure or "the login has ended, or is that of another node", "log in again")
     elif route.need not in caller.needs:
         raise HttpError(401, guard.refusal(route.need, headers), TOKEN_HINT)
     elif caller.user and not route.for_users:

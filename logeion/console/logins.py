@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 LOGINS_MAX, LOGINS_OF_USER_MAX = 1_000, 20
 # The attempts that need no pause, and the longest pause in seconds: for one user at one address, and for an address.
-# Many people may share a proxy's address. No rule is about a user alone, because a stranger could lock that user out.
+# Many people may share an address. No rule is about a user alone, because a stranger could lock that user out.
 OF_USER, OF_ADDRESS = (5, 60.0), (20, 5.0)
 FORGET_S, REMEMBERED_MAX = 900.0, 10_000
 
@@ -52,22 +52,23 @@ class Attempts:
     """Counts the attempts to log in. An attempt counts as failed from its start, so attempts at once gain nothing."""
 
     def __init__(self) -> None:
-        # By address and user (None: all users): the failures, and the time of the last one. The oldest comes first.
-        self._failed: dict[tuple[str, str | None], tuple[int, float]] = {}
+        # By address and user (None: all users): the failures, and the times of the last two. The oldest comes first.
+        self._failed: dict[tuple[str, str | None], tuple[int, float, float]] = {}
 
     def begin(self, host: str, user: str, now: float) -> float:
         """Count an attempt and return 0; or else return the seconds until an attempt is allowed."""
         counts, wait_s = {}, 0.0
         for key, (free, longest_s) in (((host, user), OF_USER), ((host, None), OF_ADDRESS)):
-            count, last = self._failed.get(key, (0, now))
-            counts[key] = count = count if now - last < FORGET_S else 0
+            count, last, _ = self._failed.get(key, (0, now, now))
+            count = count if now - last < FORGET_S else 0
+            counts[key] = (count + 1, now, last)
             if count >= free:
                 wait_s = max(wait_s, last + min(2.0 ** min(count - free, 10), longest_s) - now)
         if wait_s:
             return wait_s
-        for key, count in counts.items():
+        for key, counted in counts.items():
             self._failed.pop(key, None)
-            self._failed[key] = (count + 1, now)
+            self._failed[key] = counted
         while len(self._failed) > REMEMBERED_MAX:
             del self._failed[next(iter(self._failed))]
         return 0.0
@@ -76,4 +77,4 @@ class Attempts:
         """The attempt was right. The address keeps its other failures: they may be guesses at other users."""
         self._failed.pop((host, user), None)
         if (known := self._failed.get((host, None))) is not None:
-            self._failed[host, None] = (known[0] - 1, known[1])
+            self._failed[host, None] = (known[0] - 1, known[2], known[2])

@@ -83,7 +83,7 @@ def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) ->
     transaction = fate(batch, header) if header.is_transactional else ""
     cost = 0
     for record in reversed(records) if wanted.backward else records:
-        cost += RECORD_COST + HEADER_COST * len(record.headers) + sum(map(len, _parts(record)))
+        cost += RECORD_COST + HEADER_COST * len(record.headers) + sum(map(len, parts_of(record)))
         if not found.low <= record.offset < found.high:
             continue
         if not (wanted.contains or wanted.field) or (not header.is_control and may_match(record, wanted)):
@@ -105,7 +105,7 @@ def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) ->
 def may_match(record: Record, wanted: Search) -> bool:
     """Whether the record passes the filters. With ``whole_bytes``, a value that may name a schema has any field."""
     needle = wanted.contains.encode()
-    if needle and not any(needle in part for part in _parts(record)):
+    if needle and not any(needle in part for part in parts_of(record)):
         return False
     if not wanted.field or has_field(record.value or b"", wanted.field, wanted.equals):
         return True
@@ -137,7 +137,8 @@ def unpack(data: memoryview, header: BatchHeader) -> list[Record]:
     )
 
 
-def _parts(record: Record) -> list[bytes]:
+def parts_of(record: Record) -> list[bytes]:
+    """The bytes of the key, of the value, and of each header's name and value."""
     parts = [record.key or b"", record.value or b""]
     for name, value in record.headers:
         parts += (name.encode(errors="surrogateescape"), value or b"")

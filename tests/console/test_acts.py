@@ -87,7 +87,7 @@ def test_a_login_ends_with_its_password_its_user_or_a_logout_and_holds_at_one_no
         until(lambda http=http: ended(http), WITHIN_S, "the end of the login")
 
 
-def test_wrong_passwords_bring_a_pause_in_which_not_even_the_right_one_is_checked(users: Users) -> None:
+def test_wrong_passwords_bring_a_pause_for_their_address_only(users: Users) -> None:
     users.add("bob")
     http, statuses = users.http(source="127.0.0.7"), []
     unknown = post(http, "login", 401, user="no such user", password="wrong")
@@ -96,7 +96,8 @@ def test_wrong_passwords_bring_a_pause_in_which_not_even_the_right_one_is_checke
         statuses.append(answer.status_code)
         assert len(statuses) < 12 and (answer.status_code == 429 or answer.json() == unknown)
     assert statuses[:5] == [401] * 5
-    users.log_in("bob")
+    proxied = {"x-forwarded-for": "127.0.0.7, 127.0.0.8", "x-forwarded-proto": "https"}
+    assert http.post("/api/login", json={"user": "bob", "password": PASSWORD}, headers=proxied).status_code == 200
     assert PASSWORD not in users.nodes.log.read_text()
 
 
@@ -107,6 +108,7 @@ def test_no_password_is_taken_or_offered_behind_a_proxy_without_https(users: Use
     assert not access["login"] and "HTTPS" in access["no_login"] and "send_password" not in access["may"]
     post(http, "login", 403, user="root", password=PASSWORD)
     post(http, "user/set", 403, name="eve", password=PASSWORD)
+    assert users.log_in("root").get("/api/topics", headers={"x-forwarded-for": "127.0.0.2"}).status_code == 401
 
 
 def test_an_acl_for_one_address_holds_for_the_browsers_address_at_every_node_until_it_is_deleted(users: Users) -> None:
@@ -168,6 +170,8 @@ def test_a_topic_from_its_creation_to_its_end(users: Users, http: httpx.Client) 
         ("record/publish", {"topic": "t", "value_base64": "?"}),
         ("acl/create", {"acls": [{"principal": "a", "operation": "read", "resource": "cluster", "denied": True}]}),
         ("acl/create", {"acls": [{"principal": "a", "operation": "fly", "resource": "cluster"}]}),
+        ("acl/create", {"acls": [{"principal": "a", "operation": "read", "resource": "topic", "name": "a*"}]}),
+        ("acl/create", {"acls": [{"principal": "a", "operation": "alter", "resource": "cluster", "host": "db"}]}),
         ("quota/set", {"values": {"producer_byte_rate": 1}}),
         ("quota/set", {"user": "a", "values": {"speed": 1}}),
         ("user/set", {"name": "a", "password": ""}),
@@ -182,8 +186,9 @@ def test_a_trim_shows_first_what_it_deletes(users: Users, http: httpx.Client) ->
     rows = [{"partition": partition, "start": 0, "new": 2, "end": 3} for partition in (0, 1)]
     assert post(http, "topic/trim", name=topic, to="time", time_ms=2500, dry_run=True) == {"done": False, "rows": rows}
     post(http, "topic/trim", 428, name=topic, to="latest")
+    post(http, "topic/trim", 400, name=topic, confirm=topic, to="offset", offset=4)
     assert len(contents(users, topic)) == 6
-    post(http, "topic/trim", name=topic, confirm=topic, to="offset", offset=1, partition=1)
+    post(http, "topic/trim", name=topic, confirm=topic, to="latest", cuts={"1": 1})
     assert [value for _, _, value, _ in contents(users, topic)] == [b"a", b"b", b"c", b"b", b"c"]
     assert post(http, "topic/trim", name=topic, confirm=topic, to="time", time_ms=2500)["done"]
     assert [value for _, _, value, _ in contents(users, topic)] == [b"c", b"c"]
@@ -306,7 +311,25 @@ def test_a_field_is_found_in_json_and_in_values_with_a_schema(users: Users, http
             ).json()
             found += [(one["partition"], one["offset"]) for one in page["records"]]
         assert sorted(found) == wanted
-    assert http.get(f"/api/records?topic={topic}&equals=7").status_code == 400
+    for bad in ("equals=7", f"field={'0.' * 16}0"):
+        assert http.get(f"/api/records?topic={topic}&{bad}").status_code == 400
+    # With so many schemas the registry refuses. The download must not look complete then.
+    ids = [users.registry().register(f"many-{number}", record(f"R{number}"))["id"] for number in range(51)]
+    many = filled(users, [prefix(number) for number in ids], 1)
+    assert "50 schemas" in http.get(f"/api/records?topic={many}&field=id").json()["error"]
+    with pytest.raises(httpx.RemoteProtocolError):
+        lines(http, topic=many, field="id")
+
+
+def test_a_large_binary_record_is_downloaded_up_to_a_limit(users: Users, http: httpx.Client) -> None:
+    topic, value = users.nodes.topic(), "€".encode() * 9_000 + b"\xff" * 2**22
+    with users.root.producer(compression_type="zstd", max_request_size=2**24) as producer:
+        producer.send(topic, value).result()
+        producer.send(topic, value * 2).result()
+    (line,) = lines(http, topic=topic, end_offset=1)
+    assert line["value"] == "€" * 9_000 + "\\xff" * 2**22 and base64.b64decode(line["value_base64"]) == value
+    with pytest.raises(httpx.RemoteProtocolError):
+        lines(http, topic=topic, offset=1)
 
 
 # Nodes

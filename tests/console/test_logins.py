@@ -49,6 +49,9 @@ def test_an_address_that_guesses_at_many_users_pauses_although_it_logs_in_betwee
         attempts.succeeded("here", "own")
         assert not attempts.begin("here", f"user {number}", 0)
     assert attempts.begin("here", "another", 0) == 1
+    assert not attempts.begin("here", "own", logins.FORGET_S - 1)
+    attempts.succeeded("here", "own")
+    assert [attempts.begin("here", name, logins.FORGET_S) for name in "ab"] == [0, 0], "a login renews no failure"
 
 
 @pytest.mark.parametrize(

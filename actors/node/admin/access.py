@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from logeion.client.acls import Acl
+from logeion.client.acls import Acl, matches_no_host, matches_no_topic
 from logeion.client.admin.admin import Admin
 from logeion.client.net.cluster import Cluster
 from logeion.console.routes import Call, HttpError
@@ -116,6 +116,11 @@ def _acls_of(call: Call) -> tuple[list[ExactAcl], str]:
 async def create_acls(kafka: Kafka, call: Call) -> object:
     """``/api/acl/create``."""
     named, text = _acls_of(call)
+    for acl in named:
+        if acl.resource == "topic" and matches_no_topic(acl.name, acl.prefixed):
+            raise HttpError(400, f"no topic matches {acl.name!r}", "write * alone, or a prefix without *")
+        if matches_no_host(acl.host):
+            raise HttpError(400, f"no client has the host {acl.host!r}", "write an IP address or a network")
 
     async def work(cluster: Cluster) -> None:
         await Admin(cluster).create_acls(named)

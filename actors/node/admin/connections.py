@@ -38,7 +38,7 @@ class UserCluster(Cluster):
 
     async def _refresh(self, names: frozenset[str] | None, auto_create: bool) -> None:
         await super()._refresh(names, auto_create)
-        self.metadata.brokers = {node: Address("node", node) for node in self.metadata.brokers}
+        self.metadata.brokers = {node: Address("node", node) for node in {self._node, *self.metadata.brokers}}
         self.metadata.controller_id = self._node
 
     async def _open(self, address: Address, learned_from: str) -> Connection:

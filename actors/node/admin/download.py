@@ -10,8 +10,8 @@ from msgspec import Meta
 from logeion.client.admin.places import Place, find_place
 from logeion.client.net.cluster import Cluster
 from logeion.client.record_lines import write_line
-from logeion.console.routes import Call, Reply
-from logeion.console.search import Whole, framed, may_match
+from logeion.console.routes import Call, HttpError, Reply
+from logeion.console.search import Whole, framed, may_match, parts_of
 from logeion.console.shapes import Search
 
 from ...gateway.core.rights import READ, TOPIC
@@ -26,6 +26,8 @@ DOWNLOADS_MAX = (4, 2)
 PIECE_BYTES, RECORD_COST = 262_144, 128
 # The time for one piece. A user's quota may make the client wait.
 PIECE_S = 60.0
+# The line of a binary record is six times as large as the record.
+RECORD_MAX = 8 * 2**20
 
 Line = tuple[bytes, Whole | None]
 """A line, and its record's value if only the value's schema tells whether the value has the field."""
@@ -67,19 +69,25 @@ async def _lines(cluster: Cluster, query: Range, *, decodes: bool) -> AsyncItera
     """Runs in the client's thread. The range ends where the logs end at this moment."""
     partitions = await partitions_of(cluster, query.topic, query.partition)
     ends = await find_place(cluster, partitions, Place(time_ms=query.end_time_ms), committed=query.committed)
-    starts = await find_place(cluster, ends, Place(earliest=query.time_ms is None, time_ms=query.time_ms))
     wanted = Search(partition=0, contains=query.contains, field=query.field, equals=query.equals, whole_bytes=decodes)
     yield []
     lines, cost = list[Line](), 0
-    for where, first in starts.items():
-        start, end = max(first.offset, query.offset), min(ends[where].offset, query.end_offset)
+    for where, last in ends.items():
+        # Retention may have moved this start while the earlier partitions were sent.
+        found = await find_place(cluster, [where], Place(earliest=query.time_ms is None, time_ms=query.time_ms))
+        if where not in found:
+            raise HttpError(404, f"topic {where.topic} was deleted")
+        start, end = max(found[where].offset, query.offset), min(last.offset, query.end_offset)
         async for records in read(cluster, where, start, end, committed=query.committed):
             # None stands for the batch itself, which may have no record to show.
             for record in (None, *records):
                 cost += RECORD_COST
                 if record is not None:
-                    cost += len(record.value or b"")
+                    cost += (size := sum(map(len, parts_of(record))))
                     if may_match(record, wanted):
+                        if size > RECORD_MAX:
+                            place = f"offset {record.offset} of {where.topic}-{where.partition}"
+                            raise HttpError(413, f"the record at {place} has {size} bytes: use `logeion consume`")
                         line = f"{write_line(*where, record)}\n".encode()
                         lines.append((line, framed(record)[1] if decodes and query.field else None))
                         cost += len(line)

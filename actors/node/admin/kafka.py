@@ -66,10 +66,6 @@ class Destroying(Body, frozen=True, kw_only=True):
             raise HttpError(428, harm, f"to confirm, send the name {self.name!r} as `confirm`")
 
 
-class UnsureError(HttpError):
-    """The request has failed, but may have been carried out."""
-
-
 class Kafka:
     """The way from the routes to the Gateways."""
 
@@ -77,7 +73,7 @@ class Kafka:
         self.monitor = monitor
         self.users = users
         self.schemas = schemas
-        self._under_way: dict[str, Counter[str | bool]] = {}
+        self._under_way: dict[str, Counter[tuple[str, bool, bool]]] = {}
         self._loop = asyncio.new_event_loop()
         threading.Thread(target=self._loop.run_forever, name="console", daemon=True).start()
 
@@ -87,9 +83,10 @@ class Kafka:
     ) -> Iterator[Cluster]:
         """The cluster for this caller, to be used in ``run``. ``most`` limits this kind. Raises ``HttpError``."""
         caller, under_way = call.caller, self._under_way.setdefault(kind, Counter())
-        # Visitors without a token share one limit, so they cannot keep out the others.
-        who = caller.user or Need.WRITE in caller.needs
-        if under_way.total() >= most[0] or under_way[who] >= most[1]:
+        # Visitors without a token share one limit, and the admin token has one of its own.
+        admin = caller.token and Need.WRITE in caller.needs
+        who = (caller.user, caller.token, admin)
+        if (under_way.total() >= most[0] and not admin) or under_way[who] >= most[1]:
             raise HttpError(503, f"this node is busy with other {kind}", "try again")
         client = m.ConsoleClient(principal=f"User:{caller.user}" if caller.user else None, host=caller.host)
         cluster = UserCluster(self.monitor, client, within_s)
@@ -112,7 +109,7 @@ class Kafka:
         try:
             return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(limited(), self._loop))
         except TimeoutError as error:
-            raise UnsureError(503, "the cluster has not answered in time") from error
+            raise HttpError(503, "the cluster has not answered in time") from error
         except HttpError:
             raise
         except errors.LogeionError as error:
@@ -132,10 +129,12 @@ class Kafka:
         """
         note, user, host = self.monitor.chronicle.act, call.caller.user, call.caller.host
         with self.cluster(call) as cluster:
+            # Nothing is in doubt if not even this node's Gateway answers.
+            await self.run(cluster, lambda _: asyncio.sleep(0))
             try:
                 result = await self.run(cluster, work)
             except HttpError as error:
-                if isinstance(error, UnsureError) or (in_parts and error.status not in (403, 409)):
+                if error.status == 503 or (in_parts and error.status not in (403, 409)):
                     note("warning", kind, user, host, f"may have {text}, but the request has failed", **fields)
                     doubt = f"it is not known whether all of the change was made: {error}"
                     raise HttpError(error.status, doubt, "look before you send it again") from error
@@ -145,9 +144,6 @@ class Kafka:
 
 
 def _refusal(error: errors.LogeionError) -> HttpError:
-    text, advice = str(error) or (type(error).__doc__ or "").strip(), advise(error)
-    if type(error) in _STATUSES:
-        return HttpError(_STATUSES[type(error)], text)
-    if advice.retry or isinstance(error, ClientError):
-        return (UnsureError if advice.maybe_done else HttpError)(503, text)
-    return HttpError(400, text)
+    passing = advise(error).retry or isinstance(error, ClientError)
+    status = _STATUSES.get(type(error), 503 if passing else 400)
+    return HttpError(status, str(error) or (type(error).__doc__ or "").strip())

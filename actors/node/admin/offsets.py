@@ -22,12 +22,16 @@ Partitions = Annotated[str, Meta(pattern=r"\A[^:]{1,1000}(:[0-9]{1,9})?\Z")]
 
 
 class Trim(Destroying, frozen=True, kw_only=True):
-    """Deletes the records before a place, in one partition or in all."""
+    """Deletes the records before a place, in one partition or in all.
+
+    ``cuts`` has the offsets of a preview, by partition. Nothing beyond them is deleted.
+    """
 
     to: Literal["offset", "time", "latest"]
     partition: Partition | None = None
     offset: Number | None = None
     time_ms: Number | None = None
+    cuts: dict[Partition, Number] | None = None
     dry_run: bool = False
 
 
@@ -72,6 +76,13 @@ async def trim(kafka: Kafka, call: Call) -> object:
         return await find_place(cluster, await partitions_of(cluster, asked.name, asked.partition), place)
 
     found = await kafka.read(call, plan)
+    for where, placed in found.items():
+        # A digit too many must not empty a partition.
+        if place.offset is not None and place.offset > placed.end:
+            raise HttpError(400, f"partition {where.partition} ends at offset {placed.end}, before {place.offset}")
+        if asked.cuts is not None:
+            shown = max(asked.cuts.get(where.partition, 0), placed.start)
+            found[where] = placed._replace(offset=min(placed.offset, shown))
     cuts = {where: placed.offset for where, placed in found.items() if placed.offset > placed.start}
 
     async def work(cluster: Cluster) -> None:

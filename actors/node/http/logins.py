@@ -81,7 +81,7 @@ class LoginsApi:
         return found.user if found else ""
 
     def access(self, caller: Caller) -> dict[str, object]:
-        login = self._find(caller.login)
+        login = self._find(caller.login) if caller.user else None
         return {
             "user": login and login.user,
             "expires_ms": login and self._expires_ms(login),
@@ -95,7 +95,7 @@ class LoginsApi:
         return self._system.true_ms() + round((login.until - self._system.loop.time()) * 1000)
 
     async def _login(self, call: Call) -> object:
-        host, loop = call.caller.host, self._system.loop
+        host, source, loop = call.caller.host, call.caller.source, self._system.loop
         if not self._mechanisms:
             hint = "a listener must take passwords, and http.login_ms must not be 0"
             raise HttpError(403, "users cannot log in at this node", hint)
@@ -104,15 +104,15 @@ class LoginsApi:
         given = call.body(Credentials)
         if self._checks >= CHECKS_MAX or not self._monitor.node_state.caught_up:
             raise HttpError(503, "this node cannot check a password now", "try again")
-        if wait_s := self._attempts.begin(host, given.user, loop.time()):
+        if wait_s := self._attempts.begin(source, given.user, loop.time()):
             raise HttpError(429, f"too many logins have failed: wait {math.ceil(wait_s)} s")
         stamp = await self._check(given)
         if stamp is None:
-            if self._log_limit.due(host, "login"):
-                log.warning("a login to the console from %s has failed for the user %r", host, given.user[:80])
+            if self._log_limit.due(source, "login"):
+                log.warning("a login to the console from %s has failed for the user %r", source, given.user[:80])
             await asyncio.sleep(REFUSAL_DELAY_S)
             raise HttpError(401, "the user is unknown or the password is wrong")
-        self._attempts.succeeded(host, given.user)
+        self._attempts.succeeded(source, given.user)
         token = LOGIN + secrets.token_urlsafe(32)
         login = Login(given.user, stamp, loop.time() + self._config.http.login_ms / 1000)
         self._logins.begin(token, login, loop.time())

@@ -13,6 +13,8 @@ from logeion.console.routes import HttpError
 from ...metadata.image import MetadataImage, Topic
 
 LAST = 10**18 - 1
+# Each part of a field's path costs one pass over the value.
+DEPTH_MAX = 16
 Number = Annotated[int, Meta(ge=0, le=LAST)]
 Text = Annotated[str, Meta(max_length=1000)]
 Limit = Annotated[int, Meta(ge=1, le=1000)]
@@ -52,6 +54,8 @@ class Filter(Query, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         if self.equals is not None and not self.field:
             raise ValueError("`equals` needs `field`")
+        if self.field.count(".") >= DEPTH_MAX:
+            raise ValueError(f"`field` has more than {DEPTH_MAX} parts")
 
 
 def topic_named(image: MetadataImage, name: str, partition: int | None = None) -> Topic:

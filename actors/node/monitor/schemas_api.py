@@ -14,7 +14,7 @@ from logeion.console.search import Whole
 from logeion.console.shapes import Shown, ShownRecord
 
 from ... import messages as m
-from ...lanes.lane import LaneError
+from ...lanes.lane import LaneError, RefusedError
 from ...settings.config import Config
 from .peers import Peers
 from .queries import Listing, Number, Query, Text
@@ -79,17 +79,17 @@ class SchemasApi:
             async with asyncio.timeout(DECODE_S), self._turn:
                 return (await peers.ask(peers.node, m.REGISTRY, _for(call, question), m.PartsDecoded, DECODE_S)).parts
         except (LaneError, TimeoutError) as error:
-            raise HttpError(503, "this node's schema registry does not answer", "try again") from error
+            problem = f"cannot decode the values: {error}" if isinstance(error, RefusedError) else "does not answer"
+            raise HttpError(503, f"this node's schema registry {problem}", "try again") from error
 
     async def without_field(self, call: Call, values: list[Whole], field: str, equals: str | None) -> set[Whole]:
         """Those of the values that lack the field, when they are decoded by their schemas. Raises ``HttpError``."""
         question = m.DecodeParts(parts=values, subjects=[], cut=0, field=field, equals=equals)
-        found = await self._decode(call, question) if values else {}
-        return {
-            value
-            for place, value in enumerate(values)
-            if not (found[place].text if place in found else has_field(value[0], field, equals))
-        }
+        if not values:
+            return set()
+        found = await self._decode(call, question)
+        has = (found[at].text if at in found else has_field(data, field, equals) for at, (data, _) in enumerate(values))
+        return await asyncio.to_thread(lambda: {value for value, kept in zip(values, has, strict=True) if not kept})
 
     async def decoded(self, call: Call, topic: str, records: Sequence[ShownRecord], cut: int) -> list[ShownRecord]:
         """The records with JSON in place of the keys and values that name a schema, and without their whole bytes."""

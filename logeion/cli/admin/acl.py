@@ -97,6 +97,8 @@ def _print(acls: Sequence[Acl], output: str) -> None:
 
 def _wanted(operations: list[str], options: dict[str, Any]) -> list[tuple[str, str, str]]:
     """Each operation with each resource that has it. Raises a usage error for an ACL that could never apply."""
+    from logeion.client.acls import matches_no_topic
+
     resources = _resources(options)
     if not resources:
         raise click.UsageError("name a resource: --topic, --group, --transactional-id or --cluster")
@@ -107,24 +109,17 @@ def _wanted(operations: list[str], options: dict[str, Any]) -> list[tuple[str, s
     for kind, name in resources:
         if unused or not any(acl[1] == kind for acl in found):
             raise click.UsageError(f"the operations of --{kind} are all, {', '.join(OPERATIONS[kind])}")
-        if kind == "topic" and "*" in name and (name != "*" or options["prefixed"]):
+        if kind == "topic" and matches_no_topic(name, options["prefixed"]):
             raise click.UsageError(f"no topic matches {name!r}: write * alone, or a prefix without * and --prefixed")
     return found
 
 
-def _check_host(host: str) -> None:
-    import ipaddress
-
-    try:
-        if host != "*":
-            ipaddress.ip_network(host, strict=False)
-    except ValueError:
-        raise click.UsageError(f"--host {host!r}: write an IP address or a network, not a name") from None
-
-
 def _create(user: str, operations: list[str], options: dict[str, Any], *, deny: bool) -> None:
+    from logeion.client.acls import matches_no_host
+
     wanted, host = _wanted(operations, options), "*" if options["host"] is None else options["host"]
-    _check_host(host)
+    if matches_no_host(host):
+        raise click.UsageError(f"--host {host!r}: write an IP address or a network, not a name")
 
     async def work(admin: Admin) -> list[Acl]:
         from logeion.client.acls import Acl
