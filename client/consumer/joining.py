@@ -34,7 +34,7 @@ def member_of(
     instance_id, poll_ms = taken.get("group_instance_id"), taken.get("max_poll_interval_ms", 300_000)
     seat, heartbeat_ms = None, 3000
     if (running := instance.name()) is not None:
-        seat = instance.Seat(running, group, instance_id, poll_ms / 1000)
+        seat = instance.Seat(running, group, instance_id, poll_ms / 1000 + 2 * instance.REPORT_S)
         instance_id, heartbeat_ms = seat.instance_id, instance.HEARTBEAT_MS
     options: dict[str, Any] = {
         "heartbeat_s": taken.get("heartbeat_interval_ms", heartbeat_ms) / 1000,

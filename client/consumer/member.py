@@ -23,6 +23,7 @@ from logeion.wire.errors import (
     RebalanceInProgressError,
     StaleMemberEpochError,
     UnknownTopicOrPartitionError,
+    UnreleasedInstanceIdError,
     UnstableOffsetCommitError,
     for_code,
 )
@@ -316,6 +317,11 @@ class Member(abc.ABC):
                 await self._round()
             except KafkaError as error:
                 meaning = self._membership.refused(error)
+                if self._seat is not None and isinstance(error, UnreleasedInstanceIdError):
+                    # The runner could not release the id of this instance's last member. That session will end.
+                    meaning = "again"
+                    if not self._tries:
+                        log.warning("a member of group %r waits for its predecessor: %s", self._membership.group, error)
                 if meaning == "fatal":
                     self._consumer.fail(error)
                     return

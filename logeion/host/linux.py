@@ -115,11 +115,16 @@ def _is_child(pid: int, parent: int) -> bool:
     return _stat(f"/proc/{pid}/stat")[1:2] == [str(parent)]
 
 
-def descendants(pids: Iterable[int]) -> list[int]:
-    """These processes and all below them."""
+def descendants(pids: Iterable[int], *, of_threads: bool = False) -> list[int]:
+    """These processes and all below them. ``of_threads``: also those that another thread than the main one forked."""
     found = list(pids)
     for pid in found:
-        found += children(pid)
+        threads = [pid]
+        if of_threads and _LISTS_CHILDREN:
+            with contextlib.suppress(OSError):
+                threads = [int(name) for name in os.listdir(f"/proc/{pid}/task")]
+        for thread in threads:
+            found += children(thread)
     return found
 
 

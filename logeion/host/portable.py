@@ -154,7 +154,7 @@ def children(pid: int) -> list[int]:
     return [int(row[0]) for row in _listed("ppid") if int(row[1]) == pid]
 
 
-def descendants(pids: Iterable[int]) -> list[int]:
+def descendants(pids: Iterable[int], *, of_threads: bool = False) -> list[int]:
     """An orphan belongs to the process that leads its process group."""
     found = list(pids)
     below: dict[int, list[int]] = {}

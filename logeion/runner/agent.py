@@ -29,7 +29,7 @@ from logeion.wire.errors import LogeionError
 
 from . import remains
 from .machine import GRACE_S, Clear, Effect, RunnerMachine, Say, Start, Stop
-from .plan import AGENT, KEEPER, Note, Plan, read, write
+from .plan import AGENT, KEEPER, UNNOTED, Note, Plan, read, write
 from .process import RunnerActor
 from .topics import JobTopics
 
@@ -94,6 +94,9 @@ class AgentShell:
             if machine.over:
                 break
             await _wait(self._turn, TICK_S)
+        if not machine.stopping:
+            with contextlib.suppress(OSError):
+                self._plan.over_file.touch()
         for task in self._tasks:
             task.cancel()
         if "report" not in self._problems:
@@ -115,7 +118,14 @@ class AgentShell:
             self._keepers[number] = entry.pid
             self._open_pipe(number)
         living = {number: entry.incarnation for number, entry in keepers.items()}
-        return RunnerMachine(limits, earlier, living, self._loop.time(), max(time.time_ns(), listed.highest))
+        # The instances that have ended while there was no Agent.
+        notes = {one.number: read(plan.note(one.number), Note) for one in earlier.instances if one.pid}
+        ended = {number: note for number, note in notes.items() if note is not None and number not in living}
+        living |= {number: note.incarnation for number, note in ended.items()}
+        machine = RunnerMachine(limits, earlier, living, self._loop.time(), max(time.time_ns(), listed.highest))
+        for number, note in ended.items():
+            machine.exited(number, note.incarnation, note.status, self._loop.time())
+        return machine
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = self._group.create_task(work)
@@ -152,7 +162,8 @@ class AgentShell:
                 case m.ActorExited() if message.actor != AGENT:
                     number = _number(message.actor)
                     self._keepers.pop(number, None)
-                    status = self._note(number, message.incarnation).status
+                    unnoted = {own: code for code, own in UNNOTED.items()}
+                    status = unnoted.get(message.status, self._note(number, message.incarnation).status)
                     self._machine.exited(number, message.incarnation, status, self._loop.time())
             self._turn.set()
 
@@ -177,7 +188,7 @@ class AgentShell:
         while self._plan.limits.memory:
             await asyncio.sleep(MEMORY_S)
             for number, keeper in list(self._keepers.items()):
-                self._machine.measured(number, host.memory(host.descendants(host.children(keeper))))
+                self._machine.measured(number, host.memory(host.descendants(host.children(keeper), of_threads=True)))
 
     async def _clear(self, effect: Clear) -> None:
         instance_id, due = self._plan.instance_id(effect.number), self._loop.time() + GRACE_S

@@ -109,6 +109,9 @@ class Runner:
         """Whether all instances have finished. Raises ``StartError`` if the others have failed."""
         status = read(self._plan.status_file, RunnerStatus)
         if status is None or (status.run, status.state) != (self._plan.run, "stopped"):
+            if self._plan.over_file.exists():
+                message = f"all instances have ended, but {self._plan.status_file} cannot be written"
+                raise StartError(message, "free some space on that disk")
             return False
         for instance in status.instances:
             if instance.state == "failed":

@@ -17,7 +17,7 @@ from logeion.actors.runtime import signals
 from logeion.actors.runtime.processes import end_descendants, reap
 from logeion.client import instance
 
-from .plan import Note, write
+from .plan import UNNOTED, Note, write
 from .process import RunnerActor
 
 # The guard reads a pipe that only the Keeper holds open.
@@ -71,7 +71,9 @@ class Keeper(RunnerActor):
         end_descendants()
         # An exit code after a SIGTERM does not say that the program's work is done.
         told = -signal.SIGTERM if stopping else status
-        write(self.plan.note(self._number), Note(self.spec.incarnation, self._program.pid, told))
+        noted = write(self.plan.note(self._number), Note(self.spec.incarnation, self._program.pid, told))
+        if not noted and told in UNNOTED:
+            os._exit(UNNOTED[told])
 
     def _ask_to_end(self, *, ended: bool) -> None:
         with contextlib.suppress(ProcessLookupError, PermissionError):

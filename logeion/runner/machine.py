@@ -92,6 +92,8 @@ class Instance:
     # Whether the cluster has nothing of an earlier process, and whether the Agent is seeing to that.
     clean: bool = False
     clearing: bool = False
+    # Whether its groups were left to wait for its next start.
+    awaited: bool = False
     spoke_before: bool = False
 
 
@@ -252,9 +254,10 @@ class RunnerMachine:
             instance.state = "paused" if self._paused else "waiting"
         if instance.clearing:
             return
-        if not instance.clean:
-            instance.clearing = True
-            yield Clear(instance.number, needed and instance.due - now < GRACE_S)
+        if not instance.clean or (instance.awaited and not needed):
+            instance.clean, instance.clearing = False, True
+            instance.awaited = needed and instance.due - now < GRACE_S
+            yield Clear(instance.number, instance.awaited)
         elif instance.number >= self._wanted:
             del self.instances[instance.number]
         elif needed and now >= instance.due:

@@ -11,11 +11,14 @@ from typing import ClassVar, TypeVar
 
 import msgspec
 
+from logeion.client.instance import EXIT_FAILED
 from logeion.client.net.cluster import Cluster
 
 from .machine import Limits
 
 AGENT, KEEPER = "agent", "keeper"
+# A Keeper that cannot write its note tells the program's final exit codes by these of its own.
+UNNOTED = {0: 100, EXIT_FAILED: 101}
 
 Shape = TypeVar("Shape")
 
@@ -66,6 +69,11 @@ class Plan:
         """The Agent's last report, for the next Agent and for the command."""
         return self.folder / "status.json"
 
+    @property
+    def over_file(self) -> Path:
+        """Exists once all instances have finished or failed. It is empty, so that a full disk has room for it."""
+        return self.run_dir / "over"
+
     def title(self, what: str) -> str:
         """The title of one of the runner's processes."""
         return f"logeion[{self.name}] {what}"
@@ -79,12 +87,14 @@ class Note(msgspec.Struct, frozen=True):
     status: int | None = None
 
 
-def write(path: Path, value: msgspec.Struct) -> None:
-    """Replace the file as a whole. A full disk must not end the instances, so the file may stay as it was."""
+def write(path: Path, value: msgspec.Struct) -> bool:
+    """Replace the file as a whole, and return whether that has worked. A full disk must not end the instances."""
     with contextlib.suppress(OSError):
         fresh = path.with_name(f".{path.name}")
         fresh.write_bytes(msgspec.json.encode(value))
         os.replace(fresh, path)
+        return True
+    return False
 
 
 def read(path: Path, shape: type[Shape]) -> Shape | None:

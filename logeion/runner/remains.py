@@ -66,7 +66,7 @@ class Remains:
         """Add the instance's members to ``found``: of the ``named`` groups, or else of all that the user may see."""
 
         async def search(group: str) -> None:
-            with contextlib.suppress(errors.GroupIdNotFoundError):
+            with contextlib.suppress(errors.GroupIdNotFoundError, errors.GroupAuthorizationFailedError):
                 described = await self._admin.group(group)
                 for member in (member for member in described.members if belongs(member.instance_id, instance_id)):
                     found.append(DeadMember(group, member, named.get(group, False)))

@@ -70,6 +70,9 @@ def run(
                 raise
             log.exception("%r has stopped", processor)
             raise SystemExit(instance.EXIT_FAILED) from error
+    if signals and instance.name() is not None:
+        # The runner takes the exit code 0 for finished work, and would not start this instance again.
+        raise SystemExit(128 + signals[0])
     return runtime.counts
 
 

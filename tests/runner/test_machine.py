@@ -94,6 +94,12 @@ def test_no_instance_starts_while_the_cluster_cannot_be_reached() -> None:
     assert host.step() == [Start(0, 103)]
 
 
+def test_a_pause_during_a_short_back_off_lets_the_group_go_on() -> None:
+    host = running(instances=1, max_restarts=1)
+    assert host.end(0, 1) == [Clear(0, True)]
+    assert host.order(Pause(True)) == [Clear(0, False)] and host.step(100) == []
+
+
 def test_a_stop_waits_for_its_limit_and_then_kills() -> None:
     host = running(instances=1)
     host.machine.stop()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import time
 from pathlib import Path
 
 import pytest
@@ -21,7 +22,7 @@ from tests.harness.tools import AS_ON_A_MAC
 
 # Each first start dies in its own way. The second one finishes.
 MORTAL = """
-import ctypes, os, pathlib, resource, time, logeion
+import ctypes, os, pathlib, resource, subprocess, sys, threading, time, logeion
 mark = pathlib.Path(os.environ["LOGEION_STATE_DIR"], "mark")
 if mark.exists():
     raise SystemExit(print(os.environ["LOGEION_INSTANCE"], "is done"))
@@ -34,7 +35,8 @@ match os.environ["LOGEION_INSTANCE"][-1]:
         resource.setrlimit(resource.RLIMIT_AS, (2**30, 2**30))
         bytearray(2**31)
     case "2":
-        held = b"x" * 200_000_000
+        hog = [sys.executable, "-c", "import time; held = b'x' * 200_000_000; time.sleep(3600)"]
+        threading.Thread(target=subprocess.run, args=(hog,)).start()
     case "3":
         os.system('echo alive 0.1 > "$LOGEION_PROGRESS"')
     case "4":
@@ -233,10 +235,52 @@ def test_a_stop_gives_the_children_of_a_script_their_time_and_kills_after_its_li
     assert (tmp_path / "ended").exists() and "has not ended within 3 s" in runner.log.read_text()
 
 
-def test_a_runner_waits_for_its_cluster(tmp_path: Path) -> None:
+def test_an_end_is_final_also_without_an_agent_or_a_note(broker: Broker, tmp_path: Path) -> None:
+    command = ["sh", "-c", 'echo began; until test -e "$LOGEION_INSTANCE"; do sleep 0.05; done']
+    with running_job(tmp_path, broker.bootstrap, "final", command, "-n2") as runner:
+        runner.instance(0), runner.instance(1)
+        agent, keeper = runner.actor("agent"), runner.actor("keeper 0")
+        os.kill(agent, signal.SIGSTOP)
+        (tmp_path / "final.here.0").touch()
+        until(lambda: keeper not in runner.processes(), READY_S)
+        os.kill(agent, signal.SIGKILL)
+        runner.instance(0, "finished")
+        # Folders in the place of the new files fail each write, as a full disk does.
+        for name in ("run/.note-1", ".status.json"):
+            until(lambda name=name: os.system(f"mkdir {tmp_path}/state/final.here/{name}") == 0, READY_S)
+        (tmp_path / "final.here.1").touch()
+        assert runner.wait() == 1 and "cannot be written" in runner.tail()
+    assert runner.log.read_text().count("began") == 2
+
+
+def test_a_member_waits_for_a_predecessor_that_nobody_has_released(
+    broker: Broker,
+    client: logeion.Client,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    client.admin.create_topic("held", partitions=1)
+    with client.consume("held", group="held", group_protocol="consumer", group_instance_id="held.here.0") as first:
+        until(lambda: first.poll(0.05) or first.assignment, 30)
+        monkeypatch.setenv("LOGEION_INSTANCE", "held.here.0")
+        second = client.consume("held", group="held", group_protocol="consumer")
+        until(lambda: second.poll(0.05) or "waits for its predecessor" in caplog.text, 30)
+    with second:
+        until(lambda: second.poll(0.05) or second.assignment, 30)
+
+
+def test_no_instance_starts_while_the_cluster_is_down(tmp_path: Path) -> None:
     (port,) = free_ports(1)
-    with running_job(tmp_path, f"127.0.0.1:{port}", "early", ["touch", "began"]) as runner:
+    with running_job(tmp_path, f"127.0.0.1:{port}", "early", ["sleep", "3600"]) as runner:
         until(lambda: "cannot take orders: cannot connect" in runner.log.read_text(), READY_S, runner.tail)
-        assert not (tmp_path / "began").exists()
+        assert "has started" not in runner.log.read_text()
         with running_broker(tmp_path / "broker", "--port", str(port)):
-            assert runner.wait() == 0 and (tmp_path / "began").exists()
+            pid = runner.instance(0).pid
+        os.kill(pid, signal.SIGKILL)
+        until(lambda: "cannot find members" in runner.log.read_text(), READY_S, runner.tail)
+        time.sleep(1)  # nothing may happen
+        assert runner.log.read_text().count("has started") == 1
+        with running_broker(tmp_path / "broker", "--port", str(port)):
+            runner.instance(0, restarts=1)
+            assert runner.stop() == 0

@@ -37,7 +37,7 @@ def pids(*runners: JobRunner) -> set[int]:
 
 
 def test_the_pages_program_runs_and_shows_everywhere(broker: Broker, client: logeion.Client, tmp_path: Path) -> None:
-    client.admin.create_topic("orders")
+    client.admin.create_topic("orders", partitions=1)
     with running_job(tmp_path, broker.bootstrap, "billing", python(BILLING)) as runner, client.producer() as producer:
         until(
             lambda: producer.send("orders", b"tea").result(30) and "b'tea'" in runner.log.read_text(),
@@ -52,6 +52,11 @@ def test_the_pages_program_runs_and_shows_everywhere(broker: Broker, client: log
             "top --once -i 0.5": r"JOB +RUNNING +RESTARTS +STATE\nbilling +1/1 +0 +running",
         }.items():
             until(lambda: re.search(shown, says(broker.bootstrap, line)), 20, lambda: says(broker.bootstrap, line))  # noqa: B023
+        producer.send("orders", b"more")
+        last = producer.send("orders", b"last").result(30).offset
+        until(lambda: "b'last'" in runner.log.read_text(), READY_S)
+    # The stop may come before the loop has asked for the next record.
+    assert sum(client.admin.group_offsets("billing").values()) in (last, last + 1)
     assert json.loads(says(broker.bootstrap, "job ls billing -o json"))["state"] == "stopped"
     assert "no host runs the job" in says(broker.bootstrap, "job restart billing", 1)
     assert "there is no job other" in says(broker.bootstrap, "job pause other", 3)

@@ -455,7 +455,9 @@ def test_a_signal_ends_a_run_well_and_a_bad_record_fails_the_instance_of_a_job(
     monkeypatch.setenv(instance.STATE_DIR, str(scene.folder))
     monkeypatch.setenv(instance.BOOTSTRAP, scene.bootstrap)
     scene.send(counter.source, "a")
-    assert (streams.run(counter.processor).records, signal.getsignal(signal.SIGTERM)) == (1, before)
+    with pytest.raises(SystemExit, match="143"):
+        streams.run(counter.processor)
+    assert (sum(scene.admin.group_offsets(scene.name).values()), signal.getsignal(signal.SIGTERM)) == (1, before)
     scene.send(counter.source, "a", "bad")
     with pytest.raises(SystemExit, match=str(instance.EXIT_FAILED)):
         streams.run(counter.processor)

@@ -15,9 +15,6 @@ from logeion.cli.jobs.run import SETTINGS, most_of, program_of, run_options
 from logeion.cli.kit import profiles
 from logeion.cli.kit.terminal import note, say
 
-# What the runner may need after its instances have ended.
-FAREWELL_S = 40
-
 
 class OrJob(click.Command):
     """A command that hands over to ``run`` if its first argument is that word."""
@@ -35,6 +32,8 @@ class OrJob(click.Command):
 @run_options
 def run(user: str | None, name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> None:
     """Print a unit for this `logeion run`, with the paths and the working directory of this host."""
+    from logeion.runner.agent import FAREWELL_S
+
     user = user or name
     if not re.fullmatch(r"[A-Za-z_][\w.-]{0,30}", user, re.ASCII):
         raise click.UsageError(f"{user!r} cannot be the name of a system user: name one with --user")
@@ -55,7 +54,7 @@ def run(user: str | None, name: str, command: tuple[str, ...], bootstrap: str, *
         user=user,
         command=" ".join(map(quoted, words)),
         directory=directory.replace("%", "%%"),
-        stop_s=round(options["stop_timeout"]) + FAREWELL_S,
+        stop_s=round(options["stop_timeout"] + FAREWELL_S) + 10,
     )
     say(unit.rstrip("\n"))
     note(f"Save this as /etc/systemd/system/{name}.service. The user {user} must be able to read all that it names.")

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from logeion.client import clock
+from logeion.client import clock, instance
 from logeion.client.admin.admin import (
     CREATE_PARTITIONS,
     CREATE_TOPICS,
@@ -110,7 +110,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
 
     def __init__(self, **configs: Any) -> None:
         settings = taken("KafkaAdminClient", set(), configs)
-        settings.setdefault("bootstrap_servers", "localhost:9092")
+        settings.setdefault("bootstrap_servers", instance.bootstrap())
         with translated():
             self._background, self._cluster = own_cluster(checked(ClientSettings, settings))
         self._admin = Admin(self._cluster)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from logeion.client import instance
 from logeion.client.blocking.background import leaving_s, own_cluster
 from logeion.client.blocking.producer import Producer, SendFuture
 from logeion.client.consumer.group_offsets import CommittedOffset
@@ -99,7 +100,7 @@ class KafkaProducer:
         self._value = serializer(settings.pop("value_serializer", None))
         settings.setdefault("linger_ms", 0)
         settings.setdefault("batch_size", 16_384)
-        settings.setdefault("bootstrap_servers", "localhost:9092")
+        settings.setdefault("bootstrap_servers", instance.bootstrap())
         if settings.get("acks") == -1:
             settings["acks"] = "all"
         if settings.get("acks", "all") != "all":
