@@ -161,7 +161,7 @@ def _doubles(data: bytes, at: int, count: int, items: list[Any]) -> int:
 
 
 @functools.cache
-def _first_place() -> list[Any]:
+def _first_place() -> Any:
     """The table for a number's first byte: the worth of each byte, then the next byte's table and the size so far.
 
     A look-up takes less time than a shift. There is no table for an eleventh byte.
@@ -169,7 +169,7 @@ def _first_place() -> list[Any]:
     place: Any = None
     for size in range(10, 0, -1):
         place = [*((byte & 0x7F) << 7 * (size - 1) for byte in range(256)), place, size]
-    return list(place)
+    return place
 
 
 def _longs(data: bytes, at: int, count: int, items: list[Any]) -> int:
