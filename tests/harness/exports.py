@@ -58,28 +58,34 @@ class Run(NamedTuple):
     """One run of the command."""
 
     exit_code: int
-    seconds: float
+    cpu_seconds: float
     peak_mib: float
+    records: int  # 0 for a run that was killed
 
 
 def export(bootstrap: str, topic: str, folder: Path, *options: str, kill_at_files: int | None = None) -> Run:
     """Runs the command. It gets SIGKILL once the folder has ``kill_at_files`` files, and it writes the next one."""
-    command = [sys.executable, "-m", "logeion", "export", topic, str(folder), "-b", bootstrap, *options]
-    began, peak_kib = time.monotonic(), 0
-    with subprocess.Popen([*command, "--type", f"{__name__}:Order"], cwd=ROOT, stdout=subprocess.DEVNULL) as process:
+    import psutil
+
+    command = [sys.executable, "-m", "logeion", "export", topic, str(folder), "-b", bootstrap, "-o", "json"]
+    command += ["--type", f"{__name__}:Order", *options]
+    began, peak_kib, cpu_seconds = time.monotonic(), 0, 0.0
+    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE) as process:
         try:
             while process.poll() is None:
                 if time.monotonic() > began + WITHIN_S:
                     raise TimeoutError(f"the export has not ended within {WITHIN_S:g} s")
                 if found := re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text()):
                     peak_kib = int(found[1])
+                cpu_seconds = sum(psutil.Process(process.pid).cpu_times()[:2])
                 enough = kill_at_files is not None and len(list(folder.glob("*.parquet"))) >= kill_at_files
                 if enough and (folder / ".unfinished").exists():
                     break
-                time.sleep(0.005 if kill_at_files else 0.05)
+                time.sleep(0.01 if kill_at_files else 0.05)
         finally:
             process.kill()
-    return Run(process.returncode, time.monotonic() - began, peak_kib / 1024)
+        said = process.communicate()[0]
+    return Run(process.returncode, cpu_seconds, peak_kib / 1024, msgspec.json.decode(said)["records"] if said else 0)
 
 
 def faults(folder: Path, count: int) -> list[str]:
