@@ -27,8 +27,12 @@ _REFUSED = (ValueError, TypeError, ArithmeticError, RecursionError)
 _LONGEST = timedelta(microseconds=2**63 - 1)
 
 
+class MisfitError(PayloadError):
+    """A value was decoded, but its column cannot hold it."""
+
+
 def converter(kind: Kind) -> Convert:
-    """A function from a value to its cell. None stays None. The function raises PayloadError."""
+    """A function from a value to its cell. None stays None. The function raises MisfitError."""
     convert = _of_present(kind)
     # Most values have the column's own type already.
     own = {"text": str, "float": float, "bool": bool, "bytes": bytes}.get(kind.name)
@@ -44,7 +48,7 @@ def converter(kind: Kind) -> Convert:
             raise
         except _REFUSED:
             digits = f" with {kind.precision} digits and {kind.scale} places" if kind.precision else ""
-            raise PayloadError(f"{shortened(repr(value))} does not fit a column of {kind.name}{digits}") from None
+            raise MisfitError(f"{shortened(repr(value))} does not fit a column of {kind.name}{digits}") from None
 
     return cell
 
@@ -121,8 +125,8 @@ def _whole(least: int, end: int) -> Convert:
 
 
 def _float(value: Any) -> float:
-    if isinstance(value, bool):
-        raise TypeError
+    if isinstance(value, bool) or (type(value) is int and float(value) != value):
+        raise ValueError
     return float(_plain(value))
 
 

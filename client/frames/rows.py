@@ -11,6 +11,7 @@ from logeion.wire.records import Record
 
 from ..positions import TopicPartition
 from ..topics import DecodeError
+from .cells import MisfitError
 from .kinds import BOOL, BYTES, INT, TEXT, Kind, collection
 from .parts import Part
 
@@ -53,7 +54,8 @@ def _arrow_type(kind: Kind) -> Any:
 class Rows:
     """One row for each record. ``policy`` is "raise", "skip" or "keep", for a record that cannot be decoded."""
 
-    def __init__(self, topic: str, key: Part, value: Part, policy: str) -> None:
+    def __init__(self, topic: str, key: Part, value: Part, policy: str, *, misfits_raise: bool) -> None:
+        self._misfits_raise = misfits_raise
         self._topic, self._key, self._value, self._policy = topic, key, value, policy
         self._has_fields = value.kind.name == "struct" and bool(value.kind.parts)
         before = {"_partition": INT, "_offset": INT, "_timestamp": Kind("timestamp"), "_key": key.kind}
@@ -84,7 +86,7 @@ class Rows:
                     value = read_value(record.value, record.headers)
             except (ValueError, RecursionError) as cause:
                 errors[record.offset] = reason = f"the {part} cannot be decoded: {cause}"
-                if self._policy == "raise":
+                if self._policy == "raise" or (self._misfits_raise and isinstance(cause, MisfitError)):
                     error = DecodeError(TopicPartition(self._topic, partition), record, reason)
                     error.hint = 'scan with on_decode_error="skip" or "keep"'
                     raise error from cause

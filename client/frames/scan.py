@@ -68,8 +68,8 @@ class TopicScan:
             raise ConfigError(f"since ({since}) is later than until ({until})")
         # A scan publishes nothing. So its dead letters are rows, too.
         own = topic.policy.replace("dead-letter", "keep") if isinstance(topic, Topic) else "raise"
-        self._policy = on_decode_error or own
-        if self._policy not in get_args(Policy):
+        self.policy: str = on_decode_error or own
+        if self.policy not in get_args(Policy):
             raise ConfigError(f"on_decode_error={on_decode_error!r}: must be 'raise', 'skip' or 'keep'")
         self._cluster, self._run, self._allow_gaps = cluster, run, allow_gaps
         self.topic: str = topic.name if isinstance(topic, Topic) else topic
@@ -78,7 +78,9 @@ class TopicScan:
         self.spans: list[Span] = bounds.spans
         # After the offsets are fixed: a record's schema is registered before the record is written.
         parts = parts_of(cluster, run, topic, [subjects] if isinstance(subjects, str) else subjects, text)
-        self._rows = Rows(self.topic, *parts, self._policy)
+        # A Topic's "skip" is meant for records that no consumer reads, not for values that are too large for a column.
+        self._rows = Rows(self.topic, *parts, self.policy, misfits_raise=on_decode_error is None and own == "skip")
+        self.gaps: int = 0  # how often ``allow_gaps`` has passed over deleted records
         self.columns: Kind = self._rows.columns
         self.schema: Any = self._rows.schema
 
@@ -105,7 +107,7 @@ class TopicScan:
                 undecoded += piece.undecoded
                 if piece.batch.num_rows:
                     yield piece.batch
-        if undecoded and self._policy == "skip":
+        if undecoded and self.policy == "skip":
             log.warning("the scan of %r has left out %d records that cannot be decoded", self.topic, undecoded)
 
     def pieces(self, span: Span, most: int = BATCH_ROWS) -> Iterator[Piece]:
@@ -125,6 +127,7 @@ class TopicScan:
     def _gap(self, gap: GapError) -> None:
         if not self._allow_gaps:
             raise gap from None
+        self.gaps += 1
         log.warning("%s", gap.message)
 
 

@@ -58,9 +58,13 @@ def main() -> None:
         votes = logeion.Topic(f"votes-{secrets.token_hex(4)}", key=int, value=bool)
         client.admin.create_topic(votes.name, partitions=2)
 
-        dice, last = random.Random(7), [False] * chosen.users
+        arguments, users = (bootstrap, votes.name, folder), range(chosen.users)
+        dice, last = random.Random(7), [False] * len(users)
         with client.producer() as producer:
-            for user in [*range(chosen.users), *dice.choices(range(chosen.users), k=chosen.users // 2)]:
+            for number, user in enumerate([*users, *dice.choices(users, k=len(users) // 2)]):
+                if number == len(users):  # all have voted once, and now some change their mind
+                    producer.flush()
+                    count(*arguments)
                 last[user] = dice.random() < 0.5
                 producer.send(votes, last[user], user)
             producer.flush()
@@ -68,11 +72,11 @@ def main() -> None:
             producer.send(votes, True, 0).result(10)
             print(f"user 0 was told after {1000 * (time.monotonic() - asked):.1f} ms")
 
-        arguments = bootstrap, votes.name, folder
-        doomed = multiprocessing.get_context("spawn").Process(target=count, args=(*arguments, chosen.users // 2))
+        deadly = len(users) * 5 // 8  # in the middle of a partition's changes of mind
+        doomed = multiprocessing.get_context("spawn").Process(target=count, args=(*arguments, deadly))
         doomed.start()
         doomed.join()
-        print(f"the counter ended with {doomed.exitcode} at offset {chosen.users // 2}")
+        print(f"the counter ended with {doomed.exitcode} at offset {deadly}")
         dislikes, likes = count(*arguments)
         print(f"{likes} like it, {dislikes} do not")
         for topic in client.admin.topics():

@@ -53,7 +53,7 @@ def test_a_query_that_was_submitted_and_never_finished_is_found() -> None:
 
 def test_votes_are_counted_exactly_through_a_crash() -> None:
     said = run("likes.py", "--users", "5000")
-    assert "the counter ended with -9 at offset 2500" in said
+    assert "the counter ended with -9 at offset 3125" in said
     likes, dislikes = re.findall(r"(\d+) like it, (\d+) do not", said)[0]
     assert int(likes) + int(dislikes) == 5000
 

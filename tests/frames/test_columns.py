@@ -128,6 +128,7 @@ def test_a_type_gives_its_columns(hint: Any, columns: Any, value: Any, cell: Any
         (kinds.INT, True),
         (kinds.UINT, -1),
         (kinds.FLOAT, 10**400),
+        (kinds.FLOAT, 2**53 + 1),
         (kinds.TEXT, ["a"]),
         (kinds.BOOL, 1),
         (kinds.NULL, 0),

@@ -94,8 +94,8 @@ def test_only_deleted_records_that_no_file_has_stop_a_run(
     client.admin.delete_records(name, 0, 5)
     code, said = export()
     assert code == 1 and "the offsets 3 to 4 were deleted" in said and "try: --allow-gaps" in said
-    code, said = export("--allow-gaps")
-    assert code == 0 and "the offsets 3 to 4 were deleted" in said
+    code, said = export("--allow-gaps", "-o", "json")
+    assert code == 0 and '"gaps": 1' in said and "the offsets 3 to 4 were deleted" in said
     assert export() == (0, "0 records in 0 new files\n")
     assert found(tmp_path) == [b"1", b"2", b"5"]
 
@@ -133,12 +133,14 @@ def test_a_run_that_a_bad_record_has_stopped_goes_on(
     client: logeion.Client, name: str, export: Export, tmp_path: Path
 ) -> None:
     publish(client, name, b'{"id":0}', b"no", b'{"id":2}')
+    publish(client, name, b'{"id":3}', partition=1)
     typed = ("--type", "tests.frames.orders:Order", "--file-records", "1")
     code, said = export(*typed)
     assert code == 1 and f"{name}[0] offset 1: the value cannot be decoded" in said and "--on-decode-error" in said
+    assert found(tmp_path, "id") == [0, 3]
     code, said = export(*typed, "--on-decode-error", "keep")
     assert code == 0 and "1 record cannot be decoded; the column _error says why" in said
-    assert found(tmp_path, "(id, _raw_value)") == [(0, None), (None, b"no"), (2, None)]
+    assert found(tmp_path, "(id, _raw_value)") == [(0, None), (None, b"no"), (2, None), (3, None)]
 
 
 def test_a_topic_object_gives_its_types_and_its_policy(
@@ -188,6 +190,8 @@ def test_the_examples_of_the_page_run(logeion_registry: Registry, client: logeio
     page = PAGE.read_text(encoding="utf-8")
     programs, commands = re.findall(r"^```python\n(.*?)^```", page, re.DOTALL | re.MULTILINE), examples(page)
     assert programs and commands
+    # At a terminal, a slow export would also show its progress bar.
+    commands = [(f"{line} 2>&1 | cat" if "logeion export" in line else line, said) for line, said in commands]
     try:
         for program in programs:
             exec(compile(program, PAGE.name, "exec"), {"bootstrap": logeion_registry.bootstrap, "__name__": "guide"})

@@ -44,10 +44,26 @@ def test_a_run_writes_the_offsets_that_no_file_has(tmp_path: Path) -> None:
     ],
 )
 def test_a_run_that_would_write_other_rows_is_refused(tmp_path: Path, change: dict[str, Any], reason: str) -> None:
-    begin(tmp_path)
+    begin(tmp_path, replace(FIRST, **change))
+    begin(tmp_path)  # a run without a file binds nothing
+    (tmp_path / name_of(Span(0, 10, 20))).touch()
     with pytest.raises(CliError, match=reason):
         begin(tmp_path, replace(FIRST, **change))
-    assert begin(tmp_path) == [Span(0, 10, 100)]
+    assert begin(tmp_path) == [Span(0, 20, 100)]
+
+
+def test_a_run_without_a_file_keeps_its_starts(tmp_path: Path) -> None:
+    begin(tmp_path)
+    assert begin(tmp_path, replace(FIRST, starts=[50, 0])) == [Span(0, 10, 100)]
+
+
+@pytest.mark.parametrize("later", [None, ["a", "b"]])
+def test_a_folder_that_may_lack_skipped_records_never_looks_whole(tmp_path: Path, later: list[str] | None) -> None:
+    begin(tmp_path)
+    (tmp_path / name_of(Span(0, 10, 20))).touch()
+    begin(tmp_path, replace(FIRST, skipping=["a"]))
+    with pytest.raises(CliError, match="may lack records"):
+        begin(tmp_path, replace(FIRST, skipping=later))
 
 
 @pytest.mark.parametrize(

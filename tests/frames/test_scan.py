@@ -127,7 +127,9 @@ def test_a_bad_record_is_raised_skipped_or_kept(
         rows(client.scan(topic), "id")
     with pytest.raises(Exception, match=rf"{name}\[0\] offset 1"):
         polars.DataFrame(client.scan(topic))
-    assert rows(client.scan(Topic(name, value=Order, on_decode_error="skip")), "_offset", "id") == [(0, 0), (3, 3)]
+    with pytest.raises(logeion.DecodeError, match="offset 2"):  # a consumer would read this record
+        rows(client.scan(Topic(name, value=Order, on_decode_error="skip")), "id")
+    assert rows(client.scan(topic, on_decode_error="skip"), "_offset", "id") == [(0, 0), (3, 3)]
     assert "left out 2 records" in caplog.text
     kept = rows(client.scan(topic, on_decode_error="keep"), "id", "_key", "_raw_value", "_tombstone", "_error")
     assert [row[:4] for row in kept[:2]] == [(0, "k", None, False), (None, "k", b"no", False)]

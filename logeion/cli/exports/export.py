@@ -115,13 +115,14 @@ def export(
                     text=text and typed is None, wait=not no_wait, allow_gaps=allow_gaps,
                 )  # fmt: skip
                 options = {"--since": since, "--until": until, "--type": named, "--raw": raw, "--text": text}
-                plan = Plan(topic, scan.topic_id, options, [span.start for span in scan.spans], scan.columns)
+                skipping = sorted(subjects) if scan.policy == "skip" else None
+                plan = Plan(topic, scan.topic_id, options, [span.start for span in scan.spans], scan.columns, skipping)
                 written = write(scan, target.begin(plan, scan.spans), target, file_records)
     if written.undecoded:
-        fate = "the column _error says why" if "_error" in scan.columns.parts else "no file has them"
+        fate = "the column _error says why" if scan.policy == "keep" else "no file has them"
         note(f"note: {count(written.undecoded, 'record')} cannot be decoded; {fate}")
     if output == "json":
-        print_json({"topic": topic, "folder": str(folder), **msgspec.structs.asdict(written)})
+        print_json({"topic": topic, "folder": str(folder), **msgspec.structs.asdict(written), "gaps": scan.gaps})
     else:
         say(f"{count(written.records, 'record')} in {count(written.files, 'new file')} -> {folder}")
 

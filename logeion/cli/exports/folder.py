@@ -33,13 +33,17 @@ _NAME = re.compile(r"(\d+)-(\d+)-(\d+)\.parquet", re.ASCII)
 
 
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The content of ``_export.json``. ``options`` are those that choose or change the rows."""
+    """The content of ``_export.json``. ``options`` are those that choose or change the rows.
+
+    ``skipping`` has the values of ``--subject`` if a run may have left records out, and is None otherwise.
+    """
 
     topic: str
     topic_id: str
     options: dict[str, Any]
     starts: list[int]
     columns: Kind
+    skipping: list[str] | None = None
 
     def continued(self, now: Plan) -> Plan:
         """This plan with the columns of a later run. Raises CliError if that run would write other rows."""
@@ -52,10 +56,15 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             if value != (before := self.options.get(option)):
                 message = f"the folder's export was begun with {option} {_shown(before)}, not {_shown(value)}"
                 raise CliError(message, f"repeat the options of the first run, or {NEW_FOLDER}")
+        if self.skipping not in (None, now.skipping):
+            message = (
+                "an earlier run had --on-decode-error skip, so the files may lack records that this run would have"
+            )
+            raise CliError(message, f"repeat the options of the last run, or {NEW_FOLDER}")
         if (lost := lost_column(self.columns, now.columns)) is not None:
             message = f"the column {lost!r} of the folder's files would be missing, or have another type"
             raise CliError(message, f"repeat the options of the last run, or {NEW_FOLDER}")
-        return msgspec.structs.replace(self, columns=now.columns)
+        return msgspec.structs.replace(self, columns=now.columns, skipping=now.skipping)
 
     def missing(self, now: Iterable[Span], files: Iterable[Span]) -> list[Span]:
         """The offsets from the plan's starts to the ends of ``now`` that no file has. Raises CliError."""
@@ -118,12 +127,16 @@ class Folder:
                 before = msgspec.json.decode(self._files.read_file(str(path), PLAN_BYTES_MAX), type=Plan)
             except ValueError as error:
                 raise CliError(f"{path} is damaged, or of a newer release: {error}", NEW_FOLDER) from error
-        plan = now if before is None else before.continued(now)
         names = filter(None, (_NAME.fullmatch(entry.name) for entry in self._path.iterdir()))
         files = [Span(int(name[1]), int(name[2]), int(name[3]) + 1) for name in names]
+        plan = now
+        if before is not None and files:
+            plan = before.continued(now)
+        elif before is not None and (before.topic_id, before.options) == (now.topic_id, now.options):
+            plan = msgspec.structs.replace(now, starts=before.starts)  # no file binds the columns yet
         missing = plan.missing(spans, files)
         if plan != before:
-            if files:
+            if before is not None and files and plan.columns != before.columns:
                 note("note: the new files have more columns; DuckDB reads old and new files with union_by_name=true")
             self._files.replace_file(str(path), msgspec.json.format(msgspec.json.encode(plan)) + b"\n", durable=True)
             self._files.sync_dir(str(self._path))

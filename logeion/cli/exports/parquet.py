@@ -10,8 +10,10 @@ import pyarrow as pa
 import pyarrow.parquet
 
 from logeion.cli.kit.progress import Progress
+from logeion.client.errors import GapError
 from logeion.client.frames.scan import Piece, TopicScan
 from logeion.client.frames.source import Span
+from logeion.client.topics import DecodeError
 
 from .folder import Folder
 
@@ -40,15 +42,21 @@ def write(scan: TopicScan, spans: list[Span], folder: Folder, file_records: int)
             at = piece.end
             yield piece
 
+    stopped: DecodeError | GapError | None = None
     with Progress(sum(span.end - span.start for span in spans)) as progress:
         for span in spans:
             pieces, start = pieces_of(span), span.start
-            while start < span.end:
-                with folder.unfinished.open("wb") as file:
-                    end = _write_file(file, scan.schema, pieces, file_records)
-                folder.finish(Span(span.partition, start, end))
-                written.files += 1
-                start = end
+            try:
+                while start < span.end:
+                    with folder.unfinished.open("wb") as file:
+                        end = _write_file(file, scan.schema, pieces, file_records)
+                    folder.finish(Span(span.partition, start, end))
+                    written.files += 1
+                    start = end
+            except (DecodeError, GapError) as error:
+                stopped = stopped or error  # the other partitions go on, before retention deletes their records
+    if stopped is not None:
+        raise stopped
     return written
 
 
