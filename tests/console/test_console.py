@@ -175,6 +175,11 @@ def test_transactions_are_shown_with_what_they_hold_back(page: Page, nodes: Clus
     expect(row(page, MARKUP)).to_contain_text("CompleteAbort")
     page.goto(f"/#/records?topic={topic}")
     expect(page.locator("td.value")).to_contain_text(["aborts its", "aborteddropped", "commits its", "committedkept"])
+    page.goto(f"/#token={token(nodes)}")
+    page.goto(f"/#/record?topic={topic}&partition=0&offset=2")
+    expect(page.locator("main .badge")).to_have_text("aborted")
+    click(page, "Send again")
+    expect(page.locator("dialog .notice")).to_contain_text("not committed")
 
 
 def test_a_queue_is_shown_with_its_counts(page: Page, nodes: Cluster) -> None:

@@ -19,7 +19,7 @@ import httpx
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, Route, expect
 
 import logeion
 from logeion import Acl
@@ -335,6 +335,31 @@ def test_a_preview_follows_the_fields_and_changes_nothing(shop: Shop, editor: Pa
     assert list(shop.admin.group_offsets("shop-orders").values()) == [3]
 
 
+def test_a_trim_spares_the_records_that_came_after_its_preview(shop: Shop, editor: Page) -> None:
+    shop.topic("shop-late")
+    visit(editor, "topic?name=shop-late")
+    click(editor, "Trim")
+    fill(editor, {"Delete": "All records", "Type shop-late to confirm": "shop-late"})
+    expect(control(editor, "Delete records")).to_be_enabled()
+    shop.broker.produce("shop-late", "late", partition=0)
+    submit(editor)
+    expect(editor.locator("#done")).to_have_text("Trimmed shop-late by 3 offsets.")
+    assert [read.value for read in shop.broker.records("shop-late")] == [b"late"]
+
+
+def test_a_refusal_is_shown_even_if_its_form_has_been_closed(editor: Page) -> None:
+    held: list[Route] = []
+    visit(editor, "topics")
+    click(editor, "Create topic")
+    fill(editor, {"Name": "not-of-the-shop!"})
+    editor.route("**/topic/create", lambda route: held.append(route), times=1)
+    submit(editor)
+    click(editor, "Cancel", "Create topic")
+    expect(editor.get_by_label("Name", exact=True)).to_have_value("")
+    until(lambda: editor.evaluate("true") and held, 30, "the request")[0].continue_()
+    expect(editor.locator("dialog .notice.bad")).to_contain_text("Create a topic: ")
+
+
 def test_the_keyboard_alone_creates_a_topic_after_a_refusal(shop: Shop, editor: Page) -> None:
     visit(editor, "topics")
     control(editor, "Create topic").press("Enter")
@@ -356,7 +381,7 @@ def test_a_download_is_what_its_command_writes(shop: Shop, viewer: Page, tmp_pat
         visit(viewer, place)
         click(viewer, "Download")
         fill(viewer, fields)
-        command = viewer.locator(".same :is(pre, p)").text_content() or ""
+        command = viewer.locator(".same :is(pre, p)").first.text_content() or ""
         with viewer.expect_download() as saved:
             submit(viewer)
         saved.value.save_as(tmp_path / "saved")
@@ -483,7 +508,7 @@ def test_no_password_is_asked_for_without_tls(shop: Shop, browser: Browser) -> N
             page.set_extra_http_headers(headers)
             page.goto("/")
             assert page.evaluate("fetch('api/access').then((answer) => answer.json())")["login"] == bool(headers)
-            control(page.locator("header"), "Log in").click()
+            control(page.locator("header"), "Token").click()
             expect(page.locator("dialog .notice")).to_contain_text("needs HTTPS")
             expect(page.locator("dialog label")).to_have_text(["Token"])
 
@@ -544,8 +569,12 @@ def test_another_site_cannot_use_a_login(shop: Shop, browser: Browser, tmp_path:
                 click(page, "Win")
             assert answer.value.status == 401
             page.wait_for_url("**/delete")
-            page.goto(node)
+            page.goto(f"{node}/#token=nonsense")
             expect(page.locator("header .user")).to_have_text("editor")
+            # Nor does a link log a visitor in under another name.
+            page = context.new_page()
+            page.goto(f"{node}/#token={token}")
+            expect(page.locator("#health")).to_have_text("Locked")
         finally:
             site.shutdown()
     assert shop.partitions("shop-orders") == 2

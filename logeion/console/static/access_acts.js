@@ -29,7 +29,9 @@ export function setPassword(known) {
   const creates = known === undefined;
   act({
     title: creates ? "Create a user" : `Change the password of ${known}`,
-    intro: h("p", creates ? "A new user has no rights until an ACL gives some." : "The user's console logins end."),
+    intro: h("p", creates
+      ? "A new user has no rights until an ACL gives some. For a name in sasl.users_file, this replaces the password."
+      : "The user's logins to the console end."),
     fields: [
       { name: "name", label: "Name", required: true, when: () => creates },
       { name: "password", label: "Password", ...secret },

@@ -5,7 +5,7 @@ import { announce, dialog, openDialog } from "./dialogs.js";
 import { h } from "./dom.js";
 import { sentence } from "./format.js";
 import { openForm } from "./forms.js";
-import { askWho, unlock } from "./login.js";
+import { askWho, hasPasswords, unlock } from "./login.js";
 import { button, notice } from "./parts.js";
 import { commandsFor } from "./shell.js";
 
@@ -32,8 +32,9 @@ export function act({ command, send, ...form }) {
     openForm({
       ...form,
       command: (values) => command(logeion, values),
-      async send(values) {
-        announce(await send(values));
+      note: hasPasswords(access) && ["Add ", h("code", "--profile NAME"), " for your credentials."],
+      async send(...given) {
+        announce(await send(...given));
         window.dispatchEvent(new Event("acted"));
       },
       remedy: (error, reopen) => unlock(error, access, reopen),

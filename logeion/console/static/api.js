@@ -13,6 +13,10 @@ export class ApiError extends Error {
   }
 }
 
+export function keptToken() {
+  return sessionStorage.getItem("token") ?? "";
+}
+
 export function keepToken(token) {
   sessionStorage.setItem("token", token);
   recent.clear();
@@ -51,7 +55,7 @@ export async function getFile(path, parameters, signal) {
   return response.blob().catch(() => Promise.reject(new ApiError(0, silent)));
 }
 
-async function request(path, { token = sessionStorage.getItem("token"), silent, ...options }) {
+async function request(path, { token = keptToken(), silent, ...options }) {
   const headers = options.body ? { "content-type": "application/json" } : {};
   // The header Authorization stays free for the password of a proxy.
   if (token) headers["logeion-token"] = token.replace(/[^!-~]/g, "");

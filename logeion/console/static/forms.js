@@ -6,16 +6,17 @@
 import { dialog, openDialog } from "./dialogs.js";
 import { h, show } from "./dom.js";
 import { sentence } from "./format.js";
-import { button, choice, copyButton, notice } from "./parts.js";
+import { button, choice, copyButton, notice, previewTable } from "./parts.js";
 
 const PREVIEW_AFTER_MS = 250;
 
 /**
- * Opens a form. `send(values)` does the work, and the form closes unless it throws.
- * `confirm` is a name that must be typed first. `preview(values)` asks the node what would happen, and nothing is sent
- * before its answer is shown. `remedy(error, reopen)` may return a button for an error.
+ * Opens a form. `send(values, rows)` does the work, and the form closes unless it throws.
+ * `confirm` is a name that must be typed first. `preview(values)` asks the node what would happen, and returns the
+ * `rows` and `columns` of a table; nothing is sent before that is shown. `note` stands below the command.
+ * `remedy(error, reopen)` may return a button for an error.
  */
-export function openForm({ title, intro, fields = [], verb, confirm, preview, command, send, remedy, other }) {
+export function openForm({ title, intro, fields = [], verb, confirm, preview, command, note, send, remedy, other }) {
   const asked = confirm === undefined ? fields : [...fields, confirmation(confirm)];
   const controls = asked.map(control);
   const previewed = h("div.preview", { "aria-live": "polite" });
@@ -30,7 +31,7 @@ export function openForm({ title, intro, fields = [], verb, confirm, preview, co
     h("div.buttons", other, button("Cancel", () => dialog.close(), "quiet"), submit),
     same,
   );
-  let values;
+  let values, rows;
   let [wanted, shown, timer, busy] = ["", "", 0, false];
 
   function update() {
@@ -43,7 +44,7 @@ export function openForm({ title, intro, fields = [], verb, confirm, preview, co
     wanted = JSON.stringify({ ...values, confirm: undefined });
     if (wanted !== before) {
       show(problem);
-      if (command) show(same, commandBlock(command, values));
+      if (command) show(same, commandBlock(command, values, note));
       if (preview) startPreview();
     }
     submit.disabled = values.confirm !== confirm || Boolean(preview && shown !== wanted);
@@ -58,7 +59,8 @@ export function openForm({ title, intro, fields = [], verb, confirm, preview, co
     timer = setTimeout(async () => {
       const [answer] = await Promise.allSettled([preview(values)]);
       if (mine !== wanted) return;
-      show(previewed, answer.value);
+      rows = answer.value?.rows;
+      show(previewed, rows && previewTable(rows, answer.value.columns));
       previewed.ariaBusy = false;
       if (answer.reason) return refused(answer.reason);
       shown = mine;
@@ -72,12 +74,13 @@ export function openForm({ title, intro, fields = [], verb, confirm, preview, co
     submit.ariaBusy = busy = true;
     show(problem);
     try {
-      await send(values);
+      await send(values, rows);
       if (form.isConnected) dialog.close();
     } catch (error) {
       // The person may have closed the form, and must still learn that the act has failed.
       if (!dialog.open) open();
-      refused(error);
+      if (form.isConnected) refused(error);
+      else dialog.querySelector(".body").prepend(notice("bad", sentence(`${title}: ${error.message}`)));
     } finally {
       submit.ariaBusy = busy = false;
     }
@@ -105,7 +108,7 @@ function confirmation(name) {
   return { name: "confirm", label: ["Type ", h("b.exact", name), " to confirm"] };
 }
 
-function commandBlock(command, values) {
+function commandBlock(command, values, note) {
   let text;
   try {
     text = command(values);
@@ -113,7 +116,8 @@ function commandBlock(command, values) {
     if (!(error instanceof RangeError)) throw error;
     return h("p.muted", sentence(`no command does the same: ${error.message}`));
   }
-  return [h("div.caption", "The same as a command", copyButton("Copy", text)), h("pre.command", { tabindex: 0 }, text)];
+  const caption = h("div.caption", "The same as a command", copyButton("Copy", text));
+  return [caption, h("pre.command", { tabindex: 0 }, text), note && h("p", note)];
 }
 
 /** A field's element, and how its value is read. An empty number or time is undefined. */

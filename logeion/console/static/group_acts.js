@@ -4,7 +4,7 @@ import { act } from "./acts.js";
 import { post } from "./api.js";
 import { h } from "./dom.js";
 import { count, plural } from "./format.js";
-import { notice, previewTable } from "./parts.js";
+import { notice } from "./parts.js";
 import { isoTime, PLACE_FIELDS } from "./topic_acts.js";
 
 const TARGETS = {
@@ -14,6 +14,12 @@ const TARGETS = {
   time: "A time",
   shift: "Some records on or back",
 };
+const PREVIEW = [
+  ["Partition", (row) => `${row.topic}-${row.partition}`, "name"],
+  ["Committed", (row) => count(row.committed), "number"],
+  ["New", (row) => h("b", count(row.new)), "number"],
+  ["Moves", moved, "number.muted"],
+];
 
 const listed = (topics) => topics.split(/[\s,]+/).filter(Boolean);
 
@@ -27,12 +33,7 @@ export function resetGroup({ name, members }) {
   async function preview(values) {
     const { rows } = await reset(values, true);
     if (!rows.length) throw new Error("this group has no committed offsets; name its topics");
-    return previewTable(rows, [
-      ["Partition", (row) => `${row.topic}-${row.partition}`, "name"],
-      ["Committed", (row) => count(row.committed), "number"],
-      ["New", (row) => h("b", count(row.new)), "number"],
-      ["Moves", moved, "number.muted"],
-    ]);
+    return { rows, columns: PREVIEW };
   }
   const shift = { name: "shift", label: "Records", type: "number", min: -1e15, placeholder: "-10", required: true };
   act({

@@ -31,7 +31,7 @@ export function jobPage({ parameters: { name } }) {
     return [
       job.problem !== "" && notice("bad", job.problem),
       card("Instances", rows.length ? instanceTable(rows) : empty("No host runs this job.")),
-      notice("plain", "To steer the job:", h("code", `logeion job restart|pause|resume|scale ${job.name}`)),
+      notice("plain", "To restart, pause or scale the job, see", h("code", "logeion job --help")),
     ];
   }
   return { title: name, trail: [["Jobs", "jobs"]], draw };

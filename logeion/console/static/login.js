@@ -1,18 +1,19 @@
 // Who the visitor is: a user of the cluster, the holder of a token, or nobody.
 
-import { get, keepToken, post } from "./api.js";
+import { get, keepToken, keptToken, post } from "./api.js";
 import { openForm } from "./forms.js";
 import { h } from "./dom.js";
 import { moment, sentence } from "./format.js";
 import { button, notice } from "./parts.js";
 
-const hasPasswords = (access) => Boolean(access.login || access.no_login);
+export const hasPasswords = (access) => Boolean(access.login || access.no_login);
+// A proxy can hide from the node that the browser's own connection has no TLS.
+export const canLogIn = (access) => access.login && isSecureContext;
 
 /** Asks for a password, or for a token where no password may travel. Calls `then` after a success. */
 export async function askWho(then) {
   const access = await get("access").catch(() => ({}));
-  // A proxy can hide from the node that the browser's own connection has no TLS.
-  if (access.login && isSecureContext) return askForPassword(then);
+  if (canLogIn(access)) return askForPassword(then);
   const why = access.no_login || "a login needs HTTPS, because the password must not cross the network in the clear";
   askForToken(then, hasPasswords(access) && notice("warn", sentence(why)));
 }
@@ -39,7 +40,7 @@ function askForToken(then, warning) {
   openForm({
     title: "Enter the token",
     intro: [warning, h("p", "The token is in the file ", h("code", "admin.token"), " in this node's data directory.")],
-    fields: [{ name: "token", label: "Token", type: "password", required: true }],
+    fields: [{ name: "token", label: "Token", type: "password", required: true, hint: warning && "Not your password." }],
     verb: "Use token",
     send,
   });
@@ -50,6 +51,14 @@ function admit(token, then) {
   window.dispatchEvent(new Event("token"));
   // After the form has closed.
   if (then) setTimeout(then);
+}
+
+/** Takes the token from an address of `logeion up`. Any site can write such a link, so it never changes a login. */
+export function takeToken() {
+  if (!location.hash.startsWith("#token=")) return;
+  const token = location.hash.slice("#token=".length);
+  if (![token, keptToken()].some((one) => one.startsWith("login."))) keepToken(token);
+  history.replaceState(null, "", "#/");
 }
 
 async function logOut() {
@@ -65,13 +74,13 @@ export function account(access) {
   const known = access.user !== null || access.ended;
   return [
     access.user !== null && h("b.user", { title: `The login ends at ${moment(access.expires_ms)}` }, access.user),
-    !access.write && button(hasPasswords(access) ? "Log in" : "Token", () => askWho(), "quiet"),
+    !access.write && button(canLogIn(access) ? "Log in" : "Token", () => askWho(), "quiet"),
     known && button("Log out", logOut, "quiet"),
   ];
 }
 
 /** The button beside an error that a login or a token can mend. */
 export function unlock(error, access, then) {
-  const text = hasPasswords(access) ? "Log in" : "Enter the token";
+  const text = canLogIn(access) ? "Log in" : "Enter the token";
   return error.status === 401 && button(text, () => askWho(then), "primary");
 }

@@ -6,7 +6,7 @@
 
 import { accessPage } from "./access.js";
 import { actorsPage } from "./actors.js";
-import { ApiError, get, getCalmly, keepToken } from "./api.js";
+import { ApiError, get, getCalmly } from "./api.js";
 import { chaosPage } from "./chaos.js";
 import { dialog } from "./dialogs.js";
 import { h, show } from "./dom.js";
@@ -15,7 +15,7 @@ import { sentence } from "./format.js";
 import { groupPage, groupsPage } from "./groups.js";
 import { jobPage, jobsPage } from "./jobs.js";
 import { onKey } from "./keys.js";
-import { account, unlock } from "./login.js";
+import { account, canLogIn, takeToken, unlock } from "./login.js";
 import { nodePage, nodesPage } from "./nodes.js";
 import { healthBadge, loadOverview, overviewPage } from "./overview.js";
 import { address, badge, link, notice } from "./parts.js";
@@ -93,7 +93,7 @@ async function refused(error) {
   }
   if (page !== shown) return;
   // The node's own words name only the token.
-  const text = error.status === 401 && access.login && !access.ended ? "this page needs a login" : error.message;
+  const text = error.status === 401 && canLogIn(access) && !access.ended ? "this page needs a login" : error.message;
   show(part("trouble"), notice(barred ? "warn" : "bad", sentence(text), unlock(error, access)));
 }
 
@@ -128,12 +128,6 @@ async function showFeatures() {
   const [chaos, subjects] = await Promise.allSettled([get("chaos"), get("subjects", { limit: 1 })]);
   offer("chaos", chaos.value?.enabled);
   offer("schemas", !(subjects.value?.off ?? subjects.reason?.status === 401));
-}
-
-function takeToken() {
-  if (!location.hash.startsWith("#token=")) return;
-  keepToken(location.hash.slice("#token=".length));
-  history.replaceState(null, "", "#/");
 }
 
 function openPage() {

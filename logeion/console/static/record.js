@@ -5,11 +5,15 @@ import { get, getCalmly } from "./api.js";
 import { openDialog } from "./dialogs.js";
 import { h } from "./dom.js";
 import { bytes, indented, moment, plural } from "./format.js";
-import { address, button, card, copyButton, link, notice } from "./parts.js";
+import { address, badge, button, card, copyButton, link, notice } from "./parts.js";
 import { placeOf, sendAgain } from "./record_acts.js";
 
 // A browser needs long to lay out more text than this.
 const TEXT_AT_ONCE = 100_000;
+
+export function transactionBadge({ transaction }) {
+  return transaction && badge(transaction, transaction === "aborted" ? "warn" : "plain");
+}
 
 export function openRecord(place, may) {
   const permalink = h("a.button", { href: address("record", place) }, "Open as a page");
@@ -39,10 +43,10 @@ function details(topic, record, may, further) {
   const headers = record.headers.map(([name, value]) => `${name}: ${value?.text ?? "null"}${value?.cut ? "…" : ""}`);
   if (record.more_headers) headers.push(`and ${plural(record.more_headers, "more header")}`);
   const tools = h("div.row.record",
-    h("span.muted", moment(record.timestamp)),
+    h("span.muted", transactionBadge(record), h("span", moment(record.timestamp))),
     copyButton("Copy link", new URL(address("record", place), location).href, ""),
     further,
-    !record.note && offered(may, ["write", "Send again", () => sendAgain(place)]),
+    !record.note && offered(may, ["write", "Send again", () => sendAgain(place, record.transaction)]),
   );
   return [
     tools,

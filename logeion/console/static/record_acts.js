@@ -6,7 +6,7 @@ import { dialog } from "./dialogs.js";
 import { h } from "./dom.js";
 import { bytes } from "./format.js";
 import { pairs } from "./forms.js";
-import { link } from "./parts.js";
+import { link, notice } from "./parts.js";
 import { piped, quote, UNSEEN } from "./shell.js";
 import { isoTime, partitionField } from "./topic_acts.js";
 
@@ -45,11 +45,15 @@ function produceCommand(logeion, topic, record) {
   return piped(value) + logeion("produce", [topic], { "-k": key, "-p": partition, "-H": headers });
 }
 
-export function sendAgain(place) {
+export function sendAgain(place, transaction) {
   const { topic, partition, offset } = place;
   act({
     title: `Send ${placeOf(place)} again`,
-    intro: h("p", "The copy has the same key, value and headers, and a new time. In another topic, its key places it."),
+    intro: [
+      h("p", "The copy has the same key, value and headers, and a new time. In another topic, its key places it."),
+      transaction && transaction !== "committed" &&
+        notice("warn", "This record's transaction is not committed, but every consumer will read the copy."),
+    ],
     fields: [{ name: "to_topic", label: "To topic", value: topic, required: true }],
     verb: "Send",
     command: (logeion, { to_topic }) => [
@@ -107,7 +111,10 @@ export function download(topic, { partition, contains, field, equals }) {
 function consumeCommand(logeion, topic, { partition, offset, end_offset, time_ms, end_time_ms, filtered, committed }) {
   if (filtered) throw new RangeError("consume has no such filter");
   const from = time_ms === undefined ? offset : `@${isoTime(time_ms)}`;
-  const read = logeion("consume", [topic], { "-p": partition, "--from": from, "--committed": committed, "-o": "json" });
+  // One partition has at most so many records in the range, so the command need not read to the end.
+  const most = partition !== undefined && end_offset > (offset ?? 0) && end_offset - (offset ?? 0);
+  const options = { "-p": partition, "--from": from, "-n": most, "--committed": committed, "-o": "json" };
+  const read = logeion("consume", [topic], options);
   if (end_offset !== undefined) return `${read} | jq -c 'select(.offset < ${end_offset})'`;
   return end_time_ms === undefined ? read : `${read} | jq -c 'select(.timestamp < ${end_time_ms})'`;
 }

@@ -5,7 +5,7 @@ import { get } from "./api.js";
 import { h, show } from "./dom.js";
 import { bytes, count, moment, plural, sentence } from "./format.js";
 import { badge, button, card, choice, empty, notice, table } from "./parts.js";
-import { openRecord } from "./record.js";
+import { openRecord, transactionBadge } from "./record.js";
 import { download, publish } from "./record_acts.js";
 
 const STARTS = { newest: "Newest", live: "Newest, live", oldest: "Oldest", offset: "Offset", time: "Time" };
@@ -102,9 +102,8 @@ function results(found, topic, live, goOn) {
   ];
 }
 
-function valueCell({ note, transaction, value }) {
-  if (note) return h("span.muted", note);
-  return [transaction && badge(transaction, transaction === "aborted" ? "warn" : "plain"), preview(value)];
+function valueCell(record) {
+  return record.note ? h("span.muted", record.note) : [transactionBadge(record), preview(record.value)];
 }
 
 function preview(part) {

@@ -5,7 +5,7 @@ import { post } from "./api.js";
 import { h } from "./dom.js";
 import { count, plural, sentence } from "./format.js";
 import { pairs } from "./forms.js";
-import { address, notice, previewTable } from "./parts.js";
+import { address, notice } from "./parts.js";
 
 export function createTopic() {
   const settings = (text) => pairs(text).map(([key, value]) => [key.trim(), value?.trim() ?? ""]);
@@ -89,12 +89,13 @@ export function trimTopic(topic) {
   const options = { offset: "Records before an offset", time: "Records before a time", latest: "All records" };
   async function preview({ confirm, ...values }) {
     const { rows } = await post("topic/trim", { name, ...values, dry_run: true });
-    return previewTable(rows, [
+    const columns = [
       ["Partition", (row) => row.partition],
       ["First offset", (row) => count(row.start), "number"],
       ["New first", (row) => count(row.new), "number"],
       ["Deleted", (row) => h("b", count(row.new - row.start)), "number"],
-    ]);
+    ];
+    return { rows, columns };
   }
   act({
     title: `Trim ${name}`,
@@ -109,8 +110,10 @@ export function trimTopic(topic) {
         "--before-time": to === "time" && isoTime(time_ms),
         "--all": to === "latest",
       }),
-    async send(values) {
-      const { rows } = await post("topic/trim", { name, ...values });
+    async send(values, previewed) {
+      // Records that have arrived since the preview stay.
+      const cuts = Object.fromEntries(previewed.map((row) => [row.partition, row.new]));
+      const { rows } = await post("topic/trim", { name, ...values, cuts });
       return `Trimmed ${name} by ${plural(rows.reduce((sum, row) => sum + row.new - row.start, 0), "offset")}.`;
     },
   });
