@@ -40,7 +40,7 @@ function askForToken(then, warning) {
   openForm({
     title: "Enter the token",
     intro: [warning, h("p", "The token is in the file ", h("code", "admin.token"), " in this node's data directory.")],
-    fields: [{ name: "token", label: "Token", type: "password", required: true, hint: warning && "Not your password." }],
+    fields: [{ name: "token", label: "Token", type: "password", required: true, hint: warning && "Not a password." }],
     verb: "Use token",
     send,
   });
