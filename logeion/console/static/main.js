@@ -2,7 +2,7 @@
 //
 // A page is a function of a visit. It returns a `title`, optional `tools` that are drawn once, and `draw`, which asks
 // the node and returns the page's content, or undefined if nothing has changed. A page that keeps an answer also has
-// `acted`, which is called after each act. `visit.change` sets parameters of the address and draws the page again.
+// `forget`, so that it asks again. `visit.change` sets parameters of the address and draws the page again.
 
 import { accessPage } from "./access.js";
 import { actorsPage } from "./actors.js";
@@ -102,11 +102,8 @@ const refreshHealth = repeated(
   (cluster) => show(part("health"), healthBadge(cluster)),
   (error) => {
     show(part("health"), error.status === 401 ? badge("Locked") : badge("No answer", "bad"));
-    // The login has ended. A page that keeps its answers would not notice.
-    if (error.status === 401 && access.user) {
-      access = {};
-      openPage();
-    }
+    // A page that keeps its answer would not notice that the login has ended.
+    if (error.status === 401) askAgain();
   },
 );
 
@@ -151,6 +148,11 @@ function openPage() {
   refreshAll();
 }
 
+function askAgain() {
+  page.forget?.();
+  refreshPage();
+}
+
 function refreshAll() {
   refreshPage();
   refreshHealth();
@@ -170,10 +172,7 @@ part("theme").onclick = switchTheme;
 document.addEventListener("keydown", onKey);
 document.addEventListener("visibilitychange", refreshAll);
 window.addEventListener("token", openPage);
-window.addEventListener("acted", () => {
-  page.acted?.();
-  refreshPage();
-});
+window.addEventListener("acted", askAgain);
 window.addEventListener("hashchange", () => {
   dialog.close();
   openPage();

@@ -31,11 +31,12 @@ export function recordPage({ parameters: { topic, partition, offset } }) {
     const asked = [get("record", { topic, partition, offset }), getCalmly("topic", { name: topic, limit: 1 })];
     const [record, { may }] = await Promise.all(asked);
     const onward = h("a.button", { href: address("records", { topic, partition, from: "offset", offset }) }, "Read on");
-    content = h("div.body", details(topic, record, may, onward));
+    // With a key of its own, a new answer replaces the old one.
+    content = h("div.body", { "data-key": performance.now() }, details(topic, record, may, onward));
     return card("", content);
   }
   const trail = [["Topics", "topics"], [topic, "topic", { name: topic }]];
-  return { title: `Partition ${partition}, offset ${offset}`, trail, draw };
+  return { title: `Partition ${partition}, offset ${offset}`, trail, draw, forget: () => (content = undefined) };
 }
 
 function details(topic, record, may, further) {

@@ -34,8 +34,8 @@ export function recordsPage(visit) {
     visit.change(parameters);
   }
   const trail = [["Topics", "topics"], [topic, "topic", { name: topic }]];
-  const acted = () => (last = undefined);
-  return { title: "Records", trail, tools: [actions, form(visit.parameters, searchFor)], draw, acted };
+  const forget = () => (last = undefined);
+  return { title: "Records", trail, tools: [actions, form(visit.parameters, searchFor)], draw, forget };
 }
 
 function queryOf({ topic, partition, from = "newest", offset, time, contains, field, equals, limit, cursor }) {

@@ -60,7 +60,7 @@ export function subjectPage(visit) {
     last = undefined;
     visit.change(parameters);
   }
-  return { title: name ?? "", trail: [["Schemas", "schemas"]], draw };
+  return { title: name ?? "", trail: [["Schemas", "schemas"]], draw, forget: () => (last = undefined) };
 }
 
 function chooser(found, show) {
