@@ -33,6 +33,7 @@ SECURED_PLACES = {
     "topic": "topic?name=orders",
     "records": "records?topic=orders&field=customer.id&equals=3",
     "record": "record?topic=orders&partition=0&offset=1",
+    "nodes": "nodes",
     "node": "node?node=1",
     "no-node": "node?node=7",
 }
