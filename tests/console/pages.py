@@ -14,6 +14,8 @@ from tests.harness.command import run_logeion
 
 expect.set_options(timeout=30_000)
 
+# What Chromium logs for each refused request, and for a page without TLS at another host than localhost.
+EXPECTED = ("Failed to load resource", "The Cross-Origin-Opener-Policy header has been ignored")
 MARKUP = """"><img src=x onerror=alert(1)><script>alert(1)</script>&amp;?#%"""
 
 
@@ -24,12 +26,12 @@ def watched(browser: Browser, url: str, **options: Any) -> Iterator[Page]:
     page = browser.new_page(base_url=url, timezone_id="UTC", **options)
     page.on("pageerror", lambda error: faults.append(error))
     page.on("dialog", lambda dialog: (faults.append(dialog.message), dialog.dismiss()))
-    page.on("console", lambda line: "Failed to load resource" in line.text or faults.append(line.text))
+    page.on("console", lambda line: line.text.startswith(EXPECTED) or faults.append(line.text))
     try:
         yield page
     finally:
         page.close()
-    assert not faults
+    assert not faults, faults
 
 
 @contextmanager
