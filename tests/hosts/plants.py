@@ -50,7 +50,7 @@ PLANTS = {
     "overlooks_that_two_logs_differ": Plant(
         "split_halves",
         ("actors/partition/progress.py",),
-        "if epoch < fetch.last_epoch or end < fetch.offset:",
+        "if epoch < fetch.last_epoch or end < fetch.offset or self._cannot_compare(fetch):",
         "if self._offsets.end < fetch.offset:",
     ),
     "appends_a_repeated_batch": Plant(
