@@ -183,7 +183,8 @@ def _longs(data: bytes, at: int, count: int, items: list[Any]) -> int:
                 raise ValueError("a number has more than 64 bits")
             continue
         items.append(~(zigzag >> 1) if zigzag & 1 else zigzag >> 1)
-        at += place[257]
+        size: int = place[257]
+        at += size
         count -= 1
         if not count:
             return at
