@@ -6,6 +6,7 @@ import contextlib
 import os
 import signal
 import time
+from collections.abc import Sequence
 
 from logeion import host
 from logeion.actors.runtime import signals
@@ -22,15 +23,15 @@ from .plan import AGENT, KEEPER, Plan
 class RunnerSupervisor(Supervisor):
     """The Agent stops first: it ends the instances itself, and clears up after them."""
 
-    temporary = (KEEPER,)
-    stop_order = ((AGENT,), (KEEPER,))
+    temporary: Sequence[str] = (KEEPER,)
+    stop_order: Sequence[tuple[str, ...]] = ((AGENT,), (KEEPER,))
 
     def _prepare(self) -> tuple[list[str], int]:
         plan = Plan.current
         own_logging(LogSection(level="warning"), f"{plan.name}/supervisor")
         host.set_title(plan.title("supervisor"))
         host.lead_tree()
-        self.stop_quiet_s = plan.limits.stop_s + FAREWELL_S
+        self.stop_quiet_s: float = plan.limits.stop_s + FAREWELL_S
         return [AGENT], 0
 
     def _class_of(self, kind: str) -> type:

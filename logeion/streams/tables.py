@@ -175,7 +175,7 @@ class Timer(State[K, bytes]):
 
     def __init__(self, name: str, topic: Topic[K, bytes], clock: str, fire: Callable[[K, Task], object]) -> None:
         super().__init__(name, topic, f"a timer by {clock} time")
-        self.by_wall_clock = clock == "wall"
+        self.by_wall_clock: bool = clock == "wall"
         self._fire = fire
 
     def set(self, key: K, at_ms: int) -> None:

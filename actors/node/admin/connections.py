@@ -34,7 +34,7 @@ class UserCluster(Cluster):
         self._monitor, self._node = monitor, monitor.peers.node
         self._greeting = msgspec.msgpack.encode(client)
         self._carrying: set[asyncio.Task[None]] = set()
-        self.bootstrap = [Address("node", self._node)]
+        self.bootstrap: list[Address] = [Address("node", self._node)]
 
     async def _refresh(self, names: frozenset[str] | None, auto_create: bool) -> None:
         await super()._refresh(names, auto_create)

@@ -52,7 +52,7 @@ COMMANDS = {
     "version": "--version",
 }
 # rpk's options -> ours. The hint names those that the command has.
-OPTIONS = {
+OPTIONS: dict[str, tuple[str, ...]] = {
     "--brokers": ("--bootstrap",),
     "--no-confirm": ("--yes",),
     "--num": ("-n",),
@@ -71,7 +71,7 @@ class OtherWordsError(click.UsageError):
 
     def __init__(self, words: str) -> None:
         super().__init__(f"no command {words!r}")
-        self.ours = f"logeion {COMMANDS[words]}"
+        self.ours: str = f"logeion {COMMANDS[words]}"
 
 
 def check_words(words: Sequence[str]) -> None:
