@@ -69,16 +69,16 @@ OPTIONS: dict[str, tuple[str, ...]] = {
 class OtherWordsError(click.UsageError):
     """A command of rpk."""
 
-    def __init__(self, words: str) -> None:
-        super().__init__(f"no command {words!r}")
-        self.ours: str = f"logeion {COMMANDS[words]}"
+    def __init__(self, message: str, ours: str = "") -> None:
+        super().__init__(message)
+        self.ours: str = ours
 
 
 def check_words(words: Sequence[str]) -> None:
     """Raises OtherWordsError if the words begin with a command of rpk that has another name here."""
     for length in range(4, 0, -1):
         if (begun := " ".join(words[:length])) in COMMANDS:
-            raise OtherWordsError(begun)
+            raise OtherWordsError(f"no command {begun!r}", f"logeion {COMMANDS[begun]}")
 
 
 def hint_for_usage(error: click.UsageError) -> str:
