@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import fnmatch
 import re
+from pathlib import Path
 
 import pytest
 
@@ -45,12 +46,14 @@ soak/
 steering/test_shell_in_tmux.py
 """
 TAKE_LONG = """
+access/test_few_rights.py::test_a_hidden_transaction
 access/test_guide.py
 access/test_random.py
 access/test_table.py::test_each_client_is_denied
 actors/controller/test_probe.py::test_a_leader_whose_host_says
 actors/controller/test_storage.py::test_every_crash
 actors/node/test_companions.py::TestStorm
+actors/node/test_epochs.py::TestStorm
 actors/registry/test_actor.py::test_a_
 actors/registry/test_actor.py::test_the_topic
 actors/registry/test_checkers.py
@@ -58,6 +61,7 @@ actors/registry/test_cluster.py
 actors/registry/test_rest.py
 actors/registry/test_secured.py
 actors/runtime/test_stdio.py::test_a_reader_that_takes_nothing
+actors/storage/test_shared_syncs.py::test_no_crash_point*True
 authentication/test_hosts.py::test_a_running_cluster_changes
 authentication/test_listeners.py::test_a_session_ends_with_its_token
 cli/test_cluster.py
@@ -68,9 +72,13 @@ cli/test_publishing.py
 cli/test_queue.py
 cli/test_schema
 cli/test_transaction.py::test_a_transaction_that_its_coordinator
+cli/test_transaction.py::test_an_open_transaction
 client/test_backoff.py::test_a_program_that_lost
+client/test_closing.py::test_a_close_from_elsewhere
+client/test_closing.py::test_threads_that_still_read
 client/test_examples.py
 client/test_faults.py::*costs_a_pause
+client/test_faults.py::test_a_broker_that_comes_back_at_another
 client/test_faults.py::test_a_broker_that_is_too_slow
 client/test_faults.py::test_an_address_that_cannot
 client/test_forks.py
@@ -88,9 +96,11 @@ cluster/test_bad_input.py::test_a_connection_that_sends_no
 cluster/test_bad_input.py::test_a_decompression_bomb
 cluster/test_bad_input.py::test_damaged_frames
 cluster/test_cluster_clients.py
+cluster/test_damage.py::test_a_consumer_does_not_skip
 cluster/test_damage.py::test_accept_loss
 cluster/test_damage.py::test_three_replicas
 cluster/test_failover.py::*survives_faults?nodes
+cluster/test_failover.py::*survives_faults?processes
 cluster/test_failover.py::test_a_hung_follower
 cluster/test_failover.py::test_five_requests*kafka-python
 cluster/test_group_actors.py
@@ -107,6 +117,8 @@ cluster/test_operations.py
 cluster/test_queue_actors.py
 cluster/test_queue_figures.py
 cluster/test_serve.py
+cluster/test_settings.py::test_a_logger_of_one_part
+cluster/test_settings.py::test_one_address_has
 cluster/test_share_protocol.py::test_[!w]
 cluster/test_spares.py
 cluster/test_strays.py
@@ -117,6 +129,8 @@ cluster/test_validation.py
 console/test_acts.py
 console/test_rights.py
 deploy/test_backup.py::test_a_key_that_is_compacted
+deploy/test_backup.py::test_a_partition_whose_last_records
+deploy/test_backup.py::test_a_secured_cluster
 deploy/test_backup.py::test_every_damage
 deploy/test_check.py::test_good_settings
 deploy/test_check_peers.py
@@ -136,28 +150,51 @@ schemas/test_protobuf.py::test_an_import
 schemas/test_protobuf.py::test_the_descriptor_of
 sim/test_bad_copies.py::test_a_flip_outside
 sim/test_cluster_world.py::test_a_world_has_what
+sim/test_cluster_world.py::test_another_process
 sim/test_cluster_world.py::test_no_seed_breaks
 sim/test_damage.py::test_any_damage
+sim/test_forks.py::test_a_node_that_has_followed
 sim/test_forks.py::test_the_nodes_that_return_later
+sim/test_forks.py::test_voters_that_start_together
+sim/test_gateways.py::test_another_process
+sim/test_gateways.py::test_clients_of_gateways
+sim/test_group_world.py::test_a_rolling_restart
 sim/test_group_world.py::test_no_seed_breaks
 sim/test_groups_on_cluster.py::test_a_world_with_groups
 sim/test_groups_on_cluster.py::test_another_process
 sim/test_queue_world.py::test_no_seed_breaks
+sim/test_queue_world.py::test_one_seed*3
+sim/test_raft_world.py::test_no_seed_breaks
 sim/test_transaction_world.py::test_no_seed_breaks
+sim/test_unclean.py::test_seeds_of_this_class
+sim/test_voters.py::test_the_quorum_moves
+steering/test_commands.py::test_a_scenario_reports
 steering/test_commands.py::test_a_struck_node*pause
 steering/test_commands.py::test_an_operators_pause
 steering/test_faults_of_hosts.py
+steering/test_health.py::test_a_leader_that_does_not_answer
 steering/test_hindered_commands.py::test_a_first_group
 streams/test_broker.py::test_[!r]
 streams/test_schemas.py
 test_tidy.py
+testing/test_cluster.py::test_a_cluster_of_one_node
 testing/test_cluster.py::test_a_failure_brings
 testing/test_cluster.py::test_each_worker_of_xdist
 testing/test_guide.py
+testing/test_plugin.py::test_a_failure_brings
 testing/test_plugin.py::test_each_worker_of_xdist
 wire/test_oracles.py::test_k*_reads_and_repeats
 """
 PATTERNS = [f"tests/{pattern}*" for pattern in (NEED_TOOLS_OR_ROOT + TAKE_LONG).split()]
+FIRST_TIER = "not second_tier"
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """The first tier does not import the files that are wholly in the second: each worker would spend seconds."""
+    if config.option.markexpr != FIRST_TIER or not collection_path.is_relative_to(config.rootpath):
+        return None
+    name = collection_path.relative_to(config.rootpath).as_posix()
+    return any(fnmatch.fnmatchcase(name, pattern) for pattern in PATTERNS if "::" not in pattern) or None
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -169,7 +206,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         unused += [] if found else [pattern]
         for item in found:
             item.add_marker("second_tier")
-    if unused and config.args == ["tests"]:
+    if unused and config.args == ["tests"] and config.option.markexpr != FIRST_TIER:
         raise pytest.UsageError(f"tests/tiers.py lists what matches no test: {', '.join(unused)}")
 
 
