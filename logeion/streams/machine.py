@@ -59,7 +59,6 @@ class Machine:
     ) -> None:
         """``stores`` are the task's own and that of the ``everywhere`` tables. ``starts`` has each input's offset."""
         self.partition: int = partition
-        self.runs_to_end: bool = False
         self.failures: list[str] = []  # of the uncommitted calls that were skipped or dead-lettered
         self._processor = processor
         self._partitions = partitions
@@ -135,8 +134,7 @@ class Machine:
                     break
             else:
                 self._rested = True
-            is_empty = self.runs_to_end and self.at_end and self._time.now_ms < 0
-            self._send_mark(idle=self._time.idle or is_empty)
+            self._send_mark(idle=self._time.idle)
         finally:
             CURRENT.reset(token)
         return not self._rested

@@ -213,11 +213,8 @@ class Runtime:
         for task in self._tasks.values():
             if task.machine is None and not task.copy.behind:
                 self._on_loop(self._reader.drop, task.copy.spans)
-                to_end = self._settings.to_end
-                for tp, offset in task.start(
-                    self._partitions, self._everywhere.store, self._reads, to_end=to_end
-                ).items():
-                    stop_at = self._ends.get(tp, 0) if to_end else None
+                for tp, offset in task.start(self._partitions, self._everywhere.store, self._reads).items():
+                    stop_at = self._ends.get(tp, 0) if self._settings.to_end else None
                     self._on_loop(self._reader.place, tp, offset, task.inputs[tp], stop_at)
 
     def _forget(self, number: int) -> None:

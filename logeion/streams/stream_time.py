@@ -43,6 +43,8 @@ class StreamTime:
         self.now_ms: int = times.stream_ms
         self._highest_ms = times.highest_ms
         self._upstream = {source: one for source, one in times.upstream.items() if source.split()[0] in inputs}
+        # The inputs of another version of the processor, which may take this task again in a rolling upgrade.
+        self._others = {source: one for source, one in times.upstream.items() if source not in self._upstream}
         self._limit_ms = self._slowest()
         self._idle_ms = NEVER if idle_s is None else round(idle_s * 1000)
         self._quiet_ms = 0  # for how long fetches have confirmed that there is no record
@@ -51,7 +53,7 @@ class StreamTime:
     @property
     def times(self) -> Times:
         """The state to be kept."""
-        return Times(self.now_ms, self._highest_ms, self._upstream)
+        return Times(self.now_ms, self._highest_ms, self._others | self._upstream)
 
     @property
     def idle(self) -> bool:

@@ -38,9 +38,7 @@ class OwnedTask:
         self._processor = processor
         self._group_offsets = group_offsets
 
-    def start(
-        self, partitions: int, everywhere: Store, reads: Mapping[str, Read], *, to_end: bool
-    ) -> dict[TopicPartition, int]:
+    def start(self, partitions: int, everywhere: Store, reads: Mapping[str, Read]) -> dict[TopicPartition, int]:
         """Makes the machine of a restored task. Returns where to read each input. Raises StreamsError, StoreError."""
         processor = self._processor
         checkpoint = checkpoint_of(processor, self.copy.store)
@@ -58,7 +56,6 @@ class OwnedTask:
         starts = {tp.topic: (offset, reads[tp.topic]) for tp, offset in offsets.items()}
         stores = self.copy.store, everywhere
         self.machine = Machine(processor, self.claim.tp.partition, partitions, stores, checkpoint, starts)
-        self.machine.runs_to_end = to_end
         return offsets
 
     def _offset(self, checkpoint: Checkpoint, tp: TopicPartition, span: Span) -> int:

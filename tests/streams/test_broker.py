@@ -418,18 +418,19 @@ def test_a_silent_input_does_not_stall_the_other_after_a_restart(scene: Scene) -
 
 def test_a_replay_through_a_new_key_makes_no_record_late(scene: Scene) -> None:
     source, by_key, totals = (Topic(f"{scene.name}-{name}", key=str, value=int) for name in ("in", "by-key", "totals"))
-    scene.create(source, by_key, totals, partitions=3)  # one upstream task gets no record
+    scene.create(source, by_key, totals, partitions=3)  # one upstream task gets records only in the second run
     upstream, downstream = streams.Processor(f"{scene.name}-up"), streams.Processor(scene.name)
     upstream.feeds(by_key)
     upstream.on(source)(lambda record, task: task.send(by_key, 1, "all"))
     downstream.window("w", by_key, streams.Tumbling(10), start=0, to=totals)(lambda total, one: total + one)
-    with scene.client.producer() as producer:
-        for at_ms in range(31):
-            for partition in (0, 1):
-                producer.send(source, 1, partition=partition, timestamp_ms=at_ms)
-    scene.run(upstream)
-    assert scene.run(downstream).late == 0
-    assert scene.values(totals, 3) == [20, 20, 20]
+    for partitions in ((0, 1), (2,)):
+        with scene.client.producer() as producer:
+            for at_ms in range(31):
+                for partition in partitions:
+                    producer.send(source, 1, partition=partition, timestamp_ms=at_ms)
+        scene.run(upstream)
+        assert scene.run(downstream).late == 0
+    assert scene.values(totals, 3) == [30, 30, 30]
 
 
 # Stops

@@ -17,7 +17,7 @@ from logeion.streams import MINUTE, SECOND, Driver, Processor, Record, Task, Tum
 from logeion.streams.changelogs import checkpoint_of
 from logeion.streams.inputs import Fetched
 from logeion.streams.machine import Machine
-from logeion.streams.stream_time import MARK_HEADER, Mark
+from logeion.streams.stream_time import MARK_HEADER, Mark, StreamTime, Times
 from logeion.wire.records import Record as RawRecord
 from tests.streams.programs import PAY_MS, Counter, Order, Shop
 
@@ -468,3 +468,9 @@ def test_a_false_mark_is_a_bad_record() -> None:
     mark = msgspec.json.encode({"processor": "p", "task": 2, "tasks": 2, "time_ms": 0, "idle": False})
     driver.send(IN, headers=[("logeion.stream-time", mark)])
     assert driver.counts.failed == 1
+
+
+def test_an_older_version_keeps_the_upstream_times_of_an_input_that_it_does_not_know() -> None:
+    time = StreamTime(Times(5, 5, {"new feeder": [5]}), None, ["old"])
+    time.saw(100, 1_000)
+    assert (time.now_ms, time.times.upstream) == (100, {"new feeder": [5]})
