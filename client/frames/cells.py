@@ -125,7 +125,10 @@ def _whole(least: int, end: int) -> Convert:
 
 
 def _float(value: Any) -> float:
-    if isinstance(value, bool) or (type(value) is int and float(value) != value):
+    # JavaScript writes a large double as its shortest digits, filled up with zeros.
+    if isinstance(value, bool) or (
+        type(value) is int and value not in (float(value), decimal.Decimal(repr(float(value))))
+    ):
         raise ValueError
     return float(_plain(value))
 

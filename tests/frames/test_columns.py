@@ -196,3 +196,7 @@ KINDS = st.recursive(
 def test_the_merged_columns_hold_each_version(versions: list[Kind]) -> None:
     columns = merged(versions)
     assert [lost_column(merged([columns, version]), columns) for version in versions] == [None] * len(versions)
+
+
+def test_a_large_double_that_javascript_writes_as_an_integer_is_a_float():
+    assert converter(kinds.FLOAT)(123456789012345680000) == 1.2345678901234568e20
