@@ -85,6 +85,7 @@ def test_the_profile_in_use_counts_only_if_nothing_else_names_a_cluster(prod_in_
     code, _, said = run("topic", "ls", "-b", "127.0.0.4:1", capsys=capsys)
     assert code == 5 and "only with --profile prod" in said
     assert "SASL needs" in run("topic", "ls", "-b", "127.0.0.2:1", capsys=capsys)[2], "its own address"
+    assert "SASL needs" not in run("topic", "ls", "-b", "127.0.0.4:1,127.0.0.2:1", capsys=capsys)[2], "one is foreign"
     monkeypatch.setenv("LOGEION_BOOTSTRAP", "127.0.0.4:1")
     assert "127.0.0.4:1" in run("topic", "ls", capsys=capsys)[2]
     assert "unset LOGEION_BOOTSTRAP" in run("profile", "use", "prod", capsys=capsys)[2]

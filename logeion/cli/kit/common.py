@@ -135,9 +135,7 @@ def name_cluster() -> None:
     context.meta[NAMED] = True
     profile, addresses = profiles.current(), context.params["bootstrap"]
     if profile.source:
-        note(
-            f"cluster: {profile.source} at {addresses}" if profile.names_one_of(addresses) else f"cluster: {addresses}"
-        )
+        note(f"cluster: {profile.source} at {addresses}" if profile.names_all(addresses) else f"cluster: {addresses}")
 
 
 def confirm(question: str, yes: bool, *, unattended: bool) -> None:

@@ -43,9 +43,11 @@ class Profile:
         self.bootstrap: str = next(filter(None, map(self.values.get, ADDRESS_KEYS)), "")
         self.admin_token: str = self.values.get(ADMIN_TOKEN, "")
 
-    def names_one_of(self, addresses: str) -> bool:
-        """Whether one of these addresses is the profile's."""
-        return not set(self.bootstrap.replace(",", " ").split()).isdisjoint(addresses.replace(",", " ").split())
+    def names_all(self, addresses: str) -> bool:
+        """Whether all these addresses are the profile's, or are those that its shell has learned from its cluster."""
+        own, given = (set(text.replace(",", " ").split()) for text in (self.bootstrap, addresses))
+        of_shell = bool(_kept) and addresses == os.environ.get("LOGEION_BOOTSTRAP")
+        return given <= own or (of_shell and not given.isdisjoint(own))
 
     def check_address(self) -> None:
         """Raises a usage error if the profile has two addresses, or means one that is not read."""
@@ -187,7 +189,7 @@ def choose(context: click.Context, option: click.Parameter, source: str | None) 
 
 
 def fall_back(context: click.Context, given: str) -> None:
-    """Takes the profile in use, unless another profile or none is chosen, or ``given`` has only other addresses."""
+    """Takes the profile in use, unless another profile or none is chosen, or ``given`` has another address."""
     profile = current()
     if VARIABLE not in os.environ and not profile.source and (name := in_use()):
         try:
@@ -199,7 +201,7 @@ def fall_back(context: click.Context, given: str) -> None:
             if not given:
                 raise
     if profile.remembered:
-        context.meta[_CHOSEN] = profile if not given or profile.names_one_of(given) else Profile("", {})
+        context.meta[_CHOSEN] = profile if not given or profile.names_all(given) else Profile("", {})
 
 
 def keep(profile: Profile) -> None:
