@@ -187,6 +187,7 @@ def test_a_trim_shows_first_what_it_deletes(users: Users, http: httpx.Client) ->
     assert post(http, "topic/trim", name=topic, to="time", time_ms=2500, dry_run=True) == {"done": False, "rows": rows}
     post(http, "topic/trim", 428, name=topic, to="latest")
     post(http, "topic/trim", 400, name=topic, confirm=topic, to="offset", offset=4)
+    post(http, "topic/trim", 400, name=topic, confirm=topic, to="time", time_ms=10**15)
     assert len(contents(users, topic)) == 6
     post(http, "topic/trim", name=topic, confirm=topic, to="latest", cuts={"1": 1})
     assert [value for _, _, value, _ in contents(users, topic)] == [b"a", b"b", b"c", b"b", b"c"]

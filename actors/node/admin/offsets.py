@@ -68,6 +68,8 @@ async def trim(kafka: Kafka, call: Call) -> object:
     """``/api/topic/trim``."""
     asked = call.body(Trim)
     place = _place(asked.to, asked.offset, asked.time_ms)
+    if place.time_ms is not None and place.time_ms > kafka.monitor.peers.system.true_ms():
+        raise HttpError(400, '`time_ms` is in the future; "to": "latest" deletes all records')
     if not asked.dry_run:
         asked.check_confirmed("this deletes records")
         kafka.users.need(call, DELETE, TOPIC, asked.name)
