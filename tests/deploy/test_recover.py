@@ -17,6 +17,7 @@ from logeion.actors.metadata.image import MetadataImage, TopicCreated
 from logeion.cli.main import cli
 from logeion.errors import ConfigError
 from tests.client.transactions import committed
+from tests.harness.command import READY_S
 from tests.harness.in_process import run, values
 from tests.harness.metadata_records import partition_record
 from tests.harness.polling import until
@@ -183,7 +184,7 @@ def test_lost_voters_that_return_stay_out_until_they_rejoin(site: Site) -> None:
     assert "not recovered" in site.recover("rejoin", 1, "-y", "-b", site.bootstrap, code=1)
     site.recover("apply", 1, *LOST, report, "-y")
     site.start(1)
-    until(lambda: "another cluster.generation" in site.tail(1), 30)
+    until(lambda: "another cluster.generation" in site.tail(1), READY_S)
     site.send("orders", b"the old majority goes on", 2)
     assert site.partition("orders").isr == (1,)
     site.kill(2)
@@ -236,9 +237,9 @@ def meet_a_new_cluster(site: Site) -> None:
     assert "voter 1 is not registered" in run("cluster", "health", "-b", site.bootstrap)
     run("topic", "create", "orders", "-r", "2", "-b", site.bootstrap)
     site.launch(4)
-    until(lambda: "does not have the metadata log" in site.tail(4), 30)
+    until(lambda: "does not have the metadata log" in site.tail(4), READY_S)
     site.launch(1)
-    until(lambda: "belongs to another cluster" in site.tail(1), 30)
+    until(lambda: "belongs to another cluster" in site.tail(1), READY_S)
     for node in site.nodes:
         site.kill(node, lose=node in (2, 3))
     assert [site.recover("inspect", node) for node in (1, 4)] == before
