@@ -37,6 +37,8 @@ SHARED_BUFFER = 512 * 1024
 
 _WORDS = (Hello, LaneEnded, Refused, Bundle)
 _OF_LANE = ANSWER | REQUEST_MAX
+# The bundles that pass within one process in one go. A Queue's write takes four: to its store, to the leader, and back.
+RELAY_MAX = 4
 
 
 class Carried(Protocol):
@@ -85,6 +87,8 @@ class Multiplexer:
         # The other end, if this process has both ends, and how many frames this end has given to the socket.
         self.other_end: Multiplexer | None = None
         self._written = 0
+        # Whether a hand-over is planned. A second one would double the messages of each further turn.
+        self._handing_over = False
         self._process = process
         self._receive = receive
         self._on_begun, self._on_closed = on_begun, on_closed
@@ -189,7 +193,11 @@ class Multiplexer:
         if not bundle.add(number & ANSWER | (number & LANE_MAX) << LANE_SHIFT | lane, message, payload):
             return False
         if len(bundle.parts) == 1:
-            self.loop.call_soon(self._send_bundle if self.other_end is None else self._hand_over)
+            if self.other_end is None:
+                self.loop.call_soon(self._send_bundle)
+            elif not self._handing_over:
+                self._handing_over = True
+                self.loop.call_soon(self._hand_over)
         elif len(bundle.parts) == PARTS_MAX or len(bundle.payload) >= PAYLOAD_MAX:
             self._send_bundle()
         return True
@@ -200,9 +208,20 @@ class Multiplexer:
             self._stream.write(self._bundle.take())
 
     def _hand_over(self) -> None:
-        """Give the bundle to the other end without the socket, unless it would overtake a frame there."""
-        other, bundle = self.other_end, self._bundle
-        if other is None or other._stream.frames != self._written or other._stream.closed or self._stream.closed:
+        """Give the bundle to the other end. A lone message that follows from it passes in the same turn of the loop."""
+        end, other, self._handing_over = self, self.other_end, False
+        assert other is not None
+        for _ in range(RELAY_MAX):
+            end._pass_to(other)
+            if len(other._bundle.parts) == 1:
+                end, other = other, end
+            elif len(end._bundle.parts) != 1:
+                return
+
+    def _pass_to(self, other: Multiplexer) -> None:
+        """The bundle needs no socket, unless it would overtake a frame there."""
+        bundle = self._bundle
+        if other._stream.frames != self._written or other._stream.closed or self._stream.closed:
             self._send_bundle()
         elif bundle.parts:
             self._bundle = NextBundle()
@@ -235,10 +254,12 @@ class Multiplexer:
         if self.shared:
             at = number >> LANE_SHIFT & LANE_MAX
             if not number & REQUEST_MAX and isinstance(message, _WORDS):
-                if isinstance(message, Bundle):
+                if not isinstance(message, Bundle):
+                    self._word(at, message)
+                elif is_whole(message, len(frame.view)):
                     self._deal_out(message, frame)
                 else:
-                    self._word(at, message)
+                    self.close("the parts of a bundle do not add up to its payload")
                 return
             lane = self._lanes.get(at)
             if lane is not None:
@@ -255,9 +276,6 @@ class Multiplexer:
     def _deal_out(self, bundle: Bundle, frame: Frame) -> None:
         """Give each lane its part. The parts of closed lanes are dropped."""
         payload = frame.view
-        if not is_whole(bundle, len(payload)):
-            self.close("the parts of a bundle do not add up to its payload")
-            return
         at, alone = 0, frame.alone and len(bundle.parts) == 1
         ends = {part[0] & LANE_MAX: part for part in bundle.parts if part[2]} if payload else {}
         empty = Frame(payload[:0], None, alone)

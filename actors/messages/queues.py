@@ -142,6 +142,7 @@ class DescribeQueues(Message, frozen=True, kw_only=True):
 
 class QueueEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One partition of a group. ``lag`` and ``waiting`` are -1 if the partition's leader has not told its end.
+    ``waiting`` and ``locked`` are -1 if the Queue has not counted its locks in time.
 
     The lag is the sum of ``waiting``, ``locked``, ``delayed`` and ``archiving``. The last are the records whose dead
     letters are not written yet. ``dead`` counts all records that were ever rejected or exhausted.
@@ -185,7 +186,39 @@ class DeleteQueues(Message, frozen=True, kw_only=True):
     topic_ids: list[str] | None = None
 
 
+# Queue and Partition
+
+
+class ClaimLocks(Message, frozen=True, kw_only=True):
+    """Queue to Partition: let this Queue give the group's locks in this leader epoch. The answer is LocksClaimed."""
+
+    epoch: int
+    group: str
+    incarnation: int
+
+
+class LocksClaimed(Message, frozen=True, kw_only=True):
+    """Partition to Queue: the claim is ``granted``, unless locks of an earlier Queue may still be live."""
+
+    granted: bool
+
+
+class DropClaim(Message, frozen=True, kw_only=True):
+    """Queue to Partition: this Queue ends, and leaves no lock behind. No answer."""
+
+    group: str
+    incarnation: int
+
+
 # Queue and Node
+
+
+class EndEpoch(Message, frozen=True, kw_only=True):
+    """Queue to Node: the Queue's claim was refused, so the partition needs a new leader epoch. No answer."""
+
+    topic_id: str
+    partition: int
+    epoch: int
 
 
 class FindLeader(Message, frozen=True, kw_only=True):
@@ -276,6 +309,10 @@ AnyQueueMessage = (
     | QueuesDescribed
     | ResetQueues
     | DeleteQueues
+    | ClaimLocks
+    | LocksClaimed
+    | DropClaim
+    | EndEpoch
     | FindLeader
     | LeaderFound
     | OpenProgress

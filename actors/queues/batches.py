@@ -179,7 +179,9 @@ class Batches:
             offset, is_marker = last + 1, bool(header.attributes & CONTROL)
             void = not header.count
             if aborted and header.is_transactional and not is_marker:
-                void = void or any(one.first_offset <= first <= one.last_offset for one in aborted[header.producer_id])
+                void = void or any(
+                    abort.first_offset <= first <= abort.last_offset for abort in aborted[header.producer_id]
+                )
             span = None if void else FileSpan(segment, identity, position, LENGTH_OVERHEAD + header.length, first)
             page.append(Batch(first, last, span, is_marker))
             if offset == end:

@@ -64,8 +64,12 @@ class Account:
         """The record that replaces all earlier ones."""
         return replace(self.head, progress=self.progress)
 
-    def described(self, key: QueueKey, log: tuple[int, int] | None, locked: int, now_ms: int) -> m.QueueEntry:
-        """The counts of a group that has begun. ``log`` has the first and the next offset of the readable records."""
+    def described(self, key: QueueKey, log: tuple[int, int] | None, locks: int | None, now_ms: int) -> m.QueueEntry:
+        """The counts of a group that has begun. ``log`` has the first and the next offset of the readable records.
+
+        ``locks`` is the number of locked records, or None if the Queue has not told that number.
+        """
+        locked = locks or 0
         log_start, log_end = log or (0, 0)
         archiving = sum(run.size for run in self.open.all if run.state == m.ARCHIVING)
         runs = list(self.open.within(log_start, self.end))
@@ -80,8 +84,8 @@ class Account:
             start=runs[0].first if runs else end,
             leader_epoch=max(0, self.head.leader_epoch),
             lag=waiting + locked + delayed + archiving if log else -1,
-            waiting=waiting if log else -1,
-            locked=locked,
+            waiting=waiting if log and locks is not None else -1,
+            locked=-1 if locks is None else locked,
             delayed=delayed,
             archiving=archiving,
             dead=self.dead,

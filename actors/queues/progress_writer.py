@@ -59,6 +59,8 @@ class ProgressWriter:
         # Writes are numbered. Those up to ``_sent`` have left, and those up to ``_done`` are durable.
         self._sent = self._done = self._needed = 0
         self._under_way = 0
+        # Whether at most one request has waited for the last write. The next write then waits for no further request.
+        self._alone = True
         # Each call of ``when_stored``, with the write that it waits for and its deadline.
         self._waiting: deque[tuple[int, float, Callable[[bool], None]]] = deque()
         self._alarm = Alarm(shell.loop, self._give_up)
@@ -124,6 +126,8 @@ class ProgressWriter:
         deadline = self._loop.time() + STORE_S
         self._waiting.append((self._needed, deadline, done))
         self._alarm.set(deadline)
+        if self._alone and not self._under_way:
+            self.flush()
 
     def flush(self) -> None:
         """Send the changes, if there is room for a write."""
@@ -144,6 +148,7 @@ class ProgressWriter:
             store.lane.close("a write has failed")
             return
         self._done, self.lease_end = max(self._done, number), max(self.lease_end, sent_at + LEASE_S)
+        self._alone = len(self._waiting) <= 1
         while self._waiting and self._waiting[0][0] <= number:
             self._waiting.popleft()[2](True)
         self.flush()

@@ -181,7 +181,7 @@ class StoreShell(StateLogShell):
     def _ask_queue(self, account: Account) -> asyncio.Future[object]:
         answer: asyncio.Future[object] = self.loop.create_future()
         if account.writer is None:
-            answer.set_result(None)
+            answer.set_result(m.LocksCounted(locked=0))
         else:
             cast("Lane", account.writer).call(m.CountLocks(), on_reply=answer.set_result, timeout_s=DESCRIBE_S)
         return answer
@@ -194,6 +194,6 @@ class StoreShell(StateLogShell):
         if isinstance(state, m.Advanced):
             committed = QueueSettings.of(self._topics.image.configs_of("group", key.group)).read_committed
             log = state.log_start, state.last_stable if committed else state.high_watermark
-        locked = locks.locked if isinstance(locks, m.LocksCounted) else 0
+        locked = locks.locked if isinstance(locks, m.LocksCounted) else None
         entry = account.described(key, log, locked, self.system.true_ms())
         return replace(entry, progress=account.progress) if message.with_progress else entry

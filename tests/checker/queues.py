@@ -6,7 +6,7 @@ The lines have the form that ``history`` describes. A job is a partition and an 
 * ``acknowledging``: [[partition, offset, type], …], written before the request leaves. ``acknowledged``: the same, with
   the answer. ok is confirmed, and fail is surely not applied.
 * ``disconnect``: the process gives up its session with ``node``, or all sessions.
-* ``locks_dropped``: a kill may have ended a Queue or a gateway of ``node``.
+* ``connections_ended``: a kill has ended the gateway of ``node``, and so all connections to that node.
 * ``epochs``: for each partition the lowest and the highest leader epoch that any node has told.
 * ``record``: [partition, offset, content], read in the end. ``letter``: the same for a dead letter and its origin, with
   ``rejected`` and ``count``.
@@ -71,10 +71,12 @@ class QueueHistory:
         self._lock_s, self._limit = lock_s - ROUNDING_S, delivery_limit
         self._jobs: dict[tuple[int, int], Job] = defaultdict(Job)
         self._locks_of: dict[int, list[Lock]] = defaultdict(list)
-        self._drops: list[Op] = []
+        self._hang_ups: list[Op] = []
         self._epochs: list[Op] = []
         for op in sorted(ops, key=itemgetter("t_ret")):
             getattr(self, f"_on_{op['f']}")(op)
+        for op in self._hang_ups:
+            self._end_connections(op)
         for (partition, offset), job in sorted(self._jobs.items()):
             broken = (*self._judge_end(job, partition), *self._judge_locks(job, partition))
             self.anomalies += (f"{rule}: partition {partition}, offset {offset}: {job}" for rule in broken)
@@ -117,8 +119,15 @@ class QueueHistory:
             if op.get("node", lock.node) == lock.node:
                 lock.end(op["t_inv"])
 
-    def _on_locks_dropped(self, op: Op) -> None:
-        self._drops.append(op)
+    def _on_connections_ended(self, op: Op) -> None:
+        self._hang_ups.append(op)
+
+    def _end_connections(self, op: Op) -> None:
+        """A worker may read the last answer of a gateway after that gateway's end. So this comes after all lines."""
+        for job in self._jobs.values():
+            for lock in (*job.locks, *job.accepted):
+                if lock.node == op["node"] and lock.asked_at < op["t_ret"]:
+                    lock.end(op["t_inv"])
 
     def _on_epochs(self, op: Op) -> None:
         self._epochs.append(op)
@@ -141,7 +150,8 @@ class QueueHistory:
             if letter["value"][2] != job.content:
                 yield "Q4, the dead letter differs from its record"
         # A Queue also confirms a late acceptance of a job that is finished already. So only a live lock proves a fault.
-        if job.letters and any(not self._may_be_lost(lock, lock, partition) for lock in job.accepted):
+        live = [lock for lock in job.accepted if lock.told_at < lock.until]
+        if job.letters and any(not self._may_span_epochs(lock, lock, partition) for lock in live):
             yield "Q4, a dead letter after a confirmed acceptance"
         if any(not letter["rejected"] for letter in job.letters):
             if not job.locks:
@@ -158,16 +168,14 @@ class QueueHistory:
 
     def _judge_locks(self, job: Job, partition: int) -> Iterable[str]:
         for first, second in combinations(job.locks, 2):
-            may_be_lost = self._may_be_lost(first, second, partition)
-            self.counts["pairs of locks across a fault" if may_be_lost else "pairs of locks compared"] += 1
-            if second.told_at < min(first.until, second.until) and not may_be_lost:
+            spans_epochs = self._may_span_epochs(first, second, partition)
+            self.counts["pairs of locks across epochs" if spans_epochs else "pairs of locks compared"] += 1
+            if second.told_at < min(first.until, second.until) and not spans_epochs:
                 yield "Q2, two live locks in one leader epoch"
 
-    def _may_be_lost(self, first: Lock, second: Lock, partition: int) -> bool:
-        """Whether a kill or a new leader epoch may lie between the two acquisitions."""
+    def _may_span_epochs(self, first: Lock, second: Lock, partition: int) -> bool:
+        """Whether a new leader epoch may lie between the two acquisitions."""
         began, ended = min(first.asked_at, second.asked_at), second.told_at
-        if any(op["node"] == first.node and op["t_inv"] < ended and began < op["t_ret"] for op in self._drops):
-            return True
         before = bisect_left(self._epochs, began, key=itemgetter("t_ret")) - 1
         after = bisect_left(self._epochs, ended, key=itemgetter("t_inv"))
         if before < 0 or after == len(self._epochs):

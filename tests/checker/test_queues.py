@@ -1,4 +1,4 @@
-"""The judge of a queue's history sees each broken rule, and excuses two locks only by a fault between them."""
+"""The judge of a queue's history sees each broken rule, and excuses two live locks only by a new leader epoch."""
 
 from __future__ import annotations
 
@@ -44,16 +44,16 @@ EXHAUSTED = letter(rejected=False, count=3)
         ([*sends(1.5, ACCEPT, "info"), EXHAUSTED], ""),
         ([*sends(2.5, ACCEPT), EXHAUSTED], ""),
         ([op("disconnect", 1.2), *sends(1.5, ACCEPT), EXHAUSTED], ""),
-        ([op("locks_dropped", 1.2, node=1), *sends(1.5, ACCEPT), EXHAUSTED], ""),
+        ([op("connections_ended", 1.2, node=1), *sends(1.5, ACCEPT), EXHAUSTED], ""),
         ([*sends(2, ACCEPT), gets(3, 2)], "Q3"),
         ([*sends(2, ACCEPT), op("acquired", 1, [[0, 1, 1]], node=1)], "Q6 Q1"),
         ([gets(1.5, 2), *sends(3, ACCEPT)], "Q2"),
         ([gets(2.1, 2), *sends(3, ACCEPT)], ""),
         ([*sends(1.5, RENEW), gets(2.1, 2), *sends(3, ACCEPT)], "Q2"),
         ([op("disconnect", 1.2), gets(1.5, 2), *sends(3, ACCEPT)], ""),
-        ([op("locks_dropped", 1.2, node=1), gets(1.5, 2), *sends(3, ACCEPT)], ""),
-        ([op("locks_dropped", 1.2, node=2), gets(1.5, 2), *sends(3, ACCEPT)], "Q2"),
-        ([op("locks_dropped", 0.5, node=1), gets(1.5, 2), *sends(3, ACCEPT)], "Q2"),
+        ([op("connections_ended", 1.2, node=1), gets(1.5, 2), *sends(3, ACCEPT)], ""),
+        ([op("connections_ended", 1.2, node=2), gets(1.5, 2), *sends(3, ACCEPT)], "Q2"),
+        ([op("connections_ended", 0.5, node=1), gets(1.5, 2), *sends(3, ACCEPT)], "Q2"),
         ([gets(1.5, 2), op("epochs", 1.6, [[0, 1]]), *sends(3, ACCEPT)], ""),
     ],
 )

@@ -22,12 +22,12 @@ def history(
 ) -> list[Op]:
     """Two transactions write to the keys a and b. The arguments describe the second; ``read`` are its visible keys."""
     mine: dict[str, Any] = {"transactional_id": "id", "group": "g"}
-    one, two = ([["send", key, [at, f"{key}{at}"]] for key in "ab"] for at in (0, 2))
+    earlier, later = ([["send", key, [at, f"{key}{at}"]] for key in "ab"] for at in (0, 2))
     log = {key: [[0, f"{key}0"], *([[2, f"{key}2"]] if key in read else [])] for key in "ab"}
     return [
         Op("init", "ok", 1, 0.0, 1.0, transactional_id="id"),
-        Op("txn", "ok", 1, 2.0, 3.0, one, t_commit=2.5, consumed={"in": (0, 1)}, **mine),
-        Op("txn", kind, 1, 4.0, 7.0, two, t_commit=t_commit, consumed={"in": (first, 2)}, **mine),
+        Op("txn", "ok", 1, 2.0, 3.0, earlier, t_commit=2.5, consumed={"in": (0, 1)}, **mine),
+        Op("txn", kind, 1, 4.0, 7.0, later, t_commit=t_commit, consumed={"in": (first, 2)}, **mine),
         Op("init", "ok", 2, 4.5, fenced_at, transactional_id="id"),
         Op("poll", "ok", 3, 5.0, read_at, [["poll", log]]),
         Op("poll", "ok", 4, 10.0, 11.0, [["poll", log]]),

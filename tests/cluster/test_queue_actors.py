@@ -120,11 +120,26 @@ def test_locks_outlast_the_stores_node(cluster: Cluster) -> None:
         assert member.take() == [(1, 1, 1), (3, 3, 1)]
 
 
+def test_the_locks_of_a_queue_that_does_not_answer_are_unknown_and_not_zero(cluster: Cluster) -> None:
+    topic = Topic(cluster, "silent", away_from_store(cluster))
+    topic.set_group(HOUR)
+    topic.fill(2)
+    with topic.member("a") as member:
+        assert member.take() == [(0, 1, 1)]
+        try:
+            cluster.pause(*queue_of(topic))
+            until_counted(topic, lag=2, waiting=-1, locked=-1)
+        finally:
+            cluster.resume_all()
+        until_counted(topic, lag=2, waiting=0, locked=2)
+
+
 def test_a_queue_that_was_replaced_while_it_slept_delivers_nothing(cluster: Cluster) -> None:
     old, new, _ = away_from_store(cluster)
     topic = Topic(cluster, "asleep", [old, new], {"min.insync.replicas": "1"})
     topic.set_group(HOUR)
     topic.fill(2)
+    cluster.wait_healthy()
     with topic.member("a") as late:
         assert late.take(1) == [(0, 0, 1)]
         cluster.pause_node(old)
@@ -226,14 +241,16 @@ def test_offsets_that_an_unclean_election_uses_again_are_delivered(cluster: Clus
     )
     topic.set_group(HOUR)
     topic.fill(1)
-    until(lambda: len(cluster.isr(topic.key)) == 2, READY_S, "both replicas are in sync")
+    cluster.wait_healthy()
     try:
-        cluster.pause(cluster.actor("replica", node=new, name=topic.key))
+        cluster.pause(replica := cluster.actor("replica", node=new, name=topic.key))
         topic.fill(3)
         with topic.member("a") as member:
             assert member.take() == [(0, 3, 1)]
             assert member.ack((0, 3, ACCEPT)) == 0
         cluster.pause_node(old)
+        # The answer to the replica's last fetch has the records. A resumed replica could still append them.
+        cluster.kill(replica)
         until(lambda: (seen := cluster.partition(topic.key, new)) and seen.leader == new, READY_S, "a new leader")
     finally:
         cluster.resume_all()

@@ -26,9 +26,9 @@ COUNTS = {"waiting": 4, "locked": 3, "delayed": 2, "dead": 1}
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running(
-        tmp_path_factory.mktemp("figures"), settings={"groups.share_session_timeout_ms": "3600000"}
-    ) as cluster:
+    # The locks must last for all tests, and a new leader would forget them.
+    settings = {"groups.share_session_timeout_ms": "3600000", "controller.session_ms": "60000"}
+    with running(tmp_path_factory.mktemp("figures"), settings=settings) as cluster:
         yield cluster
 
 
@@ -52,7 +52,12 @@ def test_every_node_shows_the_counts_in_its_api_its_metrics_and_top(nodes: Clust
             assert http.get("/api/queue?name=none").status_code == 404
             assert http.get("/api/groups").json()["rows"] == [], "a queue is no consumer group"
             families = text_string_to_metric_families(http.get("/metrics/cluster").text)
-            samples = {one.name: one.value for family in families for one in family.samples if one.labels.get("group")}
+            samples = {
+                sample.name: sample.value
+                for family in families
+                for sample in family.samples
+                if sample.labels.get("group")
+            }
         assert samples == {
             "logeion_queue_members": 1,
             "logeion_queue_waiting_records": 4,
@@ -90,7 +95,7 @@ def test_a_restored_queue_goes_on_where_it_was_although_its_records_have_new_off
         (backlog,) = client.admin.queue_backlog("mail").values()
         assert (backlog.start_offset, backlog.waiting, backlog.locked, backlog.delayed, backlog.dead) == (2, 7, 0, 2, 1)
         assert ("share.retry.delay.ms", "3600000") in [
-            (one.name, one.value) for one in client.admin.queue_configs("mail")
+            (setting.name, setting.value) for setting in client.admin.queue_configs("mail")
         ]
         topic_id = wire.ask(3, 12, apis.MetadataRequest([apis.MetadataRequestTopic(name="mail")])).topics[0].topic_id
         with Member(target.bootstrap, ("mail", topic_id)) as again:
@@ -121,5 +126,8 @@ def test_dead_letters_that_were_not_written_become_jobs_in_a_queue_without_their
         assert "warning" not in run(*restore, f"{name}=held")
         client.admin.alter_queue(name, unset=[key])
         assert "gets 1 dead job again" in run(*restore, f"{name}=again")
-        found = {tp.topic: (one.lag, one.waiting, one.dead) for tp, one in client.admin.queue_backlog(name).items()}
+        found = {
+            tp.topic: (backlog.lag, backlog.waiting, backlog.dead)
+            for tp, backlog in client.admin.queue_backlog(name).items()
+        }
         assert (found["held"], found["again"]) == ((1, 0, 1), (1, 1, 0))

@@ -12,6 +12,7 @@ import pytest
 
 import logeion
 from logeion import Acl
+from logeion.testing.inject import inject_actor_fault
 from logeion.wire import apis
 from logeion.wire.apis import ACK_ACCEPT as ACCEPT
 from logeion.wire.apis import ACK_RELEASE as RELEASE
@@ -69,6 +70,16 @@ def offsets(wire: WireClient, group: str) -> dict[tuple[str, int], tuple[int, in
     }
 
 
+def until_offsets(wire: WireClient, group: str, wanted: dict[tuple[str, int], tuple[int, int]]) -> None:
+    """A lag is -1 if the leader takes more than a second, or if the store does not know the topic yet."""
+    until(lambda: offsets(wire, group) == wanted, WITHIN_S, lambda: offsets(wire, group))
+
+
+def leader_epoch(wire: WireClient, topic: str) -> int:
+    answer = wire.ask(3, 12, apis.MetadataRequest([apis.MetadataRequestTopic(name=topic)]))
+    return int(answer.topics[0].partitions[0].leader_epoch)
+
+
 def test_wrong_acknowledgements_and_sessions_get_kafkas_codes_and_change_nothing(
     wire: WireClient, member: Members
 ) -> None:
@@ -98,7 +109,7 @@ def test_wrong_acknowledgements_and_sessions_get_kafkas_codes_and_change_nothing
     assert a.get((1, 1, RENEW), epoch=a.epoch, is_renew_ack=True).error_code == INVALID
     assert a.get(*[accept] * 25_001, epoch=a.epoch).error_code == INVALID
     assert stranger.take(most=1, **EXACT) == [(13, 13, 1)], "a client that never joined can fetch"
-    assert offsets(wire, queue[0]) == {(queue[0], 0): (1, 27)}
+    until_offsets(wire, queue[0], {(queue[0], 0): (1, 27)})
     assert a.ack((1, 3, ACCEPT)) == 0
 
 
@@ -116,7 +127,7 @@ def test_closing_and_disconnecting_release_at_once_but_leaving_does_not(wire: Wi
     b.socket.close()
     assert acquired(c.end()) == {0: [(0, 0, 3)]}
     assert acquired(c.get((0, 0, ACCEPT), epoch=-1)) == {}
-    assert offsets(wire, queue[0]) == {(queue[0], 0): (1, 0)}
+    until_offsets(wire, queue[0], {(queue[0], 0): (1, 0)})
 
 
 def test_ranges_shrink_towards_the_last_attempt(wire: WireClient, member: Members) -> None:
@@ -124,7 +135,7 @@ def test_ranges_shrink_towards_the_last_attempt(wire: WireClient, member: Member
     worker, alone = member(queue), [(offset, offset, 5) for offset in range(8)]
     for wanted in [(0, 7, 1), (0, 7, 2), (0, 7, 3), (0, 3, 4), *alone[:4], (4, 7, 4), *alone[4:]]:
         assert worker.take() == [wanted] and worker.ack((*wanted[:2], RELEASE)) == 0
-    assert offsets(wire, queue[0]) == {(queue[0], 0): (8, 0)}
+    until_offsets(wire, queue[0], {(queue[0], 0): (8, 0)})
 
 
 def test_one_open_record_stops_the_partition_at_the_limit_of_locks(wire: WireClient, member: Members) -> None:
@@ -206,8 +217,7 @@ def test_the_limits_hold_for_all_partitions_together_and_the_partitions_take_tur
 def test_the_first_fetch_of_a_new_group_fixes_its_start_in_all_partitions(wire: WireClient, member: Members) -> None:
     name, _ = queue = new_queue(wire, [1], {"share.auto.offset.reset": "latest"}, partitions=3)
     member(queue, [0, 1, 2]).get(most=0)
-    wanted = {(name, 0): (1, 0), (name, 1): (0, 0), (name, 2): (0, 0)}
-    until(lambda: offsets(wire, name) == wanted, WITHIN_S, lambda: offsets(wire, name))
+    until_offsets(wire, name, {(name, 0): (1, 0), (name, 1): (0, 0), (name, 2): (0, 0)})
 
 
 def test_a_silent_member_keeps_its_connection_while_it_has_locks(tmp_path: Path) -> None:
@@ -247,12 +257,38 @@ def test_a_waiting_fetch_outlasts_its_queue_and_learns_that_its_topic_is_gone(
     assert holder.take() == [(0, 0, 1)]
     assert {row.error_code for row in waiter.get().responses[0].partitions} == {0, UNKNOWN_PARTITION}
     waiter.begin(wait_ms=HOUR_MS)
-    broker.kill(f"queue/{queue[0]}-0/{queue[0]}")
+    epoch = leader_epoch(wire, queue[0])
+    assert not inject_actor_fault(broker.data, f"queue/{queue[0]}-0/{queue[0]}", "kill", WITHIN_S)
     assert acquired(waiter.end()) == {0: [(0, 0, 1)]}
+    assert leader_epoch(wire, queue[0]) > epoch, "the holder's lock has ended with its leader epoch"
     assert holder.ack((0, 0, ACCEPT)) == WRONG_STATE
     holder.begin(wait_ms=HOUR_MS)
     wire.delete(queue[0])
     assert holder.end().responses[0].partitions[0].error_code == UNKNOWN_ID
+
+
+@pytest.mark.parametrize("has_lock", [False, True])
+def test_the_restart_of_a_queue_ends_the_leader_epoch_only_if_a_member_has_a_lock(
+    broker: Broker, wire: WireClient, member: Members, has_lock: bool
+) -> None:
+    name, _ = queue = new_queue(wire, [1])
+    worker = member(queue)
+    assert worker.take() == [(0, 0, 1)]
+    assert has_lock or worker.ack((0, 0, RELEASE)) == 0
+    epoch = leader_epoch(wire, name)
+    assert not inject_actor_fault(broker.data, f"queue/{name}-0/{name}", "restart", WITHIN_S)
+    assert member(queue).take() == [(0, 0, 1 if has_lock else 2)]
+    assert (leader_epoch(wire, name) > epoch) == has_lock
+
+
+def test_the_reset_of_a_group_with_a_lock_leaves_the_leader_alone(wire: WireClient, member: Members) -> None:
+    name, _ = queue = new_queue(wire, [1, 1])
+    assert member(queue).take()[0][0] == 0
+    epoch = leader_epoch(wire, name)
+    topic = apis.AlterShareGroupOffsetsRequestTopic(name, [apis.AlterShareGroupOffsetsRequestPartition(0, 1)])
+    assert wire.ask(91, 0, apis.AlterShareGroupOffsetsRequest(name, [topic])).responses[0].partitions[0].error_code == 0
+    assert member(queue).take() == [(1, 1, 1)]
+    assert leader_epoch(wire, name) == epoch
 
 
 def test_only_a_group_without_members_is_reset_or_deleted(wire: WireClient, member: Members) -> None:
@@ -279,11 +315,11 @@ def test_only_a_group_without_members_is_reset_or_deleted(wire: WireClient, memb
     worker = member(queue)
     worker.beat(0)
     assert (reset(0), forget(), delete()) == (NOT_EMPTY,) * 3
-    assert offsets(wire, name) == {(name, 0): (4, 6), (name, 1): (-1, -1)}
+    until_offsets(wire, name, {(name, 0): (4, 6), (name, 1): (-1, -1)})
     (described,) = wire.ask(77, 1, apis.ShareGroupDescribeRequest([name])).groups
-    assert [one.assignment.topic_partitions[0].partitions for one in described.members] == [[0, 1]]
+    assert [member.assignment.topic_partitions[0].partitions for member in described.members] == [[0, 1]]
     assert wire.ask(69, 1, apis.ConsumerGroupDescribeRequest([name])).groups[0].error_code == NO_GROUP
-    assert name in [one.group_id for one in wire.ask(16, 5, apis.ListGroupsRequest(types_filter=["Share"])).groups]
+    assert name in [group.group_id for group in wire.ask(16, 5, apis.ListGroupsRequest(types_filter=["Share"])).groups]
     worker.beat(-1)
     assert (forget(), offsets(wire, name), forget()) == (0, {}, UNKNOWN_PARTITION)
     assert (reset(9), delete(), offsets(wire, name)) == (0, 0, {})

@@ -42,7 +42,9 @@ def acquired(answer: apis.ShareFetchResponse) -> dict[int, list[Range]]:
     """The acquired ranges by partition."""
     assert not answer.error_code, answer
     return {
-        partition.partition_index: [(one.first_offset, one.last_offset, one.delivery_count) for one in ranges]
+        partition.partition_index: [
+            (acquired.first_offset, acquired.last_offset, acquired.delivery_count) for acquired in ranges
+        ]
         for topic in answer.responses
         for partition in topic.partitions
         if (ranges := partition.acquired_records)

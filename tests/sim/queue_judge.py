@@ -12,8 +12,9 @@ Q5  What was confirmed is in the state log. That log takes nothing back, and is 
 Q6  A worker gets the committed bytes of each record that it has acquired. With read_committed, T1 holds too.
 Q7  Delivery counts are true and within the limit, and a released record waits for its retry delay.
 
-A lock is live until its time is over, its worker ends it or loses the connection, or a fault takes it from the broker.
-Such a fault kills the lock's Queue, or cuts the gateway's lane to that Queue.
+A lock is live until its time or its leader epoch is over, or until its worker ends it or loses the connection. It
+outlives its Queue. The simulator also cuts lanes between two living processes of a host, which no kernel does. A Queue
+takes such a cut for the gateway's end, so the locks of that one lane end too.
 """
 
 from __future__ import annotations
@@ -320,10 +321,10 @@ class QueueJudge:
 
     def _is_kept(self, lock: Lock) -> bool:
         """Whether the broker has had no cause to drop this lock."""
-        queue, newest = lock.hand_out.queue, lock.job.truth.newest
+        lane, newest = lock.hand_out.lane, lock.job.truth.newest
         assert newest is not None
-        may_close = queue.was_killed or self.world.faults.cuts_lanes or newest.leader_epoch != _epoch(lock)
-        return lock.connection.open and lock.connection.peer.open and (lock.hand_out.lane.open or not may_close)
+        may_close = lane in self.world.faults.cut or newest.leader_epoch != _epoch(lock)
+        return lock.connection.open and lock.connection.peer.open and (lane.open or not may_close)
 
     # Acknowledgements
 

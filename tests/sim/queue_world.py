@@ -22,7 +22,6 @@ from logeion.actors.queues.actor import QueueShell
 from logeion.actors.rules.queue_settings import TAKES_DEAD_LETTERS, QueueSettings
 from logeion.actors.rules.queues_topic import QUEUES_CONFIGS, QUEUES_TOPIC
 from logeion.actors.rules.transactions_topic import TRANSACTIONS_TOPIC
-from logeion.actors.runtime.resident import KILLED
 from logeion.actors.storage import compaction, upkeep
 from logeion.wire.records import Record
 from tests.sim.cluster_world import CALM_S, ClusterWorld, main
@@ -97,7 +96,6 @@ class QueueProcess(Faulty):
 
     shell_class = QueueShell
     world: QueueWorld
-    was_killed = False
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -131,7 +129,6 @@ class QueueProcess(Faulty):
         super().says(lane, request, message)
 
     def die(self, status: int, *, power: bool = False) -> None:
-        self.was_killed = status in (KILLED, -9)
         self.world.note(f"{self.name} of epoch {self.spec.epoch} ends with status {status}")
         super().die(status, power=power)
 

@@ -10,6 +10,7 @@ from unittest import mock
 from msgspec.structs import replace
 
 from logeion.actors import messages as m
+from logeion.actors.gateway.queues import links
 from logeion.actors.gateway.queues.fetch import FetchCall
 from logeion.actors.queues import store
 from logeion.actors.rules.queue_settings import QueueSettings
@@ -119,6 +120,72 @@ def test_a_renewed_lock_holds_and_the_worker_of_an_expired_lock_is_refused() -> 
     taken_over = stage.take(second)
     assert stage.end(first, lock) == [NO_LOCK]
     assert stage.end(second, taken_over) == [0]
+    stage.finish()
+
+
+def epoch_of(lock: Lock) -> int:
+    return int(lock.hand_out.queue.spec.epoch)
+
+
+def test_a_queue_that_dies_with_a_lock_ends_its_leader_epoch() -> None:
+    stage = QueueStage(jobs=1, lock_ms=60_000)
+    first = stage.take(holder := stage.worker())
+    stage.actor("queue").kill()
+    assert epoch_of(stage.take(stage.worker())) > epoch_of(first)
+    assert stage.end(holder, first) == [NO_LOCK]
+    stage.finish()
+
+
+def test_a_queue_that_dies_together_with_node_ends_its_leader_epoch() -> None:
+    stage = QueueStage(jobs=1, lock_ms=60_000)
+    first = stage.take(stage.worker())
+    stage.actor("node").kill()
+    stage.actor("queue").kill()
+    assert epoch_of(stage.take(stage.worker())) > epoch_of(first)
+    stage.finish()
+
+
+def test_a_queue_that_ends_idle_or_dies_before_it_has_served_leaves_its_leader_alone() -> None:
+    stage = QueueStage(jobs=2)
+    worker, leader = stage.worker(), stage.leader()
+    first = stage.take(worker)
+    assert stage.request(worker, worker.acknowledge({first: ACK_ACCEPT}, close=True)) == [0]
+    stage.wait(lambda: not first.hand_out.queue.alive, limit=3600)
+    held = stage.delay(stage.actor("queuestore"), m.ProgressOpened, FAR)
+    other = stage.worker()
+    other.begin(other.work(0.0))
+    stage.wait(lambda: held)
+    stage.actor("queue").kill()
+    stage.wait(lambda: stage.queues.is_finished)
+    assert leader.alive
+    stage.finish()
+
+
+def test_without_a_quorum_the_successor_of_a_dead_queue_waits_and_the_leader_serves_on() -> None:
+    stage = QueueStage(jobs=1, nodes=3, lock_ms=60_000)
+    first, leader, other = stage.take(stage.worker()), stage.leader(), stage.worker()
+    (voter := stage.hosts[1].processes["controller"]).freeze()
+    stage.actor("queue").kill()
+    for _ in range(5):
+        assert not stage.request(other, other.fetch({}))
+    stage.feed(1)
+    assert leader.alive and stage.truth.end == 2
+    voter.thaw()
+    assert epoch_of(stage.take(other)) > epoch_of(first)
+    stage.finish()
+
+
+def test_a_late_answer_of_a_queue_ends_only_the_locks_of_the_member_that_has_asked() -> None:
+    stage = QueueStage(jobs=2, lock_ms=60_000)
+    lock, late = stage.take(holder := stage.worker()), stage.worker()
+    # The simulated worker would hang up by itself before the usual time is over.
+    with mock.patch.object(links, "ANSWER_S", 0.1):
+        stage.delay(stage.actor("queue"), m.Acquired, 0.2)
+        assert stage.request(late, late.fetch({})) is None
+    assert not stage.said(f"{late.member} gets"), "the gateway has closed this member's connection, without an answer"
+    taken_over = stage.take(stage.worker())
+    assert (taken_over.job.offset, taken_over.count) == (1, 2)
+    assert stage.end(holder, lock) == [0]
     stage.finish()
 
 

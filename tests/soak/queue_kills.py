@@ -34,7 +34,7 @@ TOPIC, LETTERS, GROUP, ORIGIN = "jobs", "dlq.jobs", "mail", "__dlq.errors."
 PROGRESS_S = 90.0
 # Every so often some jobs are sent, and the nodes are asked for their leader epochs.
 ROUND_S, ROUND_JOBS = 0.1, 5
-# An actor in a shared process may end this long after its node has taken the order.
+# A process may end this long after its signal was sent.
 DYING_S = 0.2
 ENVIRONMENT = {"LOGEION_NODE__WORKERS": "2", "LOGEION_GROUPS__OFFSETS_PARTITIONS": "1"}
 SETTINGS = {
@@ -58,8 +58,8 @@ VICTIMS: dict[str, Victim] = {
     "gateway": (2, "gateway", ""),
     "node": (2, "node", ""),
 }
-# Locks end with these kinds of actors, though the leader epoch may stay.
-DROP_LOCKS = ("queue", "worker", "gateway", "node")
+# The workers' connections end with these kinds of victims, and a lock ends with its connection.
+HAVE_CONNECTIONS = ("gateway", "node")
 
 
 class Jobs(Workload):
@@ -141,8 +141,8 @@ class Jobs(Workload):
             return True
         if not kill(self.cluster, VICTIMS[victim], node, self.chance):
             return False
-        if VICTIMS[victim][1] in DROP_LOCKS:
-            self.history.write("locks_dropped", "ok", 0, began, victim, node=node, t_ret=time.monotonic() + DYING_S)
+        if VICTIMS[victim][1] in HAVE_CONNECTIONS:
+            self.history.write("connections_ended", "ok", 0, began, victim, node=node, t_ret=time.monotonic() + DYING_S)
         return True
 
     def finish(self) -> None:
@@ -150,7 +150,12 @@ class Jobs(Workload):
         self._feeding.result()
         self.cluster.wait_healthy(PROGRESS_S)
         backlog = partial(self.client.admin.queue_backlog, GROUP)
-        until(lambda: [one.lag for one in backlog().values()] == [0] * PARTITIONS, PROGRESS_S, backlog, pause_s=0.1)
+        until(
+            lambda: [figures.lag for figures in backlog().values()] == [0] * PARTITIONS,
+            PROGRESS_S,
+            backlog,
+            pause_s=0.1,
+        )
         for worker in self.workers:
             worker.tell("stop")
         for worker in self.workers:

@@ -219,7 +219,7 @@ async def check_subscription(cluster: ClusterView, topics: list[str]) -> None:
     _check_size(sum([len(name) async for name in paced(topics)]), "a subscription")
 
 
-async def told_assignment(topics: list[m.TopicPartitions] | None) -> apis.ConsumerGroupHeartbeatAssignment | None:
+async def heartbeat_assignment(topics: list[m.TopicPartitions] | None) -> apis.ConsumerGroupHeartbeatAssignment | None:
     """The assignment in the answer to a heartbeat; None if it has not changed."""
     if topics is None:
         return None
@@ -272,5 +272,5 @@ async def consumer_group_heartbeat(
         member_id=answer.member_id,
         member_epoch=answer.member_epoch,
         heartbeat_interval_ms=answer.heartbeat_interval_ms,
-        assignment=await told_assignment(answer.assignment),
+        assignment=await heartbeat_assignment(answer.assignment),
     )

@@ -18,14 +18,14 @@ from logeion.wire.buffers import Buffer, FileRange
 from logeion.wire.errors import KafkaError
 
 from ... import messages as m
-from ...lanes.lane import Lane, LaneClosed, LaneError
+from ...lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout
 from ...metadata.image import Key
 from ..core.brokers import tell_leader
 from ..core.lane_errors import QUEUE, as_kafka
 from ..core.pace import SMALL, paced
 from ..core.requests import error_text
 from ..core.rights import GROUP, READ
-from ..port.connection import Exchange
+from ..port.connection import Connection, Exchange
 from ..records.fetch import LONGEST_MS, RESPONSE_MAX
 from ..records.partitions import Partitions
 from ..records.tails import BATCH_MAX
@@ -41,6 +41,8 @@ Ranges = list[tuple[int, int, bytes]]
 GRANTS_MAX = 32
 # The most ranges and types in the acknowledgements of one request.
 RANGES_MAX, TYPES_MAX = 25_000, 1_000_000
+# Up to this size, records are read and sent with the rest of the response. Larger spans go by ``sendfile``.
+COPIED_MAX = 64 * 1024
 
 _SIZE = attrgetter("size")
 
@@ -110,11 +112,11 @@ class ShareCall:
             result = apis.ShareAcknowledgePartitionData(partition_index=key[1])
             topics.setdefault(key[0], []).append(result)
             if error is not None:
-                result.error_code, result.error_message = self._told(error, key, result, response)
+                result.error_code, result.error_message = self._code_and_message(error, key, result, response)
         response.responses = [apis.ShareAcknowledgeTopicResponse(*topic) for topic in topics.items()]
         self._exchange.answer(response)
 
-    def _told(
+    def _code_and_message(
         self,
         error: KafkaError,
         key: Key,
@@ -249,6 +251,10 @@ class FetchCall(ShareCall):
                 self._give_back(lane, reply.ranges)
         elif not isinstance(reply, LaneClosed):
             self._failures[link.key] = as_kafka(reply, QUEUE)
+            connection = self._worker.session.connection
+            if type(reply) is LaneTimeout and not self._worker.ended and isinstance(connection, Connection):
+                # The late answer may have locks that the member never hears of. They end with the member's connection.
+                connection.refuse("a queue did not answer this member's fetch in time")
         self.proceed()
 
     def _take(self, link: QueueLink, lane: Lane, acquired: m.Acquired) -> bool:
@@ -288,13 +294,13 @@ class FetchCall(ShareCall):
         topic = self._cluster.image.topics.get(key[0])
         if topic is None:
             return []
-        view = self._partitions.link(topic, key[1]).source.view
+        view, files = self._partitions.link(topic, key[1]).source.view, self._cluster.system.files
         records: list[Buffer] = []
         for span in spans:
             piece = view.span(span.segment, span.identity, span.position, span.size, span.first_offset)
             if piece is None:
                 return []
-            if piece.size > BATCH_MAX or not self._cluster.system.files.is_cached(piece.fd, piece.position, piece.size):
+            if piece.size > COPIED_MAX or not files.is_cached(piece.fd, piece.position, piece.size):
                 self._slices.append(piece)
                 records.append(FileRange(piece.fd, piece.position, piece.size))
                 continue
@@ -322,8 +328,8 @@ class FetchCall(ShareCall):
             result = apis.ShareFetchPartitionData(partition_index=key[1])
             topics.setdefault(key[0], []).append(result)
             if (error := self._acknowledged.get(key)) is not None:
-                told = self._told(error, key, result, response)
-                result.acknowledge_error_code, result.acknowledge_error_message = told
+                refusal = self._code_and_message(error, key, result, response)
+                result.acknowledge_error_code, result.acknowledge_error_message = refusal
             grant = self._grants.get(key)
             if grant is not None and not grant.lane.closed and not worker.ended:
                 result.records = grant.records
@@ -331,7 +337,7 @@ class FetchCall(ShareCall):
                 self._exchange.small &= len(grant.ranges) <= SMALL
             elif (error := problems.get(key)) is not None:
                 error = error if isinstance(error, _UNDERSTOOD) else errors.NotLeaderOrFollowerError(str(error))
-                result.error_code, result.error_message = self._told(error, key, result, response)
+                result.error_code, result.error_message = self._code_and_message(error, key, result, response)
         response.responses = [apis.ShareFetchTopicResponse(*topic) for topic in topics.items()]
         self._exchange.small &= len(problems) <= SMALL
         self._finish()
@@ -437,7 +443,11 @@ async def share_request_in_steps(queues: Queues, partitions: Partitions, exchang
     asked = [partition for topic in request.topics for partition in topic.partitions] if named <= PARTITIONS_MAX else []
     ranges = sum(len(partition.acknowledgement_batches) for partition in asked)
     batches = (batch for partition in asked for batch in partition.acknowledgement_batches)
-    if named > PARTITIONS_MAX or ranges > RANGES_MAX or sum(len(one.acknowledge_types) for one in batches) > TYPES_MAX:
+    if (
+        named > PARTITIONS_MAX
+        or ranges > RANGES_MAX
+        or sum(len(batch.acknowledge_types) for batch in batches) > TYPES_MAX
+    ):
         most = f"{PARTITIONS_MAX} partitions, {RANGES_MAX} ranges and {TYPES_MAX} types of acknowledgements"
         _refuse(exchange, errors.InvalidRequestError(f"a request may have at most {most}: split it into several"))
     elif not exchange.closed:

@@ -16,7 +16,7 @@ from logeion.wire.buffers import Buffer
 from logeion.wire.errors import KafkaError
 
 from ... import messages as m
-from ...lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, OnReply, socket_path
+from ...lanes.lane import Lane, LaneClosed, LaneError, OnReply, socket_path
 from ...lanes.pool import LanePool
 from ...lanes.stream import Frame
 from ...metadata.image import Key
@@ -121,9 +121,6 @@ class QueueLink:
 
         def answered(reply: m.AnyMessage | LaneError) -> None:
             self._suspicion.end(watch)
-            if type(reply) is LaneTimeout:
-                # The late answer may have locks that no member knows of. They end with the lane.
-                lane.close("the queue did not answer in time")
             self.dry = type(reply) is m.Acquired and not reply.more
             on_reply(reply)
             if self.waiters and not self.dry:

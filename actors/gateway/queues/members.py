@@ -11,7 +11,7 @@ from ..core.pace import paced
 from ..core.requests import Deadline, each_once, error_text
 from ..core.rights import GROUP, NOT_ASKED
 from ..groups.admin import SHARE, TIMEOUT_S, described_assignment, description
-from ..groups.membership import ANSWER_S, check_subscription, host_of, told_assignment
+from ..groups.membership import ANSWER_S, check_subscription, heartbeat_assignment, host_of
 from ..groups.routing import Groups
 from ..port.connection import Exchange
 from .routing import Queues
@@ -45,7 +45,7 @@ async def share_group_heartbeat(
         member_id=answer.member_id,
         member_epoch=answer.member_epoch,
         heartbeat_interval_ms=answer.heartbeat_interval_ms,
-        assignment=await told_assignment(answer.assignment),
+        assignment=await heartbeat_assignment(answer.assignment),
     )
 
 

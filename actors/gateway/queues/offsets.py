@@ -122,15 +122,19 @@ async def _progress(asked: apis.AlterShareGroupOffsetsRequestPartition) -> m.Pro
     if not 0 <= given.end <= OFFSET_MAX or not 0 <= given.dead <= OFFSET_MAX:
         raise errors.InvalidRequestError(f"offsets and counts must be between 0 and {OFFSET_MAX}")
     ranges, behind, archiving = [], 0, 0
-    async for one in paced(given.ranges):
-        archiving += one.last_offset - one.first_offset + 1 if one.state == m.ARCHIVING else 0
-        known = one.state in (m.AVAILABLE, m.ARCHIVING) and 0 <= one.delivery_count <= DELIVERIES_MAX
+    async for given_range in paced(given.ranges):
+        archiving += given_range.last_offset - given_range.first_offset + 1 if given_range.state == m.ARCHIVING else 0
+        known = given_range.state in (m.AVAILABLE, m.ARCHIVING) and 0 <= given_range.delivery_count <= DELIVERIES_MAX
         if archiving > ARCHIVING_MAX:
             raise errors.InvalidRequestError(f"more than {ARCHIVING_MAX} records wait for their dead letters")
-        if not (known and behind <= one.first_offset <= one.last_offset < given.end and 0 <= one.due_ms <= OFFSET_MAX):
-            raise errors.InvalidRequestError(f"the range from offset {one.first_offset} on is not valid")
-        ranges.append(m.StoredRange(*astuple(one)))
-        behind = one.last_offset + 1
+        if not (
+            known
+            and behind <= given_range.first_offset <= given_range.last_offset < given.end
+            and 0 <= given_range.due_ms <= OFFSET_MAX
+        ):
+            raise errors.InvalidRequestError(f"the range from offset {given_range.first_offset} on is not valid")
+        ranges.append(m.StoredRange(*astuple(given_range)))
+        behind = given_range.last_offset + 1
     return m.Progress(given.end, ranges, given.dead)
 
 
@@ -200,7 +204,7 @@ async def delete_share_group_offsets(
             raise errors.InvalidRequestError("too many topics in one request: split it into several")
         described = await description(groups, group, SHARE, deadline)
         known = {
-            one.topic_name for one in await _all_topics(cluster, described, await _entries(queues, group, deadline))
+            topic.topic_name for topic in await _all_topics(cluster, described, await _entries(queues, group, deadline))
         }
         deleted: dict[str, str] = {}
         async for wanted in paced(request.topics):

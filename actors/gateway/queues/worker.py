@@ -48,14 +48,14 @@ class Worker:
         self.settings = QueueSettings.of(self._configs)
         for key in [key for key in self._links if self._cluster.leader_code(*key)]:
             self._all.leave(self._links.pop(key))
-        told, self.served, self.objections = self.objections, {}, {}
+        objections, self.served, self.objections = self.objections, {}, {}
         for key in partitions:
             try:
                 self.served[key] = self.link(key)
                 self.served[key].need()
             except KafkaError as error:
                 self.objections[key] = error.with_traceback(None)
-                self.has_news |= key not in told
+                self.has_news |= key not in objections
 
     def link(self, key: Key) -> QueueLink:
         """The link for this partition. Raises ``KafkaError`` if the member cannot read the partition here."""

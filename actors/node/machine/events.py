@@ -157,6 +157,7 @@ AnyEvent = (
     | m.EpochsGranted
     | m.Recorded
     | m.PartitionWanted
+    | m.EndEpoch
     | m.LogReport
     | m.ActorsListed
     | m.ActorStarted

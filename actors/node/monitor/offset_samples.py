@@ -92,7 +92,7 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
 
 
 def queue_metrics(image: MetadataImage, backlogs: Backlogs) -> list[Metric]:
-    """The metrics of share groups. Waiting records are left out where the log's end is not known."""
+    """The metrics of share groups. A figure that is not known is left out."""
     names = {topic.topic_id: topic.name for topic in image.topics.values()}
 
     def records(figure: str) -> Iterator[Sample]:

@@ -20,7 +20,7 @@ from .user_rights import UserRights
 
 
 class QueueRow(msgspec.Struct, frozen=True, gc=False):
-    """One share group. ``waiting`` is null while a leader does not answer.
+    """One share group. ``waiting`` and ``locked`` are null while an actor that knows them does not answer.
 
     ``members`` is null if the group reads a topic that the user may not describe.
     """
@@ -29,7 +29,7 @@ class QueueRow(msgspec.Struct, frozen=True, gc=False):
     members: int | None
     topics: list[str]
     waiting: int | None
-    locked: int
+    locked: int | None
     delayed: int
     archiving: int
     dead: int
@@ -105,13 +105,13 @@ def _shown(image: MetadataImage, entries: list[m.QueueEntry], rights: Rights) ->
 
 def _row(image: MetadataImage, name: str, members: int, entries: list[m.QueueEntry], rights: Rights) -> QueueRow:
     known, entries = sum(entry.topic_id in image.topics for entry in entries), _shown(image, entries, rights)
-    waiting = [entry.waiting for entry in entries]
+    waiting, locked = [entry.waiting for entry in entries], [entry.locked for entry in entries]
     return QueueRow(
         name=name,
         members=members if len(entries) == known else None,
         topics=sorted({image.topics[entry.topic_id].name for entry in entries}),
         waiting=None if -1 in waiting else sum(waiting),
-        locked=sum(entry.locked for entry in entries),
+        locked=None if -1 in locked else sum(locked),
         delayed=sum(entry.delayed for entry in entries),
         archiving=sum(entry.archiving for entry in entries),
         dead=sum(entry.dead for entry in entries),

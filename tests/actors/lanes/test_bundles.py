@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from unittest import mock
 
@@ -10,6 +12,7 @@ import pytest
 
 from logeion.actors.lanes.bundles import BETWEEN_HOSTS, PART_MAX, WITHIN_HOST, NextBundle
 from logeion.actors.lanes.lane import Lane, LaneError, unpack
+from logeion.actors.lanes.multiplexer import RELAY_MAX
 from logeion.actors.messages import Acknowledge, Append, Appended, Bundle, LogFetched, Message, encode
 from tests.actors.lanes.lane_table_world import World, run, run_by, until
 
@@ -171,3 +174,23 @@ async def test_a_bundle_within_one_process_overtakes_no_frame_in_the_socket(worl
     frames = stream.frames
     await lane.request(append, [b"x"], timeout_s=60)
     assert stream.frames == frames, "once the socket is empty, bundles pass without it again"
+
+
+@run_by(run)
+async def test_lone_messages_within_one_process_share_a_turn_but_leave_turns_to_others(world: World) -> None:
+    lane, heard = await at_home(world)
+    loop, heard_by_turn = asyncio.get_running_loop(), []
+
+    def ask(reply=None):
+        if len(heard) < 100:
+            lane.call(Append(epoch=1, acks=1, timeout_ms=60_000), [b"x"], on_reply=ask, timeout_s=60)
+
+    def count():
+        heard_by_turn.append(len(heard))
+        if len(heard) < 100:
+            loop.call_soon(count)
+
+    ask()
+    loop.call_soon(count)
+    await until(lambda: heard_by_turn[-1:] == [100])
+    assert 1 < max(after - before for before, after in pairwise([0, *heard_by_turn])) <= RELAY_MAX

@@ -380,10 +380,10 @@ def test_the_pool_forgets_what_nobody_uses(monkeypatch: pytest.MonkeyPatch) -> N
     async def body() -> None:
         mine = Pool(limit=1 << 20)
         mine.loop = asyncio.get_running_loop()
-        one, two = mine.take(600_000), mine.take(600_000)
-        assert len(one) == 1 << 20
-        mine.give(one)
-        mine.give(two)
+        first, second = mine.take(600_000), mine.take(600_000)
+        assert len(first) == 1 << 20
+        mine.give(first)
+        mine.give(second)
         assert mine.kept == 1 << 20, "no more than the limit is kept"
         await until(lambda: mine.kept == 0)
 

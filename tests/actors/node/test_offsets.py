@@ -57,9 +57,9 @@ def gathered(run_dir: Path, pages: dict[str | None, m.PositionsListed], *, parti
         peers = Peers(System(loop), 1, run_dir, alone=True, image=lambda: World().image)
         gathering = OffsetsGathering(peers, {"worker/1.1": leader, "partition/orders-1": leader})
         try:
-            one, other = await asyncio.wait_for(asyncio.gather(gathering.gather(), gathering.gather()), 10)
-            assert one is other, "two that ask at once share the answer"
-            return one
+            first, second = await asyncio.wait_for(asyncio.gather(gathering.gather(), gathering.gather()), 10)
+            assert first is second, "two that ask at once share the answer"
+            return first
         finally:
             peers.close()
             leader.close()

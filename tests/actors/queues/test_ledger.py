@@ -133,6 +133,8 @@ def test_the_lag_is_the_sum_of_the_waiting_locked_delayed_and_archiving_records(
     entry = account.described(KEY, (0, 30), world.machine.locked.size, world.now)
     counts = (entry.start, entry.lag, entry.waiting, entry.locked, entry.delayed, entry.archiving, entry.dead)
     assert counts == (2, 27, 10, 13, 3, 1, 1)
+    entry = account.described(KEY, (0, 30), None, world.now)
+    assert (entry.lag, entry.waiting, entry.locked, entry.delayed) == (27, -1, -1, 3)
     entry = account.described(KEY, (25, 30), 0, world.now)
     assert (entry.start, entry.waiting, entry.delayed) == (25, 5, 0)
     assert account.described(KEY, None, 0, world.now).lag == -1

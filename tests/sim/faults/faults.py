@@ -249,13 +249,16 @@ class Faults:
         if chance.random() < 0.5:
             port = chance.choice(ports)
             self.world.note(f"{process.name} loses its lane to {port.other.name}")
-            process.run(port.close)
+            self.cut_lane(process, port)
             return
         deaf = chance.choice((0.1, 0.5, 1.5))
         self.world.note(f"{process.name} hears nothing from Node and the Controller for {deaf:.1f} s")
         for port in ports:
             if port.other.hello.kind in ("node", "controller"):
                 port.peer.delay(deaf)
+
+    def cut_lane(self, process: Process, port: Port) -> None:
+        process.run(port.close)
 
     def _kill(self, process: Process | None) -> None:
         if process is not None:
@@ -348,18 +351,18 @@ class Faults:
             self.world.network.block([(other, process.host) for other in self.world.hosts if other != process.host])
 
     def cut_pair(self) -> None:
-        one, two = self.engine.random.sample(list(self.world.hosts), 2)
-        self.world.note(f"{one} and {two} are cut off from each other")
-        self.world.network.block([(one, two), (two, one)])
+        first, second = self.engine.random.sample(list(self.world.hosts), 2)
+        self.world.note(f"{first} and {second} are cut off from each other")
+        self.world.network.block([(first, second), (second, first)])
 
     def one_way(self) -> None:
-        one, two = self.engine.random.sample(list(self.world.hosts), 2)
+        first, second = self.engine.random.sample(list(self.world.hosts), 2)
         if self.engine.random.random() < 0.5:
-            self.world.note(f"{one} does not reach {two}")
-            self.world.network.block([(one, two)])
+            self.world.note(f"{first} does not reach {second}")
+            self.world.network.block([(first, second)])
         else:
-            self.world.note(f"{one} reaches nobody")
-            self.world.network.block([(one, other) for other in self.world.hosts if other != one])
+            self.world.note(f"{first} reaches nobody")
+            self.world.network.block([(first, other) for other in self.world.hosts if other != first])
 
     def cut_client(self) -> None:
         host = self.a_host(up=False)

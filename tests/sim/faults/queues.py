@@ -18,7 +18,7 @@ DEPOSED_S, ASLEEP_S = 1.9, 1.6
 
 
 class QueueFaults(StepFaults):
-    """``cuts_lanes`` is set once a lane within a host may have been cut, and its locks with it.
+    """``cut`` has both ends of each lane that a fault has cut between two living processes.
 
     ``hire`` starts a further worker for the group and the partition of a Queue.
     """
@@ -37,7 +37,7 @@ class QueueFaults(StepFaults):
     def __init__(self, world: World, until: float, hire: Callable[[Any], Process]) -> None:
         super().__init__(world, until)
         self._hire = hire
-        self.cuts_lanes = False
+        self.cut: set[Port] = set()
         self._share /= 2
         self._step_faults[self.lane_breaks] = 1
         self._deposes = world.settings.replicas > 1 and self.engine.random.random() < 0.4
@@ -66,10 +66,10 @@ class QueueFaults(StepFaults):
         else:
             self.cut_off(queue.host, DEPOSED_S)
 
-    def cut_gateway(self) -> None:
-        self.cuts_lanes = True
-        super().cut_gateway()
+    def cut_lane(self, process: Process, port: Port) -> None:
+        if port.open and port.peer.open:
+            self.cut |= {port, port.peer}
+        super().cut_lane(process, port)
 
     def lane_breaks(self, process: Process, port: Port) -> None:
-        self.cuts_lanes = True
-        self._soon(process.run, port.close)
+        self._soon(self.cut_lane, process, port)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from logeion.actors import messages as m
 from logeion.actors.gateway.queues.links import QueueLink
+from logeion.actors.partition.claims import Claims
 from logeion.actors.queues import progress_writer
 from logeion.actors.queues.actor import QueueShell
 from logeion.actors.queues.batches import Batches
@@ -53,6 +54,11 @@ def any_member_acknowledges(patch: pytest.MonkeyPatch) -> None:
         return honest(self, member, first, last, start)
 
     patch.setattr(QueueMachine, "_check_held", check_held)
+
+
+def dead_claim_forgotten(patch: pytest.MonkeyPatch) -> None:
+    """The successor of a dead Queue gives locks in the same leader epoch."""
+    patch.setattr(Claims, "grant", lambda self, claim: True)
 
 
 def lease_without_end(patch: pytest.MonkeyPatch) -> None:
