@@ -2,8 +2,9 @@
 
 python -m bench.console --topics 1000 --groups 10000
 
-The cluster has ACLs. Pages are opened without a login, and by a user whose ACLs show all topics and groups. Ends with 1
-if a first paint takes 1 s or more.
+The cluster has ACLs. Pages are opened without a login, and by a user whose ACLs show all topics and groups. The pages
+come by plain HTTP on loopback, from nodes that have answered before. Ends with 1 if the median of a page's three first
+paints is 1 s or more.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from urllib.request import ProxyHandler, Request, build_opener
@@ -31,6 +33,7 @@ from logeion.client.blocking.background import background
 from logeion.testing.clusters import Cluster
 from tests.harness.browser import address, chromium, running, token
 from tests.harness.group_offsets import commit
+from tests.harness.polling import until
 
 SCRAPE_EVERY_S, SCRAPES, KILLS, WATCH_S, FLOOD_CLIENTS = 15, 15, 5, 4, 30
 # Coordinators end soon, so that they make room for those of the next groups.
@@ -52,11 +55,15 @@ HTTP = build_opener(ProxyHandler({}))
 Figures = Iterator[tuple[str, float]]
 
 
-def ask_ms(cluster: Cluster, path: str, node: int = 1) -> float:
-    began = time.monotonic()
+def ask(cluster: Cluster, path: str, node: int) -> bytes:
     request = Request(address(cluster, node) + path, headers={"logeion-token": token(cluster)})
     with HTTP.open(request, timeout=30) as answer:
-        answer.read()
+        return bytes(answer.read())
+
+
+def ask_ms(cluster: Cluster, path: str, node: int = 1) -> float:
+    began = time.monotonic()
+    ask(cluster, path, node)
     return (time.monotonic() - began) * 1000
 
 
@@ -127,28 +134,44 @@ def scrapes(cluster: Cluster) -> Figures:
         yield f"{path}, slowest ms", max(times)
 
 
-def log_in(cluster: Cluster) -> str:
-    request = Request(f"{address(cluster)}/api/login", json.dumps(USER).encode(), {"content-type": "application/json"})
-    with HTTP.open(request, timeout=30) as answer:
+def coordinators(cluster: Cluster) -> int:
+    actors = [actor for node in cluster.nodes for actor in json.loads(ask(cluster, "/api/actors", node))]
+    return sum(actor["id"].startswith("coordinator/") for actor in actors)
+
+
+def log_in(cluster: Cluster, node: int) -> str:
+    url = f"{address(cluster, node)}/api/login"
+    with HTTP.open(Request(url, json.dumps(USER).encode(), {"content-type": "application/json"}), timeout=30) as answer:
         return str(json.load(answer)["token"])
 
 
-def paints(cluster: Cluster, browser: Browser, login: str = "") -> Figures:
-    """From the navigation in a new tab until the first row of data is drawn."""
-    whose = " for a user" if login else ""
-    for name in ("", "topics", "groups") if login else ("", "topics", "actors", "groups"):
-        page = browser.new_page()
-        if login:
-            page.add_init_script(f"sessionStorage.setItem('token', {json.dumps(login)})")
+@contextmanager
+def opened(cluster: Cluster, browser: Browser, name: str, node: int, as_user: bool) -> Iterator[float]:
+    """A page in a new tab. Yields the milliseconds from the navigation until the first row of data is drawn."""
+    with browser.new_page() as page:
+        if as_user:
+            page.add_init_script(f"sessionStorage.setItem('token', {json.dumps(log_in(cluster, node))})")
         # The browser is busy with a new window for a while.
         time.sleep(WINDOW_S)
-        page.goto(f"{address(cluster)}/#/{name}", wait_until="commit")
-        yield f"first paint of {name or 'overview'}{whose}, ms", float(page.evaluate(DRAWN))
-        if login:
+        page.goto(f"{address(cluster, node)}/#/{name}", wait_until="commit")
+        drawn_ms = float(page.evaluate(DRAWN))
+        if as_user:
             shown(page, "body", USER["user"])
-        if name == "groups":
-            yield f"cluster with groups open{whose}, % of a core", cores(cluster) * 100
-        page.close()
+        yield drawn_ms
+
+
+def paints(cluster: Cluster, browser: Browser, as_user: bool) -> Figures:
+    """Each page is opened once at each node, because a node keeps its answers for some seconds."""
+    whose = " for a user" if as_user else ""
+    for name in ("", "topics", "groups") if as_user else ("", "topics", "actors", "groups"):
+        times = []
+        for node in cluster.nodes:
+            with opened(cluster, browser, name, node, as_user) as drawn_ms:
+                times.append(drawn_ms)
+                if name == "groups" and len(times) == len(cluster.nodes):
+                    yield f"cluster with groups open{whose}, % of a core", cores(cluster) * 100
+        yield f"first paint of {name or 'overview'}{whose}, median ms", statistics.median(times)
+        yield f"slowest paint of {name or 'overview'}{whose}, ms", max(times)
 
 
 def flood(cluster: Cluster) -> Figures:
@@ -167,8 +190,9 @@ def figures(cluster: Cluster, browser: Browser, topics: int, groups: int, only_p
     cluster.wait_healthy()
     yield from () if only_paints else scrapes(cluster)
     commit(cluster.bootstrap, ((f"group-{number}", f"topic-{number % topics}", 0) for number in range(groups)))
-    yield from paints(cluster, browser, log_in(cluster))
-    yield from paints(cluster, browser)
+    until(lambda: not coordinators(cluster), 120, "the end of the Coordinators")
+    yield from paints(cluster, browser, as_user=True)
+    yield from paints(cluster, browser, as_user=False)
     yield "cluster with the console closed, % of a core", cores(cluster) * 100
     yield "/metrics/cluster with the groups, ms", ask_ms(cluster, "/metrics/cluster")
     yield from () if only_paints else flood(cluster)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import enum
 import hmac
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
@@ -123,9 +123,9 @@ class Guard(msgspec.Struct, frozen=True, kw_only=True):
         return ""
 
 
-def source_of(headers: Mapping[str, str], peer: str) -> str:
-    """The address that a proxy on this host has added to X-Forwarded-For; else the peer's own."""
-    added = ip_of(headers.get("x-forwarded-for", "").rpartition(",")[2].strip())
+def source_of(forwarded_for: Iterable[str], peer: str) -> str:
+    """The address that a proxy on this host has added to the lines of X-Forwarded-For; else the peer's own."""
+    added = ip_of(",".join(forwarded_for).rpartition(",")[2].strip())
     return str(added) if added is not None and is_loopback(peer) else peer
 
 

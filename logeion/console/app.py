@@ -135,7 +135,7 @@ def _caller(guard: Guard, users: Users | None, request: Request) -> Caller:
     # A login that has ended does not turn into a visit without a token.
     needs = [need for need in Need if (user if login else not guard.refusal(need, headers))]
     token = not msgspec.structs.replace(guard, private=True).refusal(Need.READ, headers)
-    source = source_of(headers, host)
+    source = source_of(headers.getlist("x-forwarded-for"), host)
     return Caller(
         host=host, source=source, token=token, needs=frozenset(needs), login=login, user=user, exposure=exposure
     )

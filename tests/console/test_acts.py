@@ -20,7 +20,7 @@ from logeion.console import tokens
 from logeion.schemas import parse
 from logeion.schemas.framing import prefix
 from logeion.wire import apis
-from tests.console.users import PASSWORD, WITHIN_S, Users, with_users
+from tests.console.users import PASSWORD, WITHIN_S, Users, whole, with_users
 from tests.harness.polling import until
 from tests.harness.registry import record
 from tests.harness.wire_client import ask
@@ -64,7 +64,7 @@ def filled(users: Users, values: list[bytes], partitions: int = 2) -> str:
 
 
 def contents(users: Users, topic: str) -> list[Any]:
-    return [(one.partition, one.key, one.value, list(one.headers)) for one in users.nodes.records(topic)]
+    return [(record.partition, record.key, record.value, list(record.headers)) for record in users.nodes.records(topic)]
 
 
 # Logins
@@ -74,14 +74,14 @@ def test_a_login_ends_with_its_password_its_user_or_a_logout_and_holds_at_one_no
     def ended(http: httpx.Client) -> bool:
         return http.get("/api/topics").status_code == 401 and http.get("/api/access").json()["ended"]
 
-    for end in (
-        lambda http: users.admin.set_user("ada", "another"),
-        lambda http: users.admin.delete_user("ada"),
-        lambda http: post(http, "logout"),
+    for user, end in (
+        ("ada", lambda http: users.admin.set_user("ada", "another")),
+        ("abe", lambda http: users.admin.delete_user("abe")),
+        ("amy", lambda http: post(http, "logout")),
     ):
-        users.add("ada")
-        http = users.log_in("ada")
-        assert http.get("/api/access").json()["user"] == "ada" and not ended(http)
+        users.add(user)
+        http = users.log_in(user)
+        assert http.get("/api/access").json()["user"] == user and not ended(http)
         assert ended(users.http(http.headers["logeion-token"], node=2))
         end(http)
         until(lambda http=http: ended(http), WITHIN_S, "the end of the login")
@@ -98,6 +98,9 @@ def test_wrong_passwords_bring_a_pause_for_their_address_only(users: Users) -> N
     assert statuses[:5] == [401] * 5
     proxied = {"x-forwarded-for": "127.0.0.7, 127.0.0.8", "x-forwarded-proto": "https"}
     assert http.post("/api/login", json={"user": "bob", "password": PASSWORD}, headers=proxied).status_code == 200
+    # Some proxies add a line of their own. The line before it is the client's.
+    lines = [("x-forwarded-for", "127.0.0.7"), ("x-forwarded-for", "127.0.0.8"), ("x-forwarded-proto", "https")]
+    assert http.post("/api/login", json={"user": "bob", "password": PASSWORD}, headers=lines).status_code == 200
     assert PASSWORD not in users.nodes.log.read_text()
 
 
@@ -126,7 +129,7 @@ def test_the_events_that_name_users_are_not_for_the_read_token(users: Users, htt
     reader = tokens.read(Path(users.nodes.details["nodes"][0]["token_file"]).with_name(tokens.READ))
     for node in users.nodes.nodes:
         query = "/api/events?match=created topic 'noted'"
-        (event,) = users.with_token(node).get(query).json()["events"]
+        (event,) = whole(users.with_token(node), query).json()["events"]
         assert event["text"] == "user 'root' at 127.0.0.1 has created topic 'noted'"
         assert users.http(reader, node).get(query).json()["events"] == []
     post(users.http(reader), "topic/delete", 401, name="noted", confirm="noted")
@@ -288,9 +291,12 @@ def test_a_download_that_fails_has_no_end_and_one_that_is_left_frees_its_place(
             assert answer.status_code == 200 and next(answer.iter_bytes())
         until(lambda: http.get(f"/api/download?topic={topic}&offset=40").status_code == 200, WITHIN_S)
     with http.stream("GET", f"/api/download?topic={topic}") as answer:
+        # The node looks for the partition's start after it has sent the status. An earlier trim only moves the start.
+        pieces = answer.iter_bytes()
+        assert next(pieces)
         users.admin.delete_records(topic, 0, -1)
         with pytest.raises(httpx.RemoteProtocolError):
-            answer.read()
+            list(pieces)
 
 
 def test_a_field_is_found_in_json_and_in_values_with_a_schema(users: Users, http: httpx.Client) -> None:
@@ -310,7 +316,7 @@ def test_a_field_is_found_in_json_and_in_values_with_a_schema(users: Users, http
             page = http.get(
                 "/api/records", params={**query, "order": order, "limit": 1, "cursor": page["cursor"]}
             ).json()
-            found += [(one["partition"], one["offset"]) for one in page["records"]]
+            found += [(record["partition"], record["offset"]) for record in page["records"]]
         assert sorted(found) == wanted
     for bad in ("equals=7", f"field={'0.' * 16}0"):
         assert http.get(f"/api/records?topic={topic}&{bad}").status_code == 400
@@ -375,7 +381,8 @@ def test_a_node_without_the_socket_for_consoles_is_named(users: Users, http: htt
 
 def test_a_change_with_an_unknown_outcome_says_so_and_is_an_event(users: Users, http: httpx.Client) -> None:
     topic, steering = users.nodes.topic(replication_factor=1), users.with_token()
-    post(steering, "actor", verb="pause", targets=[f"partition/{topic}-0"])
+    users.nodes.produce(topic, b"the partition runs")
+    post(steering, "actor", verb="pause", targets=[f"partition/{topic}-0"], seconds=600)
     assert "not known" in post(http, "record/publish", 503, topic=topic)["error"]
     post(steering, "actor", verb="resume", targets=[f"partition/{topic}-0"])
     (event,) = http.get(f"/api/events?match=may have published a record in topic '{topic}'").json()["events"]

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, Route, expect
 from prometheus_client.parser import text_string_to_metric_families
 
 import logeion
@@ -58,6 +58,40 @@ def page(browser: Browser, nodes: Cluster) -> Iterator[Page]:
 
 def test_the_files_are_under_150_kb() -> None:
     assert sum(file.stat().st_size for file in (ROOT / "logeion/console/static").iterdir()) < 150_000
+
+
+def test_the_first_page_waits_for_no_form_and_no_other_page_and_the_rest_follows(page: Page) -> None:
+    held: list[Route] = []
+    page.route(re.compile(r"/static/(.*acts|forms|overview|nodes)\.js"), lambda route: held.append(route))
+    for place, text in {"topics": "orders", "groups": "billing", "actors": "gateway/3"}.items():
+        page.goto(f"/?{place}#/{place}", wait_until="commit")
+        expect(row(page, text)).to_be_visible()
+    page.unroute_all()
+    asked: set[str] = set()
+    page.on("requestfinished", lambda request: asked.add(request.url.rpartition("/")[2]))
+    page.goto("/")
+    modules = {file.name for file in (ROOT / "logeion/console/static").glob("*.js")}
+    until(lambda: page.evaluate("true") and modules <= asked, 30, lambda: f"missing: {modules - asked}")
+
+
+def test_a_page_or_a_form_whose_file_does_not_come_says_so(page: Page) -> None:
+    page.route(re.compile(r"/static/(forms|nodes)\.js"), lambda route: route.abort())
+    page.goto("/#/nodes")
+    expect(page.locator("#trouble")).to_contain_text("reload the page")
+    click(page, "Token")
+    expect(page.locator("#done")).to_contain_text("reload the page")
+    click(page, "Topics")
+    expect(row(page, "orders")).to_be_visible()
+
+
+def test_a_page_whose_file_hangs_says_so(page: Page) -> None:
+    held: list[Route] = []
+    page.clock.install()
+    page.route("**/static/nodes.js", lambda route: held.append(route))
+    page.goto("/#/nodes", wait_until="commit")
+    until(lambda: page.evaluate("true") and held, 30)
+    page.clock.fast_forward(12_000)
+    expect(page.locator("#trouble")).to_contain_text("the node does not answer")
 
 
 def test_every_page_shows_the_cluster_and_fits_a_phone(page: Page) -> None:
@@ -110,6 +144,7 @@ def test_the_keyboard_finds_a_topic_and_switches_the_theme(page: Page) -> None:
 def test_a_hidden_tab_asks_nothing(page: Page) -> None:
     page.goto("/")
     expect(page.locator("main")).to_contain_text("3 of 3")
+    expect(page.locator("#health")).not_to_be_empty()
     page.evaluate("""() => {
         Object.defineProperty(document, "hidden", { value: true, configurable: true });
         const real = fetch;

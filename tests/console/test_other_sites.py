@@ -39,9 +39,10 @@ BODIES = {
 }
 
 
-@pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
-    users: Path = tmp_path_factory.mktemp("sites") / "users"
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[Broker]:
+    """A node for one test: a login in one test would be an event in the next."""
+    users = tmp_path / "users"
     users.touch(0o600)
     users.write_text("ada=known\n")
     more = json.dumps([{"protocol": "SASL_PLAINTEXT", "port": 0, "bind": ["127.0.0.1"]}])
@@ -102,7 +103,7 @@ def test_no_page_can_show_the_console_in_a_frame(node: Broker, browser: Browser,
         page.goto(f"http://127.0.0.1:{port}")
         for source in (f"http://127.0.0.1:{port}/allowed", f"{address(node)}/"):
             page.evaluate(frame, source)
-        assert [one.url.startswith("http:") for one in page.frames[1:]] == [True, False]
+        assert [frame.url.startswith("http:") for frame in page.frames[1:]] == [True, False]
 
 
 def test_a_login_of_the_users_file_ends_with_its_line_or_its_time(node: Broker) -> None:

@@ -20,7 +20,7 @@ from logeion.errors import KafkaError, UnknownTopicOrPartitionError
 from logeion.schemas import parse
 from logeion.schemas.framing import prefix
 from logeion.wire import apis
-from tests.console.users import PASSWORD, WITHIN_S, Users, all_routes, with_users
+from tests.console.users import PASSWORD, WITHIN_S, Users, all_routes, whole, with_users
 from tests.harness.polling import until
 from tests.harness.registry import record
 
@@ -151,7 +151,7 @@ def _topics_of_rows(answer: Any) -> dict[str, set[str]]:
 
 
 def _subjects_of(answer: Any) -> set[str]:
-    return {one["value"]["subject"] for one in answer["records"] if "subject" in one["value"]}
+    return {record["value"]["subject"] for record in answer["records"] if "subject" in record["value"]}
 
 
 def _told_records(port: Port, name: str) -> Any:
@@ -176,7 +176,11 @@ READS = {
     "/api/overview": Read(
         "",
         lambda answer: (answer["topics"], answer["partitions"], answer["nodes"][0]["bytes_in"] is not None),
-        lambda port, _: (len(found := port.admin.topics()), sum(len(one.partitions) for one in found), port.sees_disks),
+        lambda port, _: (
+            len(found := port.admin.topics()),
+            sum(len(topic.partitions) for topic in found),
+            port.sees_disks,
+        ),
     ),
     "/api/topics": Read(
         "",
@@ -223,7 +227,7 @@ READS = {
         "",
         lambda answer: (column(answer, "transactional_id"), {row["topic"] for row in answer["partitions"]}),
         lambda port, _: (
-            {one.transactional_id for one in port.admin.transactions()},
+            {transaction.transactional_id for transaction in port.admin.transactions()},
             {name for name in TOPICS if outcome(port.admin.producers, [TopicPartition(name, 0)]) != DENIED},
         ),
     ),
@@ -453,7 +457,7 @@ def test_a_route_tells_each_user_what_the_kafka_port_tells(
     row, seen = READS[path], set()
     for http, port in visitors:
         for name in row.names:
-            answer = http.get(f"{path}?{row.query.format(name)}")
+            answer = whole(http, f"{path}?{row.query.format(name)}")
             assert answer.status_code in (200, 403), (port.user, answer.text)
             shown = row.shown(json.loads(answer.text)) if answer.status_code == 200 else DENIED
             assert shown == outcome(row.told, port, name), (port.user, name)
@@ -466,7 +470,7 @@ def test_a_route_tells_each_user_what_the_kafka_port_tells(
 
 def _acts(http: httpx.Client, user: str) -> int:
     """How many events name this user."""
-    return len(http.get("/api/events", params={"match": f"user {user!r} at", "limit": 1000}).json()["events"])
+    return len(whole(http, f"/api/events?limit=1000&match=user {user!r} at").json()["events"])
 
 
 @pytest.mark.parametrize("path", ACTS)

@@ -61,6 +61,21 @@ def test_the_records_of_all_leaders_are_decoded(nodes: Cluster) -> None:
     assert plain == {"text": "00 00 00 00 00 00 00 00", "size": 8, "hex": True, "cut": False}
 
 
+def test_protobuf_without_a_path_is_the_first_message(nodes: Cluster) -> None:
+    text = 'syntax = "proto3"; message Order { string item = 1; } message Other {}'
+    start = prefix(Rest(nodes.registry_url(1)).register("pathless-value", text, schemaType="PROTOBUF")["id"])
+    nodes.topic(1, name="pathless")
+    with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
+        producer.send("pathless", start + b"\x0a\6teapot")
+
+    def values() -> list[dict[str, object]]:
+        records = httpx.get(f"{address(nodes)}/api/records?topic=pathless", trust_env=False, timeout=60).json()
+        return [record["value"] for record in records["records"] if "subject" in record["value"]]
+
+    (value,) = until(values, 60, "the record, with its subject")
+    assert value["text"] == '{"item": "teapot"}'
+
+
 def test_a_part_past_the_limit_and_a_registry_that_hangs_leave_the_bytes(nodes: Cluster) -> None:
     def get(path: str) -> Any:
         return httpx.get(f"{address(nodes)}/{path}", trust_env=False, timeout=60).json()
@@ -81,6 +96,7 @@ def test_a_part_past_the_limit_and_a_registry_that_hangs_leave_the_bytes(nodes: 
             os.kill(pid, signal.SIGCONT)
     assert value["hex"] and "does not answer" in value["problem"]
     until(lambda: "rows" in get("api/subjects"), 60, "the registry answers again")
+    until(lambda: "subject" in get("api/record?topic=orders&partition=0&offset=0")["value"], 60, "a decoded record")
 
 
 def test_from_a_record_to_the_changes_of_its_schema(page: Page, nodes: Cluster) -> None:  # noqa: F811

@@ -100,6 +100,18 @@ def with_users(folder: Path, nodes: int = 2, settings: dict[str, str] | None = N
         yield Users(cluster, stack)
 
 
+def whole(http: httpx.Client, path: str) -> httpx.Response:
+    """The first answer that lacks nothing. A console leaves out what a node does not tell within a second or less."""
+
+    def asked() -> httpx.Response | None:
+        answer = http.get(path)
+        found = answer.json() if answer.status_code == 200 else None
+        lacks = isinstance(found, dict) and (found.get("silent") or found.get("complete") is False)
+        return None if lacks else answer
+
+    return until(asked, WITHIN_S, path)
+
+
 def all_routes(http: httpx.Client) -> set[str]:
     """Each route of a node as "METHOD PATH", by the node's own answers. The console's files are left out."""
     return {

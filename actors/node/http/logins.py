@@ -41,9 +41,11 @@ class Credentials(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 def password_mechanisms(config: Config) -> list[str]:
     """The mechanisms by which a password alone lets a client in at some listener."""
-    listeners = (one for one in config.listeners.all() if one.uses_sasl)
-    enough = (one for one in listeners if not (one.uses_tls and one.client_auth == "required"))
-    return sorted({name for one in enough for name in one.mechanisms or config.sasl.mechanisms} - {"OAUTHBEARER"})
+    listeners = (listener for listener in config.listeners.all() if listener.uses_sasl)
+    enough = (listener for listener in listeners if not (listener.uses_tls and listener.client_auth == "required"))
+    return sorted(
+        {name for listener in enough for name in listener.mechanisms or config.sasl.mechanisms} - {"OAUTHBEARER"}
+    )
 
 
 class LoginsApi:

@@ -134,7 +134,7 @@ class ClusterApi:
 
         await next_turn()
         ranks = sorted(
-            await mapped(ranked, (one for one in await self._described(rights) if match in one.name.lower()))
+            await mapped(ranked, (row for row in await self._described(rights) if match in row.name.lower()))
         )
         page, sizes = ranks[query.skip : query.skip + query.limit], rights.allows(DESCRIBE, CLUSTER)
         rows = await mapped(lambda row: _topic_row(row[4], row[3], logs, sizes), page)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -12,7 +14,7 @@ from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, mapped, next_turn
 
 from ... import messages as m
-from ...gateway.core.rights import DESCRIBE, EVERYTHING, GROUP, TOPIC, Rights
+from ...gateway.core.rights import DESCRIBE, GROUP, TOPIC, Rights
 from ...lanes.lane import LaneError
 from ...metadata.image import Key, MetadataImage
 from ...rules.consumer_protocol import read_assignment
@@ -25,6 +27,8 @@ from .user_rights import UserRights
 INDEX_S = 2.0
 # A client chooses the bytes of an assignment. Node reads no longer one.
 ASSIGNMENT_MAX = 100_000
+# The rows of so many callers with different rights are kept.
+VIEWS_MAX = 8
 
 
 class GroupRow(msgspec.Struct, frozen=True, gc=False):
@@ -48,6 +52,27 @@ class GroupsQuery(Listing, frozen=True):
     topic: str = ""
 
 
+class _Gathered:
+    """The offsets of one moment, and the rows that callers have asked for."""
+
+    def __init__(self, offsets: Offsets, at_ms: int) -> None:
+        self.offsets: Offsets = offsets
+        self.at_ms: int = at_ms
+        self._views: dict[tuple[Rights, int], list[GroupRow]] = {}
+        self._building = asyncio.Lock()
+
+    async def rows(self, image: MetadataImage, rights: Rights) -> list[GroupRow]:
+        """The rows that these rights show, built once. A change of the image, as of an ACL, counts at once."""
+        key = (rights, 0 if rights.access is None else image.version)
+        async with self._building:
+            if key not in self._views:
+                rows = await mapped(partial(_group_row, image, self.offsets.logs, rights=rights), self.offsets.groups)
+                self._views[key] = sorted(filter(None, rows), key=_by_lag)
+                if len(self._views) > VIEWS_MAX:
+                    del self._views[next(iter(self._views))]
+            return self._views[key]
+
+
 class GroupsApi:
     """The two routes. The largest lag comes first."""
 
@@ -55,32 +80,25 @@ class GroupsApi:
         self._users = users
         self._monitor = monitor
         self._logs = logs
-        self._rows = Recent(self._ask_rows)
+        self._gathered = Recent(self._gather)
         self.routes: list[Route] = [
             Route("/api/groups", Need.READ, self._groups, for_users=True),
             Route("/api/group", Need.READ, self._group, for_users=True),
         ]
 
-    async def _ask_rows(self) -> tuple[Offsets, list[GroupRow], int]:
+    async def _gather(self) -> _Gathered:
         at_ms = self._monitor.peers.system.now_ms()
-        offsets = await self._monitor.offsets.gather()
-        return offsets, await self._rows_of(offsets, EVERYTHING), at_ms
-
-    async def _rows_of(self, offsets: Offsets, rights: Rights) -> list[GroupRow]:
-        image = self._monitor.node_state.image
-        rows = await mapped(lambda group: _group_row(image, offsets.logs, group, rights), offsets.groups)
-        return sorted(filter(None, rows), key=lambda row: (row.lag is not None, -(row.lag or 0), row.name))
+        return _Gathered(await self._monitor.offsets.gather(), at_ms)
 
     async def _groups(self, call: Call) -> object:
         query = call.query(GroupsQuery)
-        offsets, rows, at_ms = await self._rows.get()
-        if (rights := self._users.of(call)).access is not None:
-            rows = await self._rows_of(offsets, rights)
+        gathered = await self._gathered.get()
+        rows = await gathered.rows(self._monitor.node_state.image, self._users.of(call))
         await next_turn()
         match, topic = query.match.lower(), query.topic
         if match or topic:
             rows = [row for row in rows if match in row.name.lower() and (not topic or topic in row.topics)]
-        return {**query.page(rows), "complete": offsets.all_groups, "at_ms": at_ms}
+        return {**query.page(rows), "complete": gathered.offsets.all_groups, "at_ms": gathered.at_ms}
 
     async def _ask_index(self, group: str) -> tuple[m.GroupDescribed, m.OffsetsFetched]:
         topic, peers = self._monitor.node_state.image.topic(OFFSETS_TOPIC), self._monitor.peers
@@ -166,6 +184,10 @@ def _group_row(
             lags.append(lag(log, offset) if log else 0)
             known = known and log is not None
     return GroupRow(group.group, members, names, committed, sum(lags) if known else None, max(lags))
+
+
+def _by_lag(row: GroupRow) -> tuple[bool, int, str]:
+    return row.lag is not None, -(row.lag or 0), row.name
 
 
 def _member(member: m.DescribedMember) -> dict[str, object]:

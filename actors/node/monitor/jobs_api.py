@@ -56,6 +56,8 @@ class JobsApi:
         except LaneError as error:
             return jobs.unknown(name, f"the job's reports cannot be read: {error}")
         reports = [
-            (one.timestamp, one.key.text, one.value.text) for one in answer.found.records if one.key and one.value
+            (record.timestamp, record.key.text, record.value.text)
+            for record in answer.found.records
+            if record.key and record.value
         ]
         return jobs.job_of(name, reports, now_ms)

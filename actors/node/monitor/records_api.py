@@ -87,10 +87,14 @@ class RecordsApi:
 
     async def _sift(self, call: Call, query: RecordsQuery, results: list[Found]) -> None:
         """Remove the records whose values name a schema and lack the field. The leaders cannot decode such values."""
-        values = [one.value.whole for found in results for one in found.records if one.value and one.value.whole]
+        values = [
+            record.value.whole for found in results for record in found.records if record.value and record.value.whole
+        ]
         lacking = await self._schemas.without_field(call, values, query.field, query.equals)
         for found in results:
-            found.records = [one for one in found.records if not one.value or one.value.whole not in lacking]
+            found.records = [
+                record for record in found.records if not record.value or record.value.whole not in lacking
+            ]
 
     async def _record(self, call: Call) -> object:
         query = call.query(RecordQuery)
@@ -117,7 +121,7 @@ class RecordsApi:
         """The result of each partition, or why there is none."""
         monitor = self._monitor
 
-        async def one(wanted: Search) -> tuple[int, m.LogSearched | str]:
+        async def search_partition(wanted: Search) -> tuple[int, m.LogSearched | str]:
             number, message = wanted.partition, m.SearchLog(topic_id=topic.topic_id, search=wanted, time_ms=time_ms)
             leader = topic.partitions[number].leader
             try:
@@ -132,7 +136,7 @@ class RecordsApi:
 
         try:
             async with asyncio.timeout(2 * SEARCH_S), self._requests:
-                return dict(await asyncio.gather(*map(one, searches)))
+                return dict(await asyncio.gather(*map(search_partition, searches)))
         except TimeoutError as error:
             raise HttpError(503, "the node is busy with other searches", "try again") from error
 

@@ -1,14 +1,16 @@
 // The tree of actors of every node, and what an operator can do to one actor.
 
-import { attempt, confirmOrder } from "./acts.js";
 import { get } from "./api.js";
-import { openDialog } from "./dialogs.js";
 import { h } from "./dom.js";
 import { bytes, count, duration, moment, plural } from "./format.js";
-import { button, card, empty, filter, notice, stateBadge, table } from "./parts.js";
+import { button, card, empty, filter, notice, onDemand, stateBadge, table } from "./parts.js";
 
 const ACTORS_OF_A_NODE = 40;
 const RESTARTED_SHOWN = 5;
+
+const attempt = onDemand("./acts.js", "attempt");
+const confirmOrder = onDemand("./acts.js", "confirmOrder");
+const openDialog = onDemand("./dialogs.js", "openDialog");
 
 const target = (actor) => `${actor.id}@${actor.node}`;
 const opener = (actor) => button(actor.id, () => openActor(actor), "link");
@@ -17,7 +19,7 @@ export function actorsPage(visit) {
   async function draw() {
     const { nodes } = await get("tree", { match: visit.parameters.match, limit: ACTORS_OF_A_NODE });
     const failed = nodes.flatMap((node) => node.actors).filter((actor) => actor.restarts && actor.last_error);
-    failed.sort((one, other) => other.restarts - one.restarts);
+    failed.sort((left, right) => right.restarts - left.restarts);
     return [failed.length > 0 && card("Most restarts", failedTable(failed)), nodes.map(nodeCard)];
   }
   return { title: "Actors", tools: filter(visit, "Filter actors"), draw };

@@ -42,11 +42,6 @@ export function act({ command, send, ...form }) {
   });
 }
 
-/** A button for each of these [right, text, onclick, style] whose right is in `may`. */
-export function offered(may, ...offers) {
-  return offers.filter(([right]) => may.includes(right)).map(([, ...rest]) => button(...rest));
-}
-
 /** Sends an order to /api/actor or /api/chaos, after the person has confirmed what the node would do. */
 export function confirmOrder(path, order) {
   async function send() {

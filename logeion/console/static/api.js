@@ -13,6 +13,16 @@ export class ApiError extends Error {
   }
 }
 
+/** A module of the console. A browser need not ask again for a file that has failed once. */
+export function loadModule(file) {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(() => reject(new Error("the node does not answer")), TIMEOUT_MS);
+    import(file).then(resolve, reject).finally(() => clearTimeout(timer));
+  }).catch((error) => {
+    throw new ApiError(0, `a file of the console is missing, so reload the page (${error.message})`);
+  });
+}
+
 export function keptToken() {
   return sessionStorage.getItem("token") ?? "";
 }

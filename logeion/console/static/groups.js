@@ -1,16 +1,16 @@
 // The consumer groups by lag, and one group with its partitions and members.
 
-import { offered } from "./acts.js";
 import { get } from "./api.js";
 import { chart, rates, series, sparkline } from "./charts.js";
 import { h, show } from "./dom.js";
 import { count, duration, short } from "./format.js";
-import { resetGroup } from "./group_acts.js";
-import { badge, card, empty, filter, link, listing, notice, pager, table, tiles } from "./parts.js";
+import { badge, card, empty, filter, link, listing, notice, offered, onDemand, pager, table, tiles } from "./parts.js";
 
 // Twice the interval at which clients commit by default.
 const STUCK_MS = 10_000;
 const TOPICS_NAMED = 3;
+
+const resetGroup = onDemand("./group_acts.js", "resetGroup");
 
 const lags = (group, at) => series(`lag ${group.name}`).add(at, group.lag);
 const commits = (group, at) => rates(`committed ${group.name}`, at, group.committed, STUCK_MS);
@@ -34,7 +34,7 @@ export function groupsPage(visit) {
     const warning = !list.complete && notice("warn", "Groups may be missing, because a node does not answer.");
     const none = visit.parameters.match ? "No group has this in its name." : "There are no consumer groups yet.";
     if (!list.total) return warning || card("", empty(none));
-    const largest = list.rows.slice(0, 5).sort((one, other) => one.name.localeCompare(other.name));
+    const largest = list.rows.slice(0, 5).sort((left, right) => left.name.localeCompare(right.name));
     return [
       warning,
       chart("Largest lags", largest.map((group) => [group.name, lags(group, list.at_ms)])),

@@ -1,10 +1,11 @@
 // Who the visitor is: a user of the cluster, the holder of a token, or nobody.
 
 import { get, keepToken, keptToken, post } from "./api.js";
-import { openForm } from "./forms.js";
 import { h } from "./dom.js";
 import { moment, sentence } from "./format.js";
-import { button, notice } from "./parts.js";
+import { button, notice, onDemand } from "./parts.js";
+
+const openForm = onDemand("./forms.js", "openForm");
 
 export const hasPasswords = (access) => Boolean(access.login || access.no_login);
 // A proxy can hide from the node that the browser's own connection has no TLS.
@@ -57,7 +58,7 @@ function admit(token, then) {
 export function takeToken() {
   if (!location.hash.startsWith("#token=")) return;
   const token = location.hash.slice("#token=".length);
-  if (![token, keptToken()].some((one) => one.startsWith("login."))) keepToken(token);
+  if (![token, keptToken()].some((candidate) => candidate.startsWith("login."))) keepToken(token);
   history.replaceState(null, "", "#/");
 }
 

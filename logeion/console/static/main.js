@@ -3,52 +3,45 @@
 // A page is a function of a visit. It returns a `title`, optional `tools` that are drawn once, and `draw`, which asks
 // the node and returns the page's content, or undefined if nothing has changed. A page that keeps an answer also has
 // `forget`, so that it asks again. `visit.change` sets parameters of the address and draws the page again.
+//
+// Each file and each question delays the first paint. So the first page gets only the modules that it draws with, and
+// asks alone. The header's questions and all other modules follow.
 
-import { accessPage } from "./access.js";
-import { actorsPage } from "./actors.js";
-import { ApiError, get, getCalmly } from "./api.js";
-import { chaosPage } from "./chaos.js";
-import { dialog } from "./dialogs.js";
+import { ApiError, get, getCalmly, loadModule } from "./api.js";
 import { h, show } from "./dom.js";
-import { eventsPage } from "./events.js";
 import { sentence } from "./format.js";
-import { groupPage, groupsPage } from "./groups.js";
-import { jobPage, jobsPage } from "./jobs.js";
 import { onKey } from "./keys.js";
 import { account, canLogIn, takeToken, unlock } from "./login.js";
-import { nodePage, nodesPage } from "./nodes.js";
-import { healthBadge, loadOverview, overviewPage } from "./overview.js";
 import { address, badge, link, notice } from "./parts.js";
-import { queuePage, queuesPage } from "./queues.js";
-import { recordPage } from "./record.js";
-import { recordsPage } from "./records.js";
-import { schemasPage, subjectPage } from "./schemas.js";
-import { topicPage, topicsPage } from "./topics.js";
-import { transactionsPage } from "./transactions.js";
 
 const PAUSE_MS = 400;
+// The header waits at most this long for a slow first page.
+const ALONE_MS = 1_000;
+// The module of each page, and the page's function there.
 const PAGES = new Map(Object.entries({
-  "": overviewPage,
-  topics: topicsPage,
-  topic: topicPage,
-  records: recordsPage,
-  record: recordPage,
-  schemas: schemasPage,
-  subject: subjectPage,
-  groups: groupsPage,
-  group: groupPage,
-  queues: queuesPage,
-  queue: queuePage,
-  transactions: transactionsPage,
-  jobs: jobsPage,
-  job: jobPage,
-  nodes: nodesPage,
-  node: nodePage,
-  access: accessPage,
-  actors: actorsPage,
-  events: eventsPage,
-  chaos: chaosPage,
+  "": ["./overview.js", "overviewPage"],
+  topics: ["./topics.js", "topicsPage"],
+  topic: ["./topics.js", "topicPage"],
+  records: ["./records.js", "recordsPage"],
+  record: ["./record.js", "recordPage"],
+  schemas: ["./schemas.js", "schemasPage"],
+  subject: ["./schemas.js", "subjectPage"],
+  groups: ["./groups.js", "groupsPage"],
+  group: ["./groups.js", "groupPage"],
+  queues: ["./queues.js", "queuesPage"],
+  queue: ["./queues.js", "queuePage"],
+  transactions: ["./transactions.js", "transactionsPage"],
+  jobs: ["./jobs.js", "jobsPage"],
+  job: ["./jobs.js", "jobPage"],
+  nodes: ["./nodes.js", "nodesPage"],
+  node: ["./nodes.js", "nodePage"],
+  access: ["./access.js", "accessPage"],
+  actors: ["./actors.js", "actorsPage"],
+  events: ["./events.js", "eventsPage"],
+  chaos: ["./chaos.js", "chaosPage"],
 }));
+// The modules that only `onDemand` names.
+const ACTS = ["./group_acts.js"];
 const part = (id) => document.getElementById(id);
 
 /** Repeats `load` while the tab is visible. The returned function starts again, and drops an answer under way. */
@@ -72,11 +65,12 @@ function repeated(load, onResult, onError) {
   };
 }
 
+// The promise of the open page.
 let page;
 let access = {};
 
 const refreshPage = repeated(
-  () => page.draw(),
+  async () => (await page).draw(),
   (content) => {
     show(part("trouble"));
     if (content !== undefined) show(part("page"), content);
@@ -97,9 +91,14 @@ async function refused(error) {
   show(part("trouble"), notice(barred ? "warn" : "bad", sentence(text), unlock(error, access)));
 }
 
+let overview;
+
 const refreshHealth = repeated(
-  loadOverview,
-  (cluster) => show(part("health"), healthBadge(cluster)),
+  async () => {
+    overview ??= await loadModule("./overview.js");
+    return overview.healthBadge(await overview.loadOverview());
+  },
+  (health) => show(part("health"), health),
   (error) => {
     show(part("health"), error.status === 401 ? badge("Locked") : badge("No answer", "bad"));
     // A page that keeps its answer would not notice that the login has ended.
@@ -127,6 +126,7 @@ async function showFeatures() {
   offer("schemas", !(subjects.value?.off ?? subjects.reason?.status === 401));
 }
 
+/** Resolves when the page has drawn its first answer or error. */
 function openPage() {
   takeToken();
   const [asked, query] = location.hash.slice(2).split("?");
@@ -136,29 +136,48 @@ function openPage() {
     history.replaceState(null, "", address(name, Object.assign(parameters, changed)));
     refreshPage();
   }
-  page = PAGES.get(name)({ parameters, change });
-  const trail = (page.trail ?? []).map((step) => [link(...step), h("span.muted", " / ")]);
-  document.title = `${page.title} · Logeion`;
-  part("heading").replaceChildren(h("h1", trail, page.title), ...[page.tools ?? []].flat());
-  for (const tab of document.querySelectorAll("nav a")) {
-    tab.ariaCurrent = tab.hash === address(page.trail?.[0][1] ?? name) ? "page" : null;
-  }
+  const [file, pageFunction] = PAGES.get(name);
+  const opening = loadModule(file).then(
+    (module) => module[pageFunction]({ parameters, change }),
+    (error) => ({ title: "Not loaded", draw: () => Promise.reject(error) }),
+  );
+  page = opening;
+  opening.then((opened) => page === opening && showHeading(name, opened));
+  part("heading").replaceChildren();
   show(part("trouble"));
   show(part("page"), h("div.empty.loading", "Loading…"));
-  refreshAll();
+  return refreshPage();
+}
+
+function showHeading(name, { title, trail = [], tools }) {
+  const steps = trail.map((step) => [link(...step), h("span.muted", " / ")]);
+  document.title = `${title} · Logeion`;
+  part("heading").replaceChildren(h("h1", steps, title), ...[tools ?? []].flat());
+  for (const tab of document.querySelectorAll("nav a")) {
+    tab.ariaCurrent = tab.hash === address(trail[0]?.[1] ?? name) ? "page" : null;
+  }
 }
 
 function askAgain() {
-  page.forget?.();
+  page.then((opened) => opened.forget?.());
   refreshPage();
 }
 
-function refreshAll() {
-  refreshPage();
+function refreshHeader() {
   refreshHealth();
   if (document.hidden) return;
   showAccess();
   showFeatures();
+}
+
+async function start() {
+  await new Promise((goOn) => {
+    setTimeout(goOn, ALONE_MS);
+    openPage().finally(() => requestAnimationFrame(() => setTimeout(goOn)));
+  });
+  refreshHeader();
+  // An open console then needs no more files of its node, which may stop or get another release.
+  Promise.allSettled([...[...PAGES.values()].map(([file]) => file), ...ACTS].map(loadModule));
 }
 
 function switchTheme() {
@@ -170,12 +189,19 @@ function switchTheme() {
 document.documentElement.dataset.theme = localStorage.theme ?? "";
 part("theme").onclick = switchTheme;
 document.addEventListener("keydown", onKey);
-document.addEventListener("visibilitychange", refreshAll);
-window.addEventListener("token", openPage);
+document.addEventListener("visibilitychange", () => {
+  refreshPage();
+  refreshHeader();
+});
+window.addEventListener("token", () => {
+  openPage();
+  refreshHeader();
+});
 window.addEventListener("acted", askAgain);
 window.addEventListener("hashchange", () => {
-  dialog.close();
+  document.querySelector("dialog").close();
   openPage();
+  refreshHeader();
   document.querySelector("main").focus({ preventScroll: true });
 });
-openPage();
+start();

@@ -5,8 +5,7 @@ import { chart, series } from "./charts.js";
 import { h } from "./dom.js";
 import { eventList } from "./events.js";
 import { bytes, count, plural, short } from "./format.js";
-import { badge, card, empty, link, notice, stateBadge, table, tiles } from "./parts.js";
-import { PROBLEMS } from "./topics.js";
+import { badge, card, empty, link, notice, PROBLEMS, stateBadge, table, tiles } from "./parts.js";
 
 const STALLED = ["stalled by a leader that does not answer or cannot write", "bad"];
 const MEANINGS = {

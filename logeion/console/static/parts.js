@@ -1,11 +1,18 @@
 // The building blocks of the pages.
 
-import { queryString } from "./api.js";
-import { h } from "./dom.js";
-import { count, plural } from "./format.js";
+import { loadModule, queryString } from "./api.js";
+import { h, show } from "./dom.js";
+import { count, plural, sentence } from "./format.js";
 
 export const PAGE_ROWS = 50;
 const COPIED_MS = 2_000;
+
+export const PROBLEMS = {
+  offline: ["offline", "bad"],
+  under_min_isr: ["under min ISR", "bad"],
+  under_replicated: ["under-replicated", "warn"],
+  reassigning: ["being moved", "plain"],
+};
 
 export function address(page, parameters = {}) {
   return `#/${page}${queryString(parameters)}`;
@@ -17,6 +24,17 @@ export function link(text, page, parameters) {
 
 export function button(text, onclick, style = "") {
   return h(`button.${style}`, { type: "button", onclick }, text);
+}
+
+/** A button for each of these [right, text, onclick, style] whose right is in `may`. */
+export function offered(may, ...offers) {
+  return offers.filter(([right]) => may.includes(right)).map(([, ...rest]) => button(...rest));
+}
+
+/** Stands for a function of a module that only a click needs, so that no first paint waits for the module. */
+export function onDemand(file, name) {
+  const missing = (error) => show(document.getElementById("done"), h("p", sentence(error.message)));
+  return (...given) => loadModule(file).then((module) => module[name](...given), missing);
 }
 
 /** A button in a table's row. A screen reader also hears what the row is about. */

@@ -33,7 +33,7 @@ export function queuesPage(visit) {
     const none = visit.parameters.match ? "No queue has this in its name." : "There are no queues yet.";
     if (!list.total) return incomplete(list) || card("", empty(none));
     const waiting = (queue) => noted(queue, "waiting", list.at_ms);
-    const longest = list.rows.slice(0, 5).sort((one, other) => one.name.localeCompare(other.name));
+    const longest = list.rows.slice(0, 5).sort((left, right) => left.name.localeCompare(right.name));
     const rows = table(list.rows, (queue) => queue.name, [
       ["Queue", (queue) => link(queue.name, "queue", { name: queue.name }), "name"],
       ["State", (queue) => state(queue, list.at_ms)],

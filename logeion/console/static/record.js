@@ -1,11 +1,11 @@
 // One record, in a dialog or on a page of its own.
 
-import { attempt, offered } from "./acts.js";
+import { attempt } from "./acts.js";
 import { get, getCalmly } from "./api.js";
 import { openDialog } from "./dialogs.js";
 import { h } from "./dom.js";
 import { bytes, indented, moment, plural } from "./format.js";
-import { address, badge, button, card, copyButton, link, notice } from "./parts.js";
+import { address, badge, button, card, copyButton, link, notice, offered } from "./parts.js";
 import { placeOf, sendAgain } from "./record_acts.js";
 
 // A browser needs long to lay out more text than this.

@@ -1,10 +1,9 @@
 // The browser of records: the newest ones (also live), or those from an offset or a time on.
 
-import { offered } from "./acts.js";
 import { get } from "./api.js";
 import { h, show } from "./dom.js";
 import { bytes, count, moment, plural, sentence } from "./format.js";
-import { badge, button, card, choice, empty, notice, table } from "./parts.js";
+import { badge, button, card, choice, empty, notice, offered, table } from "./parts.js";
 import { openRecord, transactionBadge } from "./record.js";
 import { download, publish } from "./record_acts.js";
 

@@ -1,24 +1,24 @@
 // The list of topics, and one topic with its partitions.
 
-import { offered } from "./acts.js";
 import { get, getCalmly } from "./api.js";
 import { chart, rates, sparkline } from "./charts.js";
 import { h, show } from "./dom.js";
 import { bytes, count, sentence, short } from "./format.js";
-import { address, badge, button, card, empty, filter, link, listing, pager, rowButton, table, tiles } from "./parts.js";
-import { publish } from "./record_acts.js";
+import {
+  address, badge, button, card, empty, filter, link, listing, offered, onDemand, pager, PROBLEMS, rowButton, table,
+  tiles,
+} from "./parts.js";
 import { settingsTable } from "./settings.js";
-import { configureTopic, createTopic, deleteTopic, growTopic, trimTopic } from "./topic_acts.js";
 
 // These settings are shown even if the topic inherits them.
 const MAIN_SETTINGS = ["cleanup.policy", "max.message.bytes", "min.insync.replicas", "retention.bytes", "retention.ms"];
 
-export const PROBLEMS = {
-  offline: ["offline", "bad"],
-  under_min_isr: ["under min ISR", "bad"],
-  under_replicated: ["under-replicated", "warn"],
-  reassigning: ["being moved", "plain"],
-};
+const publish = onDemand("./record_acts.js", "publish");
+const configureTopic = onDemand("./topic_acts.js", "configureTopic");
+const createTopic = onDemand("./topic_acts.js", "createTopic");
+const deleteTopic = onDemand("./topic_acts.js", "deleteTopic");
+const growTopic = onDemand("./topic_acts.js", "growTopic");
+const trimTopic = onDemand("./topic_acts.js", "trimTopic");
 
 const health = ({ problem }) => badge(...(PROBLEMS[problem] ?? ["in sync", "good"]));
 const written = (topic, at) => rates(`topic ${topic.name}`, at, topic.written);

@@ -1,0 +1,41 @@
+"""The rows of ``/api/groups`` are built once for each caller's rights."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+from logeion.actors import messages as m
+from logeion.actors.gateway.core.rights import DESCRIBE, EVERYTHING, GROUP, Access, Rights
+from logeion.actors.metadata.image import MetadataImage
+from logeion.actors.metadata.security import Acl, AclChanged
+from logeion.actors.node.monitor.groups_api import VIEWS_MAX, GroupRow, _Gathered
+from logeion.actors.node.monitor.offset_samples import Offsets
+from logeion.actors.settings.config import AclsSection
+from logeion.wire.acls import PatternType, Permission
+
+
+def test_rows_are_kept_for_some_callers_until_the_image_changes() -> None:
+    image = MetadataImage()
+    gathered = _Gathered(Offsets(groups=[m.GroupPositions("billing", 0, {}, False)], all_groups=True, logs={}), 0)
+    access = Access(AclsSection(enabled=True), image.security, time.monotonic)
+    acl = Acl(GROUP, PatternType.LITERAL, "billing", "User:ada", "*", DESCRIBE, Permission.ALLOW)
+
+    async def rows_of(user: str) -> list[GroupRow]:
+        access.follow(image.security)
+        return await gathered.rows(image, Rights(access, f"User:{user}", "127.0.0.1"))
+
+    async def run() -> None:
+        image.apply(AclChanged(acl=acl))
+        first, second = await asyncio.gather(rows_of("ada"), rows_of("ada"))
+        assert first is second and [row.name for row in first] == ["billing"]
+        assert await rows_of("bob") == []
+        image.apply(AclChanged(acl=acl, removed=True))
+        assert await rows_of("ada") == []
+        whole = await gathered.rows(image, EVERYTHING)
+        for number in range(VIEWS_MAX):
+            await rows_of(f"user-{number}")
+        again = await gathered.rows(image, EVERYTHING)
+        assert again == whole == first and again is not whole
+
+    asyncio.run(run())
