@@ -100,35 +100,35 @@ class Checkers:
         return result  # type: ignore[return-value]  # the checker has pickled what ``job.run`` returned
 
     async def _ask(self, job: object) -> object:
-        one = self._take()
+        child = self._take()
         try:
-            result = await one.ask(job)
+            result = await child.ask(job)
         except ConnectionError:
-            raise _ended(await self._end(one)) from None
+            raise _ended(await self._end(child)) from None
         except BaseException:
-            self._end(one)
+            self._end(child)
             raise
-        one.idle = asyncio.get_running_loop().call_later(IDLE_S, self._retire, one)
-        self._idle.append(one)
+        child.idle = asyncio.get_running_loop().call_later(IDLE_S, self._retire, child)
+        self._idle.append(child)
         return result
 
     def _take(self) -> _Checker:
         while self._idle:
-            one = self._idle.pop()
-            assert one.idle is not None
-            one.idle.cancel()
-            if one.process.poll() is None:
-                return one
-            one.kill()
+            child = self._idle.pop()
+            assert child.idle is not None
+            child.idle.cancel()
+            if child.process.poll() is None:
+                return child
+            child.kill()
         return _Checker(self._title)
 
-    def _retire(self, one: _Checker) -> None:
-        self._idle.remove(one)
-        self._end(one)
+    def _retire(self, child: _Checker) -> None:
+        self._idle.remove(child)
+        self._end(child)
 
-    def _end(self, one: _Checker) -> asyncio.Future[int]:
-        one.kill()
-        return asyncio.get_running_loop().run_in_executor(None, one.process.wait)
+    def _end(self, child: _Checker) -> asyncio.Future[int]:
+        child.kill()
+        return asyncio.get_running_loop().run_in_executor(None, child.process.wait)
 
 
 def _ended(status: int) -> RegistryError:

@@ -132,7 +132,7 @@ class Decode:
         schema, results = parsed.of(self.sources), []
         for framed in self.frames:
             try:
-                text = json.dumps(schema.decode(*framed.payload(schema.format)), ensure_ascii=False)
+                text = json.dumps(schema.decode(*framed.payload(schema.format, schema.paths)), ensure_ascii=False)
                 if self.field and not has_field(text.encode(errors="replace"), self.field, self.equals):
                     text = ""
                 results.append((text[: self.cut + 1].encode(errors="backslashreplace").decode(), ""))

@@ -122,7 +122,9 @@ class Version(msgspec.Struct, eq=False, gc=False):
     def size(self) -> int:
         """About the bytes of memory that this version takes."""
         content = self.content
-        references = sum(len(one.name) + len(one.subject) + ENTRY_SIZE // 4 for one in content.references)
+        references = sum(
+            len(reference.name) + len(reference.subject) + ENTRY_SIZE // 4 for reference in content.references
+        )
         return ENTRY_SIZE + references + sum(map(len, (self.subject, content.text, content.metadata, content.rules)))
 
     @property

@@ -55,7 +55,9 @@ class Registry:
         alike = [version for version in reversed(versions) if _beside_text(version.content) == rest]
         wanted = await self._fingerprint(store, content, _digest(store.sources(content))) if alike else (b"", b"")
         # A version that this registry has printed is found first, and without a checker for the other versions.
-        for version in sorted(alike, key=lambda one: (one.deleted, _digest(one.content.text) not in wanted)):
+        for version in sorted(
+            alike, key=lambda candidate: (candidate.deleted, _digest(candidate.content.text) not in wanted)
+        ):
             _check_time(deadline)
             try:
                 theirs = await self._fingerprint(store, version.content, (version.id, version.guid))

@@ -110,7 +110,9 @@ async def _schema_text(registry: Registry, call: Call, store: Store) -> Bare:
 
 def _uses(call: Call, store: Store) -> list[tuple[str, int]]:
     versions = _having(call, store)
-    return sorted((one.subject, one.number) for one in versions if call.flag("deleted") or not one.deleted)
+    return sorted(
+        (version.subject, version.number) for version in versions if call.flag("deleted") or not version.deleted
+    )
 
 
 async def _schema_subjects(registry: Registry, call: Call, store: Store) -> object:
@@ -136,7 +138,11 @@ def _subject_names(call: Call, store: Store) -> list[str]:
 
 async def _schemas(registry: Registry, call: Call, store: Store) -> object:
     deleted, first = call.flag("deleted"), -1 if call.flag("latestOnly") else 0
-    every = [one for subject in _subject_names(call, store) for one in store.versions(subject, deleted=deleted)[first:]]
+    every = [
+        version
+        for subject in _subject_names(call, store)
+        for version in store.versions(subject, deleted=deleted)[first:]
+    ]
     return [await _shown(registry, call, store, version) for version in call.page(every, SCHEMAS_MAX)]
 
 
@@ -167,7 +173,9 @@ async def _version_text(registry: Registry, call: Call, store: Store) -> Bare:
 
 async def _referenced_by(registry: Registry, call: Call, store: Store) -> object:
     referrers = store.referrers(store.version(call.subject, call.version, deleted=call.version != LATEST))
-    return call.page(sorted({one.id for one in referrers if not one.deleted and call.sees(one.subject)}))
+    return call.page(
+        sorted({version.id for version in referrers if not version.deleted and call.sees(version.subject)})
+    )
 
 
 async def _find(registry: Registry, call: Call, store: Store) -> object:

@@ -285,11 +285,11 @@ def _page_of(batches: memoryview, offset: int) -> m.SchemasRead:
     size = 0
     for at, header in iter_headers(batches):
         batch = batches[at : at + header.size]
-        for one in () if header.is_control else batch_records(batch, header, max_bytes=BATCH_BYTES_MAX):
-            if one.offset >= offset and one.key is not None:
+        for record in () if header.is_control else batch_records(batch, header, max_bytes=BATCH_BYTES_MAX):
+            if record.offset >= offset and record.key is not None:
                 if size > DECOMPRESSED_BYTES:
-                    return m.SchemasRead(records=records, next_offset=one.offset)
-                records.append((one.key, one.value))
-                size += len(one.key) + len(one.value or b"")
+                    return m.SchemasRead(records=records, next_offset=record.offset)
+                records.append((record.key, record.value))
+                size += len(record.key) + len(record.value or b"")
         offset = max(offset, header.next_offset)
     return m.SchemasRead(records=records, next_offset=offset)

@@ -186,7 +186,11 @@ class Store:
 
     def find(self, subject: str, content: Content, *, deleted: bool = False) -> Version | None:
         """The subject's version with this very content. A live version is preferred, and then a newer one."""
-        found = [one for one in self.having(content) if one.subject == subject and (deleted or not one.deleted)]
+        found = [
+            version
+            for version in self.having(content)
+            if version.subject == subject and (deleted or not version.deleted)
+        ]
         return max(found, key=lambda version: (not version.deleted, version.number), default=None)
 
     def config(self, subject: str | None) -> dict[str, Any]:

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Sequence
 from typing import Any
 
 from google.protobuf import descriptor_pb2, message
 
-from logeion.schemas import PayloadError
 from logeion.schemas.framing import Framed
 from logeion.schemas.protobuf.built_in import is_built_in
 from logeion.wire.errors import ConfigError
@@ -55,28 +53,15 @@ class ProtobufCodec(SchemaCodec):
             file = None  # this registry gives only the text of a file, which would need a compiler
         # A writer that counts the messages in a file's text does not see the entries of maps.
         paths, of_text = ({}, {}) if file is None else (_paths(file), _paths(file, with_entries=False))
+        known = {*paths, *of_text}
 
         def decode(rest: bytes) -> Any:
-            payload, indexes = _split(rest, paths, of_text)
+            payload, indexes = Framed(0, rest).payload("PROTOBUF", known)
             if paths and self._name not in (paths.get(indexes), of_text.get(indexes)):
                 raise ValueError(f"the record holds {paths.get(indexes, 'an unknown message')}, not {self._name}")
             return self.decode(payload)
 
         return decode
-
-
-def _split(rest: bytes, *known: dict[tuple[int, ...], str]) -> tuple[bytes, tuple[int, ...]]:
-    """The payload and its path. kafkajs's registry client writes no path, and always the file's first message.
-
-    Its payload starts with a field's tag, which is 8 or more. As a path, that would need a message four levels deep.
-    """
-    if known[0] and (not rest or rest[0] >= 8):
-        with contextlib.suppress(PayloadError):
-            payload, indexes = Framed(0, rest).payload("PROTOBUF")
-            if any(indexes in paths for paths in known):
-                return payload, indexes
-        return rest, (0,)
-    return Framed(0, rest).payload("PROTOBUF")
 
 
 def _source(file: Any, known: dict[str, Source]) -> Source:

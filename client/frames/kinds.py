@@ -51,18 +51,18 @@ def merged(kinds: Iterable[Kind]) -> Kind:
     return functools.reduce(_both, kinds, NULL)
 
 
-def _both(one: Kind, other: Kind) -> Kind:
-    if one == other or other == NULL:
-        return one
-    if one == NULL:
-        return other
-    if one.name != other.name:
-        return _WIDER.get(frozenset((one.name, other.name)), JSON)
-    if one.name == "decimal":
-        scale = max(one.scale, other.scale)
-        return decimal(max(one.precision - one.scale, other.precision - other.scale) + scale, scale)
-    names = one.parts | other.parts
-    return Kind(one.name, {name: _both(one.parts.get(name, NULL), other.parts.get(name, NULL)) for name in names})
+def _both(first: Kind, second: Kind) -> Kind:
+    if first == second or second == NULL:
+        return first
+    if first == NULL:
+        return second
+    if first.name != second.name:
+        return _WIDER.get(frozenset((first.name, second.name)), JSON)
+    if first.name == "decimal":
+        scale = max(first.scale, second.scale)
+        return decimal(max(first.precision - first.scale, second.precision - second.scale) + scale, scale)
+    names = first.parts | second.parts
+    return Kind(first.name, {name: _both(first.parts.get(name, NULL), second.parts.get(name, NULL)) for name in names})
 
 
 def lost_column(before: Kind, now: Kind) -> str | None:

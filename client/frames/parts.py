@@ -134,7 +134,7 @@ class _Registered:
             keep(self._others, schema_id, schema := self._other(schema_id))
         if isinstance(schema, str):
             raise ValueError(schema)
-        payload, indexes = framed.payload(schema.format)
+        payload, indexes = framed.payload(schema.format, schema.paths)
         if (decode := self._decoders.get((schema_id, indexes))) is None:
             keep(self._decoders, (schema_id, indexes), decode := self._decoder(schema_id, schema, indexes))
         if isinstance(decode, str):

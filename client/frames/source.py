@@ -64,7 +64,7 @@ async def bounds_of(cluster: Cluster, topic: str, since_ms: int | None, *, wait:
     numbers = [partition.index for partition in info.partitions]
     async with Consumer(cluster) as everything, Consumer(cluster, isolation_level="read_committed") as committed:
         ends = await (everything if wait else committed).offsets(topic, numbers, LATEST)
-        began, told, blocked = clock.now(), False, numbers
+        began, warned, blocked = clock.now(), False, numbers
         while True:
             stable = await committed.offsets(topic, blocked, LATEST)
             if not (blocked := [number for number in blocked if stable[number] < ends[number]]):
@@ -73,8 +73,8 @@ async def bounds_of(cluster: Cluster, topic: str, since_ms: int | None, *, wait:
             if clock.now() - began >= cluster.deadline_s:
                 hint = "`logeion transaction ls --open` shows it; wait=False reads only the records before it"
                 raise OpenTransactionError(f"{reason}, which has not ended within {cluster.deadline_s:g} s", hint)
-            if not told and clock.now() - began >= TELL_AFTER_S:
-                told = True
+            if not warned and clock.now() - began >= TELL_AFTER_S:
+                warned = True
                 log.warning("%s; waiting for its end", reason)
             await clock.sleep(LOOK_AGAIN_S)
         starts = await everything.offsets(topic, numbers, EARLIEST if since_ms is None else max(since_ms, 0))

@@ -9,7 +9,8 @@ Only Protobuf has the index path. It leads to a message of the file: zigzag vari
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import contextlib
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 from uuid import UUID
 
@@ -28,9 +29,20 @@ class Framed(NamedTuple):
     schema_id: int | str  # an id, or a GUID with its hyphens
     rest: bytes
 
-    def payload(self, format: str) -> tuple[bytes, tuple[int, ...]]:
-        """The payload and the index path, as ``Schema.decode`` and ``Schema.check`` take them."""
+    def payload(self, format: str, paths: Collection[tuple[int, ...]] = ()) -> tuple[bytes, tuple[int, ...]]:
+        """The payload and the index path, as ``Schema.decode`` and ``Schema.check`` take them.
+
+        With ``paths``, those of all messages of the schema, a record without a path holds the file's first message.
+        kafkajs's registry client writes such records. Readers give ``paths``; validation does not.
+        """
         if format != "PROTOBUF":
+            return self.rest, (0,)
+        # A payload starts with a field's tag, which is 8 or more. As a path, that needs a message four levels deep.
+        if paths and (not self.rest or self.rest[0] >= 8):
+            with contextlib.suppress(PayloadError):
+                payload, path = self.payload(format)
+                if path in paths:
+                    return payload, path
             return self.rest, (0,)
         count, at = _read_index(self.rest, 0)
         if count > SCHEMA_DEPTH_MAX:

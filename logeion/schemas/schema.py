@@ -5,6 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Any, ClassVar, Self
 
 from .errors import shortened
@@ -74,6 +75,11 @@ class Schema(ABC):
     def record_paths(self) -> list[tuple[int, ...]]:
         """All values of ``indexes`` that lead to a record."""
         return [(0,)]
+
+    @cached_property
+    def paths(self) -> frozenset[tuple[int, ...]]:
+        """``record_paths``, kept for readers: ``Framed.payload`` takes them with each record."""
+        return frozenset(self.record_paths())
 
     @abstractmethod
     def cannot_read(self, writer: Self, roles: Roles, lenient: bool) -> list[Incompatibility]:

@@ -205,6 +205,15 @@ def test_protobuf_with_a_reference_and_json_schema(shell: Shell) -> None:
     assert shell.ok("consume NAME") == 2 * Path("in").read_text()
 
 
+def test_protobuf_without_a_path_is_the_first_message(shell: Shell) -> None:
+    text = 'syntax = "proto3"; message Order { string item = 1; } message Other {}'
+    start = prefix(shell.rest.register(shell.name, text, schemaType="PROTOBUF")["id"])
+    with logeion.connect(shell.bootstrap) as client, client.producer() as producer:
+        producer.send(shell.name, start + b"\x0a\6teapot")
+        producer.send(shell.name, start)
+    assert shell.run("consume NAME") == (0, '{"item": "teapot"}\n{"item": ""}\n', "")
+
+
 def test_other_bytes_stay_as_they_are(shell: Shell, logeion_registry: Registry, logeion_broker: Running) -> None:
     found = shell.rest.register(shell.name, '"string"')
     values = [bytes(8), prefix(2**31 - 1) + b"a", prefix(found["id"]) + b"\x7e", b"\0"]

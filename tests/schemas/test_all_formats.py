@@ -7,6 +7,7 @@ import json
 import pickle
 import subprocess
 import sys
+from functools import cache
 from uuid import UUID
 
 import pytest
@@ -23,6 +24,12 @@ from logeion.schemas import (
     parse,
 )
 from logeion.schemas.framing import prefix, unframe
+
+
+@cache
+def nested() -> Schema:
+    first = "message First { int32 count = 1; string item = 2; int32 far = 16; }"
+    return parse("PROTOBUF", f'syntax = "proto3"; {first}' + " message A { message B { message C { message D {} } } }")
 
 
 def union(*branches: str) -> Schema:
@@ -129,3 +136,17 @@ def test_a_framed_payload_comes_back(schema_id: int | str, indexes: list[int] | 
         assert framed.payload("AVRO" if indexes is None else "PROTOBUF") == (payload, tuple(indexes or [0]))
     with contextlib.suppress(PayloadError):
         unframe(start[: len(payload)] + payload).payload("PROTOBUF")
+
+
+@given(st.text(max_size=9), st.integers(-1, 300), st.integers(0, 300))
+def test_a_reader_takes_protobuf_without_a_path_for_the_first_message(item: str, count: int, far: int) -> None:
+    value = {"count": count, "item": item, "far": far}
+    payload = nested().encode(value)
+    assert unframe(prefix(1) + payload).payload("PROTOBUF", nested().paths) == (payload, (0,))
+    for path in ((0,), (1,), (1, 0, 0, 0), (7,), (1, 0, 7)):  # the last two lead to no message
+        assert unframe(prefix(1, path) + payload).payload("PROTOBUF", nested().paths) == (payload, path)
+
+
+@pytest.mark.parametrize("payload", [b"", b"\x08\2", b"\x08\2\x12\4\0\0\0\0"], ids=["empty", "no path", "no such path"])
+def test_a_payload_may_look_like_a_protobuf_path(payload: bytes) -> None:
+    assert unframe(prefix(1) + payload).payload("PROTOBUF", nested().paths) == (payload, (0,))

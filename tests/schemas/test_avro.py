@@ -34,17 +34,17 @@ def array(items: Any) -> dict[str, Any]:
 
 def test_spellings_of_one_schema_are_printed_alike_and_keep_defaults_and_logical_types() -> None:
     day = {"logicalType": "date", "type": "int"}
-    one = with_default(day, 0) | {"name": "shop.Order"}
+    schema = with_default(day, 0) | {"name": "shop.Order"}
     other = {"namespace": "shop", **with_default(day, 0)}
-    assert avro(one).text == avro(other).text
-    assert json.loads(avro(one).text) == other
+    assert avro(schema).text == avro(other).text
+    assert json.loads(avro(schema).text) == other
     assert avro({"type": "string"}).text == '"string"'
 
 
 def test_only_the_normalized_text_ignores_the_order_of_properties() -> None:
-    one, other = avro({"type": "int", "a": 1, "b": 2}), avro({"type": "int", "b": 2, "a": 1})
-    assert one.text != other.text
-    assert one.normalized() == other.normalized()
+    first, second = avro({"type": "int", "a": 1, "b": 2}), avro({"type": "int", "b": 2, "a": 1})
+    assert first.text != second.text
+    assert first.normalized() == second.normalized()
 
 
 def test_a_referenced_type_is_only_named_and_is_read_like_any_other() -> None:

@@ -28,10 +28,10 @@ RULES = [
 def test_the_verdicts_and_the_printed_schemas_equal_those_of_java() -> None:
     require_tool("javac", "apt-get install default-jdk-headless")
     require_file(KAFKA_LIBS, "make tools")
-    libs = [require_file(AVRO_LIBS, "make tools")]
+    require_file(AVRO_LIBS, "make tools")
     pairs = [pair(seed) for seed in range(PAIRS)]
     lines = "".join(f"{reader}\t{writer}\n" for reader, writer in pairs)
-    command = java_program("AvroVerdicts", jvm=QUICK_JVM, libs=libs)
+    command = java_program("AvroVerdicts", jvm=QUICK_JVM)
     done = subprocess.run(command, input=lines, capture_output=True, text=True, timeout=200)
     assert done.returncode == 0, (done.stderr, pairs[done.stdout.count("\n")])
     seen: Counter[str] = Counter()

@@ -190,14 +190,14 @@ def test_a_schema_that_passes_takes_every_value_that_the_old_one_took(seeds: ran
     instances = values()
     for seed in seeds:
         chance = Random(seed)
-        one = random_schema(chance, 2)
-        other = changed(one, chance)
-        assert rules(one, one) == set(), one
+        schema = random_schema(chance, 2)
+        other = changed(schema, chance)
+        assert rules(schema, schema) == set(), schema
         took = [set(), set()]
-        for taken, document in zip(took, (one, other), strict=True):
+        for taken, document in zip(took, (schema, other), strict=True):
             validator = jsonschema.Draft7Validator(document)
             taken.update(at for at, value in enumerate(instances) if validator.is_valid(value))
-        for old, new, lost in ((one, other, took[0] - took[1]), (other, one, took[1] - took[0])):
+        for old, new, lost in ((schema, other, took[0] - took[1]), (other, schema, took[1] - took[0])):
             if rules(old, new):
                 refused, shown = refused + 1, shown + bool(lost)
             else:
@@ -324,6 +324,6 @@ def test_a_value_is_checked_when_it_is_written_and_shown_even_if_it_does_not_fit
 
 
 def test_only_the_normalized_text_ignores_the_order_of_keys() -> None:
-    one, other = parse("JSON", '{ "title": "A", "type": "object" }'), parse("JSON", '{"type":"object","title":"A"}')
-    assert one.text == one.normalized() == other.normalized() != other.text
-    assert one.record_name() == "A"
+    first, second = parse("JSON", '{ "title": "A", "type": "object" }'), parse("JSON", '{"type":"object","title":"A"}')
+    assert first.text == first.normalized() == second.normalized() != second.text
+    assert first.record_name() == "A"

@@ -8,18 +8,14 @@ returned, or two incompatible schemas were both taken.
 
 from __future__ import annotations
 
-import argparse
 import itertools
 import json
 import random
-import sys
-import tempfile
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -29,6 +25,8 @@ from logeion.testing import Cluster
 from tests.harness.in_process import values
 from tests.harness.polling import until
 from tests.harness.registry import Answer, Rest, attempt, record, settled
+from tests.harness.soak import Workload, soak
+from tests.soak.kills import Victim, main
 
 TOPIC = "_schemas"
 COMPACTED_SOON = {
@@ -40,25 +38,35 @@ COMPACTED_SOON = {
 WITHIN_S = 120.0
 # The versions of one subject, and the kills between two compactions that are awaited.
 VERSIONS, KILLS_A_ROUND = 20, 34
-KILLS = ("writer", "writer", "registry", "leader", "leader", "controller", "node")
+VICTIMS: dict[str, Victim] = {
+    "writer": (2, "registry", ""),
+    "another registry": (1, "registry", ""),
+    "leader": (2, "partition", f"{TOPIC}-0"),
+    "controller": (1, "controller", ""),
+    "node": (1, "node", ""),
+}
 
 
-class Run:
+class Registrations(Workload):
+    """Two clients at each node, and what the registries have answered them."""
+
     def __init__(self, cluster: Cluster, seed: int) -> None:
         self.cluster, self.chance = cluster, random.Random(seed)
         self.rests = {node: Rest(cluster.registry_url(node)) for node in cluster.nodes}
         self.numbers = itertools.count()
         self.counts: Counter[str] = Counter()
-        self.faults: list[str] = []
-        # What the registries have answered.
+        self.anomalies: list[str] = []
         self.schemas: dict[int, str] = {}
         self.kept: dict[tuple[str, int], int] = {}
         self.purged: set[str] = set()
         self.answers_at = dict.fromkeys(cluster.nodes, 0)
+        self._threads = ThreadPoolExecutor(2 * len(self.rests))
+        self._clients: list[Future[None]] = []
+        self._stop = threading.Event()
 
-    def expect(self, holds: bool, fault: str) -> None:
+    def expect(self, holds: bool, anomaly: str) -> None:
         if not holds:
-            self.faults.append(fault)
+            self.anomalies.append(anomaly)
 
     # Clients
 
@@ -100,8 +108,8 @@ class Run:
             self.expect(answer.body == [1], f"the delete of {subject}{query}: {answer}")
         self.purged.add(subject)
 
-    def client(self, node: int, stop: threading.Event) -> None:
-        while not stop.is_set():
+    def client(self, node: int) -> None:
+        while not self._stop.is_set():
             number = next(self.numbers)
             if number % 4 == 0:
                 if self.register(node, f"brief-{number}", record(f"Brief{number}")):
@@ -113,16 +121,14 @@ class Run:
                 # Two clients bring each of these schemas.
                 self.keep(self.register(node, f"kept-{number // 4 // VERSIONS}", record("Kept", f"f{number // 4}")))
 
-    @contextmanager
-    def clients(self) -> Iterator[None]:
-        stop = threading.Event()
-        with ThreadPoolExecutor(2 * len(self.rests)) as threads:
-            running = [threads.submit(self.client, node, stop) for node in [*self.rests] * 2]
-            try:
-                yield
-            finally:
-                stop.set()
-        for client in running:
+    def start(self) -> None:
+        self._stop.clear()
+        self._clients = [self._threads.submit(self.client, node) for node in [*self.rests] * 2]
+        self.await_answers()
+
+    def stop_clients(self) -> None:
+        self._stop.set()
+        for client in self._clients:
             client.result()
 
     # Faults
@@ -131,23 +137,27 @@ class Run:
         before = dict(self.answers_at)
         until(lambda: all(self.answers_at[node] > before[node] + 3 for node in before), WITHIN_S, "all nodes register")
 
-    def kill(self, what: str) -> None:
+    def faults(self, victims: Sequence[str]) -> Iterator[Callable[[], None]]:
+        """Each fault ends when all nodes register again."""
+        for first in range(0, len(victims), KILLS_A_ROUND):
+            for number, victim in enumerate(victims[first : first + KILLS_A_ROUND]):
+                if number % 10 == 0:
+                    yield self.pause_writer
+                yield partial(self.kill, victim)
+            yield self.compact_highest_id
+
+    def kill(self, victim: str) -> None:
         cluster, writer = self.cluster, self.cluster.leader(TOPIC, timeout_s=WITHIN_S)
-        name, node = {
-            "writer": ("registry", writer),
-            "registry": ("registry", (writer + self.chance.randrange(2)) % 3 + 1),
-            "leader": (f"partition/{TOPIC}-0", None),
-            "controller": ("controller", None),
-            "node": ("", writer),
-        }[what]
-        if node is not None and not name:
-            cluster.kill(node)
-            cluster.restart(node, timeout_s=WITHIN_S)
+        _, kind, name = VICTIMS[victim]
+        if kind == "node":
+            cluster.kill(writer)
+            cluster.restart(writer, timeout_s=WITHIN_S)
         else:
-            actor = cluster.actor(name, node, timeout_s=WITHIN_S)
+            node = {"writer": writer, "another registry": (writer + self.chance.randrange(2)) % 3 + 1}.get(victim)
+            actor = cluster.actor(f"{kind}/{name}" if name else kind, node, timeout_s=WITHIN_S)
             # Under this id the actor's whole process gets SIGKILL, also a worker.
             cluster.kill(actor._replace(id="process"))
-        self.counts[f"kills: {what}"] += 1
+        self.await_answers()
 
     def pause_writer(self) -> None:
         """The old writer wakes up with its requests, after another one has given ids."""
@@ -160,9 +170,11 @@ class Run:
         self.keep(answer.body)
         self.cluster.resume(writer)
         self.counts["pauses of the writer's node"] += 1
+        self.await_answers()
 
     def compact_highest_id(self) -> None:
         """Without clients: compaction removes the schema with the highest id, and all registries start again."""
+        self.stop_clients()
         name = f"Highest{next(self.numbers)}"
         until(lambda: self.register(1, name, record(name)), WITHIN_S)
         for query in ("", "?permanent=true"):
@@ -176,40 +188,36 @@ class Run:
         until(is_compacted, WITHIN_S, "compaction", pause_s=1.0)
         self.restart_registries()
         self.counts["awaited compactions"] += 1
+        self.start()
 
     def restart_registries(self) -> None:
         for node in self.rests:
             self.cluster.kill(self.cluster.actor("registry", node, timeout_s=WITHIN_S))
 
-    # The run
+    # The end
 
-    def run(self, kills: int) -> None:
-        planned = [KILLS[number % len(KILLS)] for number in range(kills)]
-        self.chance.shuffle(planned)
-        for first in range(0, kills, KILLS_A_ROUND):
-            with self.clients():
-                for number, what in enumerate(planned[first : first + KILLS_A_ROUND]):
-                    self.await_answers()
-                    if number % 10 == 0:
-                        self.pause_writer()
-                        self.await_answers()
-                    self.kill(what)
-                self.await_answers()
-            self.compact_highest_id()
-        with self.clients():
-            self.await_answers()
+    def finish(self) -> None:
+        self.stop_clients()
         self.restart_registries()
-        for node in self.rests:
-            self.judge(node)
 
-    def judge(self, node: int) -> None:
+    def end(self) -> None:
+        self._stop.set()
+        self._threads.shutdown()
+
+    def judge(self) -> dict[str, Any]:
+        for node in self.rests:
+            self.judge_node(node)
+        figures = {**self.counts, "permanent deletes": len(self.purged)}
+        return {"valid": not self.anomalies, "anomalies": self.anomalies[:20], **figures}
+
+    def judge_node(self, node: int) -> None:
         # Only the writer can confirm "not found". After that the lists are not those of an old copy.
         settled(partial(self.rests[node].ask, "GET", "/schemas/ids/0"))
         stored: dict[tuple[str, int], int] = {}
         while page := self.rests[node].get(f"/schemas?deleted=true&offset={len(stored)}"):
-            for one in page:
-                stored[one["subject"], one["version"]] = one["id"]
-                self.expect(self.schemas.setdefault(one["id"], one["schema"]) == one["schema"], f"id of {one}")
+            for entry in page:
+                stored[entry["subject"], entry["version"]] = entry["id"]
+                self.expect(self.schemas.setdefault(entry["id"], entry["schema"]) == entry["schema"], f"id of {entry}")
         for place, schema_id in self.kept.items():
             self.expect(stored.get(place) == schema_id, f"node {node} has lost {place}")
         for subject, version in stored:
@@ -217,33 +225,24 @@ class Run:
             self.expect(version == 1 or not subject.startswith("race"), f"{subject} has incompatible versions")
 
 
-def run(folder: Path, kills: int, seed: int) -> Run:
-    cluster = Cluster(folder, {"registry.port": "0", "storage.flush": "ack"})
+def run(folder: Path, victims: Sequence[str], seed: int, *, only_kills: bool = False) -> dict[str, Any]:
+    """The figures and the verdict of one run. The folder gets the data and the nodes' log.
+
+    ``only_kills`` leaves out the pauses and the compactions, which take most of a short run's time.
+    """
+    began, cluster = time.monotonic(), Cluster(folder, {"registry.port": "0", "storage.flush": "ack"})
     cluster.start()
     try:
         cluster.topic(name=TOPIC, configs={name: str(value) for name, value in CONFIGS.items()} | COMPACTED_SOON)
-        done = Run(cluster, seed)
-        done.run(kills)
+        load = Registrations(cluster, seed)
+        faults = [partial(load.kill, victim) for victim in victims] if only_kills else load.faults(victims)
+        result = soak(load, faults)
     finally:
         cluster.stop()
-    done.counts["permanent deletes"] = len(done.purged)
-    done.expect("Traceback" not in cluster.log.read_text(errors="replace"), f"{cluster.log} has a traceback")
-    return done
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kills", type=int, default=100)
-    parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--keep", type=Path, metavar="FOLDER", help="keep the nodes' data and log there")
-    options, began = parser.parse_args(), time.monotonic()
-    with tempfile.TemporaryDirectory(prefix="logeion-soak-") as scratch:
-        done = run(options.keep or Path(scratch), options.kills, options.seed)
-    for what, count in sorted(done.counts.items()):
-        print(f"{count:>7}  {what}")
-    print(*done.faults[:20], f"{len(done.faults)} faults in {time.monotonic() - began:.0f} s", sep="\n")
-    return int(bool(done.faults))
+    if "Traceback" in cluster.log.read_text(errors="replace"):
+        result |= {"valid": False, "anomalies": [*result["anomalies"], f"{cluster.log} has a traceback"]}
+    return result | {"seed": seed, "seconds": round(time.monotonic() - began), "kills": Counter(victims)}
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main(run, VICTIMS)

@@ -89,7 +89,7 @@ class Decoding:
             keep(self._schemas, schema_id, parsed(source))
             del self._asked[schema_id]
         schema = self._schemas[schema_id]
-        return schema_id, _as_json(schema.decode(*framed.payload(schema.format)))
+        return schema_id, _as_json(schema.decode(*framed.payload(schema.format, schema.paths)))
 
     def _note(self, what: str, error: Exception) -> None:
         if not self._noted:

@@ -122,8 +122,8 @@ def _pairs(headers: msgspec.Raw) -> Iterable[tuple[str, str | None]]:
         found = _decode_headers(headers) or {}
         if isinstance(found, dict):
             return found.items()
-        if all(isinstance(one, _Header) for one in found):
-            return [(one.key, one.value) for one in found]
+        if all(isinstance(header, _Header) for header in found):
+            return [(header.key, header.value) for header in found]
         return msgspec.convert([found[at : at + 2] for at in range(0, len(found), 2)], list[tuple[str, str | None]])
     raise ValueError("`headers` must be pairs of a name and a text, or an object of texts")
 

@@ -55,13 +55,13 @@ class Evolution:
     def _message(self, reader: Message, writer: Message) -> Reasons:
         self._budget.spend(1 + len(reader.fields) + len(writer.fields))
         roles = self._roles
-        for rule, one, other, role in (
+        for rule, this, other, role in (
             ("REQUIRED_FIELD_ADDED", reader, writer, roles.reader),
             ("REQUIRED_FIELD_REMOVED", writer, reader, roles.writer),
         ):
-            for number in sorted(one.required - other.required):
+            for number in sorted(this.required - other.required):
                 remedy = "Keep the required fields as they were, and make new fields optional"
-                yield roles.reason(rule, f"only {role} requires the field", remedy, field=one.fields[number].name)
+                yield roles.reason(rule, f"only {role} requires the field", remedy, field=this.fields[number].name)
         for number, field in reader.fields.items():
             if number in writer.fields:
                 yield from within(field.name, self._field(field, writer.fields[number]))

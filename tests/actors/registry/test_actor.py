@@ -72,7 +72,9 @@ def test_the_topic_of_another_registry_is_taken_over() -> None:
         assert settled(lambda: rest.ask("DELETE", "/subjects/a")).body == rest.ok(
             "DELETE", "/subjects/a?permanent=true"
         )
-        assert (keys[0].encode(), None) in [(one.key, one.value) for one in records(node.bootstrap, "_schemas")]
+        assert (keys[0].encode(), None) in [
+            (record.key, record.value) for record in records(node.bootstrap, "_schemas")
+        ]
         assert rest.register("c", '"int"')["id"] == 43
 
         client.admin.delete_topic("_schemas")

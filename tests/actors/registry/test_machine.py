@@ -65,7 +65,9 @@ class Log:
 
     def state(self) -> object:
         store = self.store
-        versions = {name: [one.fields() for one in store.versions(name, deleted=True)] for name in store.subjects}
+        versions = {
+            name: [version.fields() for version in store.versions(name, deleted=True)] for name in store.subjects
+        }
         return versions, store.configs, store.modes, store.highest_id, store.size
 
 
@@ -212,7 +214,7 @@ def test_a_compressed_batch_is_passed_on_in_pages_that_fit_a_message() -> None:
     batch = memoryview(build_batch(written, base_offset=0, codec=CODECS["zstd"]))
     pages = [_page_of(batch, offset) for offset in (0, 2, 4)]
     assert [page.next_offset for page in pages] == [2, 4, 5]
-    assert [record for page in pages for record in page.records] == [(one.key, one.value) for one in written]
+    assert [record for page in pages for record in page.records] == [(record.key, record.value) for record in written]
 
 
 def test_the_log_of_another_registry_is_read_without_a_check() -> None:

@@ -121,12 +121,12 @@ def test_an_imported_schema_keeps_its_id_and_text_and_is_found_in_another_spelli
 
 
 def test_normalize_finds_a_schema_whose_properties_have_another_order(rest: Rest, subject: str) -> None:
-    one, other = (json.dumps({"type": "int", **dict.fromkeys(names, subject)}) for names in ("ba", "ab"))
-    first = rest.register(subject, one)
-    assert rest.ask("POST", f"/subjects/{subject}", {"schema": other}).code == 40403
-    assert rest.ok("POST", f"/subjects/{subject}/versions?normalize=true", {"schema": other}) == first
+    unsorted, in_order = (json.dumps({"type": "int", **dict.fromkeys(names, subject)}) for names in ("ba", "ab"))
+    first = rest.register(subject, unsorted)
+    assert rest.ask("POST", f"/subjects/{subject}", {"schema": in_order}).code == 40403
+    assert rest.ok("POST", f"/subjects/{subject}/versions?normalize=true", {"schema": in_order}) == first
     rest.ok("PUT", f"/config/{subject}", {"normalize": True})
-    assert rest.register(subject, other) == first
+    assert rest.register(subject, in_order) == first
 
 
 def test_protobuf_comes_and_leaves_as_text_or_as_a_descriptor(rest: Rest, subject: str) -> None:
