@@ -104,7 +104,7 @@ class Driver:
             self.counts.restored += sum(map(len, logs.values()))
             checkpoint = checkpoint_of(processor, store)
             starts = {
-                name: (checkpoint.offsets.get(name, 0), one.topic.read) for name, one in processor.sources.items()
+                name: (checkpoint.offsets.get(name, 0), source.topic.read) for name, source in processor.sources.items()
             }
             self._read |= {TopicPartition(name, task): offset for name, (offset, _) in starts.items()}
             stores = store, self._stores[-1]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from itertools import islice
 from typing import Any, NamedTuple
 
 import msgspec
@@ -15,10 +16,12 @@ from logeion.wire.records import Record as RawRecord
 
 from .errors import StreamsError
 from .processor import Source
-from .stream_time import MARK_HEADER, Mark
+from .stream_time import AHEAD_MS, MARK_HEADER, Mark, StreamTime
 
 # With two partitions, ten keys of two inputs fit the wrong partitioners once in half a million times.
 SAMPLE_KEYS = 10
+# So many records behind one from a fast clock are searched for a true time.
+LOOK_AHEAD = 100
 
 
 class Fetched(NamedTuple):
@@ -42,6 +45,7 @@ class Input:
         self.records: deque[RawRecord] = deque()
         self.head: Any = None
         self.time_ms: int = -1  # the head's event time
+        self.turn_ms: int = -1  # the head's place among the heads of all inputs
         self.lags: bool = True
         self.fresh: bool = False
         self.sample: set[bytes] = set()
@@ -58,47 +62,51 @@ class Input:
         self.records.extend(fetched.records)
         self._fetched_offset, self.lags, self.fresh = fetched.offset, fetched.lag > 0, fetched.fresh
 
-    def decode_head(self) -> None:
-        """Sets ``head`` and ``time_ms``. Raises SchemaNeededError."""
+    def decode_head(self, stream_time: StreamTime, wall_ms: int) -> None:
+        """Sets ``head``, ``time_ms`` and ``turn_ms``. Raises SchemaNeededError."""
         raw, time = self.records[0], self.source.time
-        self.time_ms = -1
+        self.time_ms = self.turn_ms = -1
         try:
             if raw.value is None and raw.headers and raw.headers[0][0] == MARK_HEADER:
                 self.head = msgspec.json.decode(raw.headers[0][1] or b"", type=Mark)
-                self.time_ms = self.head.time_ms
+                # Not the mark's own time: the older records of a slower task may stand behind the mark.
+                self.turn_ms = stream_time.released_by(self.where.topic, self.head)
                 return
             self.head = self._read(self.where, raw)
-            self.time_ms = raw.timestamp if time is None else checked_timestamp(time(self.head))
+            self.time_ms = self.turn_ms = raw.timestamp if time is None else checked_timestamp(time(self.head))
+            if self.time_ms > wall_ms + AHEAD_MS and time is None and not self.source.is_table:
+                # Else the other inputs would move the time past the backlog behind this record.
+                self.turn_ms = min([later.timestamp for later in islice(self.records, LOOK_AHEAD)])
         except Exception as error:
             if isinstance(error, SchemaNeededError):
                 raise
             self.head = error
 
 
-def oldest(inputs: list[Input]) -> Input | None:
+def oldest(inputs: list[Input], stream_time: StreamTime, wall_ms: int) -> Input | None:
     """The input with the oldest next record; the first of equals. None while an input that lags has no record.
 
     Raises SchemaNeededError.
     """
     found = None
-    for one in inputs:
-        if one.records:
-            if one.head is None:
-                one.decode_head()
-            if found is None or one.time_ms < found.time_ms:
-                found = one
-        elif one.lags:
+    for source in inputs:
+        if source.records:
+            if source.head is None:
+                source.decode_head(stream_time, wall_ms)
+            if found is None or source.turn_ms < found.turn_ms:
+                found = source
+        elif source.lags:
             return None
     return found
 
 
-def sample_keys(inputs: list[Input], one: Input, records: list[RawRecord], partitions: int) -> None:
-    """Notes the first keys of ``one``. Raises StreamsError if two inputs have their keys by different partitioners."""
-    if len(one.sample) == SAMPLE_KEYS:
+def sample_keys(inputs: list[Input], source: Input, records: list[RawRecord], partitions: int) -> None:
+    """Notes the first keys of ``source``. Raises StreamsError if two inputs have keys by different partitioners."""
+    if len(source.sample) == SAMPLE_KEYS:
         return
     for raw in records:
-        if raw.key and len(one.sample) < SAMPLE_KEYS:
-            one.sample.add(raw.key)
+        if raw.key and len(source.sample) < SAMPLE_KEYS:
+            source.sample.add(raw.key)
     placed: dict[str, str] = {}
     for sampled in (other for other in inputs if len(other.sample) == SAMPLE_KEYS):
         topic, partition = sampled.where

@@ -74,7 +74,7 @@ class Machine:
             Input(source, TopicPartition(name, partition), starts[name][1], starts[name][0])
             for name, source in sorted(processor.sources.items(), key=lambda item: not item[1].is_table)
         ]
-        self._by_topic = {one.where.topic: one for one in self._inputs}
+        self._by_topic = {source.where.topic: source for source in self._inputs}
         self._by_stream_time = [state for state in processor.states if not state.by_wall_clock]
         self._by_wall_clock = [state for state in processor.states if state.by_wall_clock]
         self._records = 0
@@ -86,20 +86,20 @@ class Machine:
 
     def arrived(self, topic: str, fetched: Fetched) -> None:
         """Takes news of an input. Raises StreamsError."""
-        one = self._by_topic[topic]
+        source = self._by_topic[topic]
         if fetched.records and len(self._inputs) > 1 and self._processor.states:
-            sample_keys(self._inputs, one, fetched.records, self._partitions)
-        one.arrived(fetched)
+            sample_keys(self._inputs, source, fetched.records, self._partitions)
+        source.arrived(fetched)
 
     @property
     def held(self) -> int:
         """The number of records that have arrived and are not processed."""
-        return sum(len(one.records) for one in self._inputs)
+        return sum(len(source.records) for source in self._inputs)
 
     @property
     def waits(self) -> bool:
         """Whether nothing can be processed before a record of an input that lags has arrived."""
-        return any(one.lags and not one.records for one in self._inputs)
+        return any(source.lags and not source.records for source in self._inputs)
 
     @property
     def laggard(self) -> str | None:
@@ -107,14 +107,19 @@ class Machine:
         return self._time.laggard
 
     @property
+    def stream_ms(self) -> int:
+        """The task's stream time."""
+        return self._time.now_ms
+
+    @property
     def hungry(self) -> list[TopicPartition]:
         """The inputs without a record."""
-        return [one.where for one in self._inputs if not one.records]
+        return [source.where for source in self._inputs if not source.records]
 
     @property
     def at_end(self) -> bool:
         """Whether all inputs are processed up to their ends, and nothing is due."""
-        return self._rested and not any(one.records or one.lags for one in self._inputs)
+        return self._rested and not any(source.records or source.lags for source in self._inputs)
 
     def work(self, wall_ms: int, room_bytes: int, enough: Callable[[], bool]) -> bool:
         """Processes records and timers, until it has filled ``room_bytes`` or has had ``enough``: then returns True.
@@ -147,38 +152,38 @@ class Machine:
             return True
         if self._by_wall_clock and self._fire(self._by_wall_clock, draft.wall_ms) < 0:
             return True
-        one = oldest(self._inputs)
-        if one is None:
+        source = oldest(self._inputs, time, draft.wall_ms)
+        if source is None:
             confirmed = all(each.fresh and not each.lags for each in self._inputs)
             return time.waited(draft.wall_ms, confirmed=confirmed)
-        if type(one.head) is Mark:
-            time.marked(one.where.topic, one.head, draft.wall_ms)
-        elif one.source.is_table:
-            self._handle(one)  # moves no time: one changed row would make all records of a backfill late
+        if type(source.head) is Mark:
+            time.marked(source.where.topic, source.head, draft.wall_ms)
+        elif source.source.is_table:
+            self._handle(source)  # moves no time: one changed row would make all records of a backfill late
         else:
-            time.saw(one.time_ms, draft.wall_ms)
+            time.saw(source.time_ms, draft.wall_ms)
             if draft.soonest_ms <= time.now_ms:
                 return True  # what is due by this record's time comes before the record
-            self._handle(one)
-        one.records.popleft()
-        one.head = None
+            self._handle(source)
+        source.records.popleft()
+        source.head = None
         return True
 
-    def _handle(self, one: Input) -> None:
-        draft, record = self._draft, one.head
-        draft.begin(one.time_ms)
-        draft.raw = one.records[0]
+    def _handle(self, source: Input) -> None:
+        draft, record = self._draft, source.head
+        draft.begin(source.time_ms)
+        draft.raw = source.records[0]
         if isinstance(record, Exception):
             draft.time_ms = draft.raw.timestamp  # for the dead letter
-            topic = one.source.topic
+            topic = source.source.topic
             own_policy = isinstance(record, DecodeError) and topic.policy != "raise"
-            self._failed(one.where, draft.raw, record, (topic.policy, topic.dead_letters) if own_policy else None)
+            self._failed(source.where, draft.raw, record, (topic.policy, topic.dead_letters) if own_policy else None)
         else:
             try:
-                for handler in one.source.handlers:
+                for handler in source.source.handlers:
                     handler(record, self._task)
             except Exception as error:
-                self._failed(one.where, draft.raw, error)
+                self._failed(source.where, draft.raw, error)
         self._records += 1
 
     def _fire(self, states: list[State[Any, Any]], now_ms: int) -> int:
@@ -228,7 +233,7 @@ class Machine:
         if not self._processor.fed:
             return
         draft, before = self._draft, self._mark
-        mark = Mark(self._processor.name, self.partition, self._partitions, self._told_ms, idle)
+        mark = Mark(self._processor.name, self.partition, self._partitions, self._mark_ms, idle)
         if idle and before is not None and before.idle:
             is_news = draft.wall_ms >= self._marked_ms + MARK_AGAIN_MS
         else:
@@ -240,7 +245,7 @@ class Machine:
                 draft.send(topic, None, None, headers, EVERY_PARTITION, draft.wall_ms)
 
     @property
-    def _told_ms(self) -> int:
+    def _mark_ms(self) -> int:
         """The time for a mark: rows that are due and not fired yet hold it back."""
         now_ms = self._time.now_ms
         if self._draft.soonest_ms <= now_ms:
@@ -269,7 +274,7 @@ class Machine:
     @property
     def offsets(self) -> dict[str, int]:
         """By input, the offset behind the processed records."""
-        return {one.where.topic: one.offset for one in self._inputs}
+        return {source.where.topic: source.offset for source in self._inputs}
 
     @property
     def changed_rows(self) -> dict[str, dict[bytes, Row]]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -47,6 +48,7 @@ HELD_RECORDS = 30_000
 # How long a turn waits for a record, and how long while it may be the end of a restore that it waits for.
 WAIT_S, STARTING_WAIT_S = 0.1, 0.02
 ABORTS_MAX = 8
+LATE_WARNING_S = 60.0
 # A commit that is refused for one of these would be refused again.
 FINAL = (
     errors.GroupAuthorizationFailedError,
@@ -85,6 +87,7 @@ class Runtime:
         self._busy = False
         self._aborts = 0  # since the last commit
         self._laggards: set[str] = set()  # those that the log has named
+        self._next_late_warning = clock.now()
         self._committing: list[tuple[OwnedTask, Machine]] = []
         self._last_changes: dict[TopicPartition, Delivery] = {}
 
@@ -124,7 +127,9 @@ class Runtime:
         self._offsets = GroupOffsets(cluster)
         self._schemas = Readers(cluster)
         closing.callback(self._schemas.close)
-        topics = [one.topic for one in processor.sources.values()] + [one.topic for one in processor.everywhere]
+        topics = [source.topic for source in processor.sources.values()] + [
+            source.topic for source in processor.everywhere
+        ]
         self._reads = {topic.name: self._schemas.of(topic) for topic in topics}
         self._reader = Reader(cluster)
         closing.push_async_callback(self._reader.close)
@@ -177,7 +182,9 @@ class Runtime:
             self._forget(number)
         if self._everywhere is None:
             names = [lookup.topic.name for lookup in processor.everywhere]
-            every = [TopicPartition(name, one.index) for name in names for one in self._topics[name].partitions]
+            every = [
+                TopicPartition(name, partition.index) for name in names for partition in self._topics[name].partitions
+            ]
             self._everywhere = self._copy("everywhere", names, self._wait(self._reader.spans(every)), follow=True)
         new = [number for number in claims if number not in self._tasks]
         if not new:
@@ -275,7 +282,7 @@ class Runtime:
         machines, now = self._machines(), clock.now
 
         def work(machine: Machine) -> bool:
-            return machine.work(wall_ms(), COMMIT_BYTES - sum(one.size for one in machines), lambda: now() >= until)
+            return machine.work(wall_ms(), COMMIT_BYTES - sum(task.size for task in machines), lambda: now() >= until)
 
         self._busy = any(self._with_schemas(partial(work, machine)) for machine in machines)
         return self._busy
@@ -380,4 +387,15 @@ class Runtime:
                 self._laggards.add(laggard)
                 log.warning("the time of %r waits for %s", self._processor, laggard)
             task.copy.committed(machine.changed_rows, ends)
+            late_before = self.counts.late
             machine.saved(self.counts)
+            if self.counts.late > late_before and clock.now() >= self._next_late_warning:
+                self._next_late_warning = clock.now() + LATE_WARNING_S
+                log.warning(
+                    "%r leaves late records out of its windows, %d since its start: task %d is at the stream time %s; "
+                    "a longer grace= takes such records in, and late= keeps them",
+                    self._processor,
+                    self.counts.late,
+                    machine.partition,
+                    datetime.fromtimestamp(machine.stream_ms / 1000, UTC).isoformat(timespec="milliseconds"),
+                )

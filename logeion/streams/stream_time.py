@@ -12,6 +12,8 @@ from .rows import NEVER
 # The header of a record without key and value, whose content is a Mark.
 MARK_HEADER = "logeion.stream-time"
 FAR_MS = 3_600_000
+# An event time that is further ahead of the wall clock is wrong, unless all event times have been so for DOUBT_MS.
+AHEAD_MS, DOUBT_MS = 5000, 60_000
 
 
 class Mark(msgspec.Struct, frozen=True):
@@ -42,13 +44,16 @@ class StreamTime:
     def __init__(self, times: Times, idle_s: float | None, inputs: Container[str]) -> None:
         self.now_ms: int = times.stream_ms
         self._highest_ms = times.highest_ms
-        self._upstream = {source: one for source, one in times.upstream.items() if source.split()[0] in inputs}
+        self._upstream = {
+            source: upstream for source, upstream in times.upstream.items() if source.split()[0] in inputs
+        }
         # The inputs of another version of the processor, which may take this task again in a rolling upgrade.
-        self._others = {source: one for source, one in times.upstream.items() if source not in self._upstream}
+        self._others = {source: upstream for source, upstream in times.upstream.items() if source not in self._upstream}
         self._limit_ms = self._slowest()
         self._idle_ms = NEVER if idle_s is None else round(idle_s * 1000)
         self._quiet_ms = 0  # for how long fetches have confirmed that there is no record
         self._confirmed_ms: int | None = None
+        self._ahead_since_ms = NEVER  # since when each record has been ahead of the wall clock
 
     @property
     def times(self) -> Times:
@@ -70,19 +75,35 @@ class StreamTime:
         return None
 
     def saw(self, event_ms: int, wall_ms: int) -> None:
-        """Notes the event time of a record."""
+        """Notes the event time of a record. A wrong time moves nothing: the backlog behind it would be late."""
         self._quiet_ms, self._confirmed_ms = 0, None
+        if event_ms > wall_ms + AHEAD_MS:
+            self._ahead_since_ms = min(self._ahead_since_ms, wall_ms)
+            if wall_ms < self._ahead_since_ms + DOUBT_MS:
+                return
+        else:
+            self._ahead_since_ms = NEVER
         if event_ms > self._highest_ms:
             self._reach(event_ms, wall_ms)
 
     def marked(self, topic: str, mark: Mark, wall_ms: int) -> None:
         """Notes the time of a task that feeds ``topic``."""
-        source = f"{topic} {mark.processor}"
-        if len(self._upstream.get(source, ())) != mark.tasks:
-            self._upstream[source] = [-1] * mark.tasks
-        self._upstream[source][mark.task] = NEVER if mark.idle else mark.time_ms
+        self._upstream = self._upstream_with(topic, mark)
         self._limit_ms = self._slowest()
         self._reach(mark.time_ms, wall_ms)
+
+    def released_by(self, topic: str, mark: Mark) -> int:
+        """How far the tasks that feed ``topic`` would let stream time go after this mark."""
+        upstream = self._upstream_with(topic, mark)
+        slowest_ms = min(min(times) for source, times in upstream.items() if source.split()[0] == topic)
+        return min(slowest_ms, max(self._highest_ms, mark.time_ms))
+
+    def _upstream_with(self, topic: str, mark: Mark) -> dict[str, list[int]]:
+        source = f"{topic} {mark.processor}"
+        known = self._upstream.get(source, [])
+        times = known.copy() if len(known) == mark.tasks else [-1] * mark.tasks
+        times[mark.task] = NEVER if mark.idle else mark.time_ms
+        return self._upstream | {source: times}
 
     def waited(self, wall_ms: int, *, confirmed: bool) -> bool:
         """Notes that no record is there. ``confirmed``: the brokers say so too. Returns whether stream time moved."""
@@ -93,6 +114,8 @@ class StreamTime:
         before_ms = self.now_ms
         if self._quiet_ms > self._idle_ms and self._highest_ms >= 0:
             self._reach(self._highest_ms + min(wall_ms - since_ms, self._quiet_ms - self._idle_ms), wall_ms)
+        elif self._quiet_ms > self._idle_ms and self._ahead_since_ms < NEVER:
+            self._reach(wall_ms, wall_ms)  # no record has given a time from which to run on
         return self.now_ms > before_ms
 
     def _reach(self, time_ms: int, wall_ms: int) -> None:

@@ -45,7 +45,7 @@ class View(Lookup[K, V]):
             info = self._background.run(existing(client.cluster, self.topic.name))
         except StreamsError as error:
             raise StreamsError(error.message, "start the table's processor, which creates it") from error
-        self._partitions = [TopicPartition(info.name, one.index) for one in info.partitions]
+        self._partitions = [TopicPartition(info.name, partition.index) for partition in info.partitions]
         spans = self._background.run(self._reader.spans(self._partitions))
         self._offsets = {tp: span.start for tp, span in spans.items()}
         self._lag = sum(span.end - span.start for span in spans.values())

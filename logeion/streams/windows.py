@@ -176,15 +176,15 @@ class SessionWindows(Windows):
 
     def _add(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
         time_ms, sessions = draft.time_ms, self._sessions(rows, key)
-        joined = [one for one in sessions if one[0] - self._gap_ms <= time_ms < one[1] + self._gap_ms]
+        joined = [kept for kept in sessions if kept[0] - self._gap_ms <= time_ms < kept[1] + self._gap_ms]
         start_ms, end_ms = time_ms, time_ms + 1
         if joined:
             start_ms, end_ms = min(start_ms, joined[0][0]), max(end_ms, joined[-1][1])
         if end_ms + self.delay_ms <= draft.time.now_ms:
             return False
-        total = functools.reduce(self._merge, [self._total(one[2]) for one in joined] or [self._total(None)])
+        total = functools.reduce(self._merge, [self._total(kept[2]) for kept in joined] or [self._total(None)])
         session = start_ms, end_ms, self.encoded_value(self._aggregation.add(total, value))
-        self._keep(draft, rows, key, sorted([session, *(one for one in sessions if one not in joined)]))
+        self._keep(draft, rows, key, sorted([session, *(kept for kept in sessions if kept not in joined)]))
         return True
 
     def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due:

@@ -85,7 +85,9 @@ class Scene(contextlib.ExitStack):
             return [found] if len(found) >= count else []
 
         def errors() -> str:
-            return f"{count} records; {[one.ended.exception() for one in self._processes if one.ended.done()]}"
+            return (
+                f"{count} records; {[process.ended.exception() for process in self._processes if process.ended.done()]}"
+            )
 
         return until(enough, WAIT_S, errors)[0]
 
@@ -105,7 +107,7 @@ class Scene(contextlib.ExitStack):
 
     def expel(self) -> None:
         """Removes all members, as the end of their sessions would."""
-        members = [apis.MemberIdentity("", one.instance_id) for one in self.admin.group(self.name).members]
+        members = [apis.MemberIdentity("", member.instance_id) for member in self.admin.group(self.name).members]
         request = apis.LeaveGroupRequest(group_id=self.name, members=members)
         background().run(Coordinator(self.client.cluster, GROUP, self.name).ask(LEAVE_GROUP, request))
 

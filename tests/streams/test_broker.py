@@ -15,6 +15,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import Any
 
+import msgspec
 import pytest
 
 import logeion
@@ -23,6 +24,7 @@ from logeion.client import instance
 from logeion.client.partitioner import by_crc32
 from logeion.client.producer.transaction_requests import TransactionRequests
 from logeion.streams import runtime
+from logeion.streams.changelogs import CHECKPOINT_KEY, Checkpoint
 from logeion.streams.runtime import COMMIT_STEPS, Runtime
 from tests.harness.polling import until
 from tests.harness.tools import ROOT
@@ -170,11 +172,15 @@ def test_the_driver_and_a_cluster_agree(scene: Scene, monkeypatch: pytest.Monkey
             producer.send(**record)
     assert scene.run(shop.processor).commits > 5
     for topic in (shop.reminders, shop.sales):
-        wanted = [(one.partition, one.key, one.value, one.timestamp_ms, one.headers) for one in driver.output(topic)]
-        found = [
-            (one.partition, one.key, one.value, one.timestamp_ms, one.headers) for one in scene.read(topic, len(wanted))
+        wanted = [
+            (record.partition, record.key, record.value, record.timestamp_ms, record.headers)
+            for record in driver.output(topic)
         ]
-        assert len(wanted) > 20 and sorted(found, key=lambda one: one[0]) == sorted(wanted, key=lambda one: one[0])
+        found = [
+            (record.partition, record.key, record.value, record.timestamp_ms, record.headers)
+            for record in scene.read(topic, len(wanted))
+        ]
+        assert len(wanted) > 20 and sorted(found, key=lambda row: row[0]) == sorted(wanted, key=lambda row: row[0])
     with streams.view(scene.client, shop.unpaid) as view:
         assert dict(view.items()) == driver.table(shop.unpaid)
 
@@ -212,6 +218,59 @@ def test_a_restore_waits_for_what_an_older_open_transaction_hides(scene: Scene) 
     assert scene.values(counter.sink, 3) == [1, 1, 2]
 
 
+def test_a_restore_waits_for_a_transaction_that_has_sent_only_its_offsets(scene: Scene) -> None:
+    # The group's member waits for the offsets of the first input by itself, so the offsets are those of a second one.
+    counter, second = scene.counter(), Topic(f"{scene.name}-second", key=str, value=str)
+    counter.processor.on(second)(counter.count)
+    scene.create(second)
+    scene.send(second, "a")
+    scene.run(counter.processor)
+    checkpoints = Topic(counter.processor.checkpoints)
+    checkpoint = msgspec.json.decode(scene.values(checkpoints, 1)[-1], type=Checkpoint)
+    checkpoint.offsets[second.name] = 2
+    scene.send(second, "aa")
+    with scene.client.producer(transactional_id=f"{scene.name}-earlier") as earlier_owner, earlier_owner.transaction():
+        earlier_owner.send_offsets_to_transaction({TopicPartition(second.name, 0): 2}, scene.name)
+        scene.start(counter.processor, "b")
+        scene.shares(1)
+        time.sleep(1)  # nothing may happen
+        assert counter.calls == 1
+        earlier_owner.send(counter.counts.topic, 7, "a")
+        earlier_owner.send(checkpoints, msgspec.json.encode(checkpoint), CHECKPOINT_KEY)
+    assert scene.values(counter.sink, 2) == [1, 8]
+
+
+def test_a_compacted_changelog_gives_an_old_file_a_new_host_and_a_view_the_same_table(scene: Scene) -> None:
+    counter = scene.counter()
+    counter.processor.on(counter.source)(lambda record, task: record.value and counter.counts.pop(record.key))
+    soon = {
+        "cleanup.policy": "compact",
+        "segment.ms": "1",
+        "delete.retention.ms": "1",
+        "min.cleanable.dirty.ratio": "0",
+    }
+    for topic in counter.processor.changelogs:
+        scene.admin.create_topic(topic, partitions=1, configs=soon)
+    scene.send(counter.source, ["kept", "gone-a", "gone-c"])
+    scene.run(counter.processor, "a")
+    scene.send(counter.source, ["gone-a", "gone-c"], "delete")
+    other_host = scene.start(counter.processor, "b")
+
+    def tombstones_are_gone() -> bool:
+        scene.send(counter.source, ["busy"])  # only new records close a segment, and make a compaction due
+        return {record.key for record in scene.read(Topic(counter.counts.topic.name))} == {b"kept", b"busy"}
+
+    until(tombstones_are_gone, 2 * WAIT_S)
+    other_host.stop()
+    for host in "ac":
+        scene.send(counter.source, ["kept", f"gone-{host}"])
+        scene.run(counter.processor, host)
+    sent = len(scene.read(counter.source))
+    assert scene.values(counter.sink, sent)[-4:] == [2, 1, 3, 1]
+    with streams.view(scene.client, counter.counts) as view:
+        assert dict(view.items()) == {"kept": 3, "gone-a": 1, "gone-c": 1, "busy": sent - 9}
+
+
 def test_a_restore_ends_though_the_changelog_ends_in_markers_and_aborted_records(scene: Scene) -> None:
     counter = scene.counter()
     scene.send(counter.source, "a")
@@ -239,7 +298,7 @@ def test_a_file_that_is_too_old_or_damaged_is_rebuilt(scene: Scene, harm: str) -
     if harm == "age":
         scene.admin.alter_topic(counter.counts.topic.name, set_values={"delete.retention.ms": "1"})
         configs = lambda: scene.admin.topic_configs(counter.counts.topic.name)  # noqa: E731
-        until(lambda: ("delete.retention.ms", "1") in [(one.name, one.value) for one in configs()], WAIT_S)
+        until(lambda: ("delete.retention.ms", "1") in [(setting.name, setting.value) for setting in configs()], WAIT_S)
     elif harm != "none":
         content = bytearray(file.read_bytes())
         at = 0 if harm == "header" else content.index(b"k23") // 4096 * 4096
@@ -292,9 +351,9 @@ def test_changelogs_are_compacted_in_small_segments_and_follow_the_tasks_partiti
             producer.send(counter.source, "", key)
     scene.run(counter.processor)
     changes = scene.read(counter.counts.topic, len(KEYS))
-    assert {one.key: one.partition for one in changes} == {key: by_crc32(key.encode(), 3) for key in KEYS}
+    assert {record.key: record.partition for record in changes} == {key: by_crc32(key.encode(), 3) for key in KEYS}
     for topic in counter.processor.changelogs:
-        configs = {one.name: one.value for one in scene.admin.topic_configs(topic)}
+        configs = {setting.name: setting.value for setting in scene.admin.topic_configs(topic)}
         assert configs["cleanup.policy"] == "compact"
         assert int(configs["segment.bytes"]) <= 64 << 20 and int(configs["segment.ms"]) <= streams.HOUR
 
@@ -359,7 +418,9 @@ def test_two_processes_keep_the_partitions_of_a_join_together(scene: Scene, ever
     scene.send(shop.payments, KEYS[::2], 1.0, timestamp_ms=2)
     scene.send(shop.payments, KEYS, 1.0, timestamp_ms=2 * PAY_MS)
     reminders = scene.read(shop.reminders, len(KEYS) // 2)
-    assert sorted((one.key, one.value) for one in reminders) == sorted((key, "ada owes 1.0") for key in KEYS[1::2])
+    assert sorted((record.key, record.value) for record in reminders) == sorted(
+        (key, "ada owes 1.0") for key in KEYS[1::2]
+    )
     assert all(process.stop().records for process in processes)
 
 
@@ -380,10 +441,10 @@ def test_the_tasks_of_a_lost_host_go_on_after_short_timeouts(scene: Scene) -> No
     scene.send(counter.source, KEYS)
     die_after(scene, "send_offsets")
     (member,) = scene.admin.group(scene.name).members
-    (transaction,) = [one for one in scene.admin.transactions() if one.transactional_id.startswith(scene.name)]
+    (transaction,) = [found for found in scene.admin.transactions() if found.transactional_id.startswith(scene.name)]
     assert scene.admin.transaction(transaction.transactional_id).timeout_ms == 10_000
     scene.start(counter.processor, "b")
-    gone = lambda: member.member_id not in [one.member_id for one in scene.admin.group(scene.name).members]  # noqa: E731
+    gone = lambda: member.member_id not in [present.member_id for present in scene.admin.group(scene.name).members]  # noqa: E731
     until(gone, 40)  # the usual session has 45 s
     counted(scene, counter, 1)
 
@@ -401,6 +462,18 @@ def test_the_last_window_closes_once_the_broker_has_confirmed_the_silence(scene:
     assert scene.values(closed) == []  # a run to the end keeps the window
     scene.start(counter.processor)
     assert scene.values(closed, 1) == [3]
+
+
+def test_a_service_warns_of_late_records_once_a_minute(scene: Scene, caplog: pytest.LogCaptureFixture) -> None:
+    counter = scene.counter(idle=None)
+    counter.processor.window("w", counter.source, streams.Tumbling(100), start=0, to=counter.sink)(lambda total, _: 1)
+    process = scene.start(counter.processor)
+    for sent, at_ms in enumerate((streams.DAY, 0, 0), 1):
+        scene.send(counter.source, "a", timestamp_ms=at_ms)
+        scene.read(counter.sink, sent)
+    assert process.stop().late == 2
+    (warning,) = [message for message in caplog.messages if "late records" in message]
+    assert "1 since its start: task 0 is at the stream time 1970-01-02T00:00:00.000+00:00" in warning
 
 
 def test_a_silent_input_does_not_stall_the_other_after_a_restart(scene: Scene) -> None:
@@ -422,7 +495,7 @@ def test_a_replay_through_a_new_key_makes_no_record_late(scene: Scene) -> None:
     upstream, downstream = streams.Processor(f"{scene.name}-up"), streams.Processor(scene.name)
     upstream.feeds(by_key)
     upstream.on(source)(lambda record, task: task.send(by_key, 1, "all"))
-    downstream.window("w", by_key, streams.Tumbling(10), start=0, to=totals)(lambda total, one: total + one)
+    downstream.window("w", by_key, streams.Tumbling(10), start=0, to=totals)(lambda total, amount: total + amount)
     for partitions in ((0, 1), (2,)):
         with scene.client.producer() as producer:
             for at_ms in range(31):
@@ -458,11 +531,13 @@ def test_a_signal_ends_a_run_well_and_a_bad_record_fails_the_instance_of_a_job(
     scene.send(counter.source, "a")
     with pytest.raises(SystemExit, match="143"):
         streams.run(counter.processor)
-    assert (sum(scene.admin.group_offsets(scene.name).values()), signal.getsignal(signal.SIGTERM)) == (1, before)
+    assert signal.getsignal(signal.SIGTERM) == before
+    # A commit is answered before its markers are written.
+    until(lambda: sum(scene.admin.group_offsets(scene.name).values()) == 1, WAIT_S)
     scene.send(counter.source, "a", "bad")
     with pytest.raises(SystemExit, match=str(instance.EXIT_FAILED)):
         streams.run(counter.processor)
-    assert [one.instance_id for one in scene.admin.group(scene.name).members] == ["job.host.0"]
+    assert [member.instance_id for member in scene.admin.group(scene.name).members] == ["job.host.0"]
     assert list(scene.folder.glob("*/job.host.0/task-0.sqlite"))
 
 
@@ -564,7 +639,7 @@ def test_the_processor_of_the_readme_has_fifteen_lines_and_runs(scene: Scene) ->
     )
     with subprocess.Popen([sys.executable, "-c", program], cwd=scene.folder) as process:
         try:
-            assert [(one.key, one.value) for one in scene.read(sales, 1)] == [("ada", 3.0)]
+            assert [(record.key, record.value) for record in scene.read(sales, 1)] == [("ada", 3.0)]
         finally:
             process.terminate()
     assert process.returncode == 0

@@ -94,7 +94,7 @@ def test_ttl_writes_tombstones() -> None:
         driver.send(IN, 0, key, timestamp_ms=at_ms)
         driver.crash()
     assert driver.table(table) == {"a": 1, "c": 1}
-    assert [one.key for one in driver.output(table.topic.with_tombstones()) if one.value is None] == ["b"]
+    assert [record.key for record in driver.output(table.topic.with_tombstones()) if record.value is None] == ["b"]
 
 
 @pytest.mark.parametrize(
@@ -140,7 +140,7 @@ def test_two_streams_meet_by_a_table_and_a_timer(everywhere: bool) -> None:
     driver.send(shop.payments, 2.5, "a", timestamp_ms=PAY_MS)
     driver.crash()
     driver.send(shop.payments, 2.5, "b", timestamp_ms=PAY_MS + 1)  # the timer comes before this record
-    assert [(one.value, one.timestamp_ms) for one in driver.output(shop.reminders)] == [
+    assert [(record.value, record.timestamp_ms) for record in driver.output(shop.reminders)] == [
         ("B owes 2.5", PAY_MS + 1),
         ("nobody owes 2.5", PAY_MS + 1),
     ]
@@ -246,7 +246,7 @@ def test_a_failed_call_leaves_no_write_timer_or_output(on_error: str) -> None:
         driver.send(counter.source, value, "a", headers=[("h", b"1")])
     assert (driver.table(counter.counts), values(driver, counter.sink)) == ({"a": 2}, [1, 2])
     assert (driver.counts.records, driver.counts.failed) == (5, 3)
-    letters = [(one.value, dict(one.headers)) for one in driver.output(Topic("dead"))]
+    letters = [(record.value, dict(record.headers)) for record in driver.output(Topic("dead"))]
     assert [(value, headers["h"], headers["logeion.dead-letter.offset"]) for value, headers in letters] == (
         [] if on_error == "skip" else [(b"bad", b"1", b"1"), (b"worse", b"1", b"2"), (None, b"1", b"3")]
     )
@@ -398,6 +398,44 @@ def test_one_record_fifty_minutes_ahead_makes_no_other_late() -> None:
     assert (driver.counts.late, values(driver, shop.sales)) == (0, [])
 
 
+def test_records_from_a_fast_clock_make_no_backlog_late() -> None:
+    shop = Shop()
+    driver = Driver(shop.processor)
+    start_ms = driver.now_ms - 30 * MINUTE
+    for number in range(4):
+        driver.send(shop.orders, Order(1), "fast", timestamp_ms=driver.now_ms + 20 * MINUTE)
+        driver.send(shop.orders, Order(1), "a", timestamp_ms=start_ms + number * MINUTE)
+        driver.advance(MINUTE)
+    assert (driver.counts.late, values(driver, shop.sales), values(driver, shop.reminders)) == (0, [1.0, 1.0], [])
+
+
+def test_a_record_from_a_fast_clock_does_not_let_another_input_overtake_the_backlog() -> None:
+    processor, seen = Processor("p"), []
+    for topic in (IN, OUT):
+        processor.on(topic)(lambda record, task: seen.append(record.timestamp_ms))
+    machine = machine_of(processor)
+    for topic, times in (("in", [streams.DAY, streams.DAY, 20]), ("out", [10, 30])):
+        machine.arrived(topic, Fetched([RawRecord(0, at, b"a", b"1") for at in times], 3, 0, True))
+    work(machine, 1000)
+    assert seen == [10, streams.DAY, streams.DAY, 20, 30]
+
+
+def test_time_follows_the_clock_when_all_records_have_been_ahead_for_a_minute() -> None:
+    time, reached = StreamTime(Times(), None, []), []
+    for wall_ms in (0, MINUTE - 1, MINUTE, MINUTE + 1):
+        time.saw(wall_ms + 10 * SECOND, wall_ms)
+        reached.append(time.now_ms)
+    assert reached == [-1, -1, MINUTE, MINUTE + 1]
+
+
+def test_the_window_of_a_first_record_from_a_fast_clock_closes_by_the_clock() -> None:
+    shop = Shop(idle=10)
+    driver = Driver(shop.processor)
+    driver.send(shop.orders, Order(1), "fast", timestamp_ms=driver.now_ms + MINUTE)
+    driver.advance(3 * MINUTE)
+    assert values(driver, shop.sales) == [1.0]
+
+
 @pytest.mark.parametrize(("feeds", "late"), [(True, 0), (False, 30)])
 def test_records_with_a_new_key_wait_for_the_slowest_upstream_task(feeds: bool, late: int) -> None:
     upstream, downstream = Processor("up", idle=1), Processor("down", idle=None)
@@ -411,7 +449,10 @@ def test_records_with_a_new_key_wait_for_the_slowest_upstream_task(feeds: bool, 
     def pass_on(machine: Machine, times: range, wall_ms: int) -> None:
         machine.arrived("in", Fetched([RawRecord(at, at, None, b"1") for at in times], len(times), 0, True))
         work(machine, wall_ms)
-        records = [RawRecord(0, one.timestamp_ms, one.key, one.value, list(one.headers)) for one in machine.outputs]
+        records = [
+            RawRecord(0, record.timestamp_ms, record.key, record.value, list(record.headers))
+            for record in machine.outputs
+        ]
         machine.saved(streams.Counts())
         reader.arrived("out", Fetched(records, 0, 0, True))
         work(reader)
@@ -421,26 +462,39 @@ def test_records_with_a_new_key_wait_for_the_slowest_upstream_task(feeds: bool, 
     pass_on(silent, range(0), 1000)
     assert not (feeds and reader.outputs)
     pass_on(silent, range(0), 2001)
-    assert [one.value for one in reader.outputs] == [b"20" if feeds else b"10"] * 3
+    assert [record.value for record in reader.outputs] == [b"20" if feeds else b"10"] * 3
     reader.saved(counts)
     assert counts.late == late
 
 
-def mark(time_ms: int, task: int = 0, tasks: int = 1) -> RawRecord:
-    return RawRecord(headers=[(MARK_HEADER, msgspec.json.encode(Mark("up", task, tasks, time_ms, idle=False)))])
+def mark(time_ms: int, task: int = 0, tasks: int = 1, *, idle: bool = False, processor: str = "up") -> RawRecord:
+    return RawRecord(headers=[(MARK_HEADER, msgspec.json.encode(Mark(processor, task, tasks, time_ms, idle)))])
 
 
-def test_a_mark_does_not_overtake_the_older_records_of_another_input() -> None:
+@pytest.mark.parametrize("marks", [[mark(1000)], [mark(1000, 0, 2), mark(0, 1, 2, idle=True)]])
+def test_a_mark_does_not_overtake_the_older_records_of_another_input(marks: list[RawRecord]) -> None:
     processor, counts = Processor("p"), streams.Counts()
     processor.on(OUT)(lambda record, task: None)
     processor.window("w", IN, Tumbling(10), start=0, to=OUT)(max)
     machine = machine_of(processor)
-    machine.arrived("out", Fetched([mark(1000)], 1, 0, True))
+    machine.arrived("out", Fetched(marks, 2, 0, True))
     machine.arrived("in", Fetched([RawRecord(0, 5, b"a", b"1")], 1, 0, True))
     work(machine)
     assert len(machine.outputs) == 1
     machine.saved(counts)
     assert counts.late == 0
+
+
+@pytest.mark.parametrize("marks", [[mark(1000, 0, 2)], [mark(0, processor="slow"), mark(1000)]])
+def test_the_mark_of_a_fast_task_does_not_pull_a_table_ahead_of_the_records(marks: list[RawRecord]) -> None:
+    processor, seen = Processor("p"), []
+    table = processor.table_of(OUT)
+    processor.on(IN)(lambda record, task: seen.append(table[record.key]))
+    machine = machine_of(processor)
+    machine.arrived("out", Fetched([RawRecord(0, at, b"a", b"%d" % at) for at in (5, 500)], 2, 0, True))
+    machine.arrived("in", Fetched([*marks, RawRecord(2, 10, b"a", b"1")], 3, 0, True))
+    work(machine)
+    assert seen == [5]
 
 
 def test_a_task_that_waits_for_its_upstream_names_it_and_does_not_say_that_it_is_idle() -> None:

@@ -71,7 +71,7 @@ def test_windows_equal_the_model_through_crashes(kind: Kind, drawn: list[tuple[s
 
 def test_a_window_closes_at_its_end_plus_grace_and_names_its_bounds() -> None:
     processor = Processor("p")
-    processor.window("w", IN, Tumbling(10, grace=5), start=0, to=OUT, time=lambda one: one.value)(operator.add)
+    processor.window("w", IN, Tumbling(10, grace=5), start=0, to=OUT, time=lambda record: record.value)(operator.add)
     driver = Driver(processor)
     for at_ms in (10, 24, 19):
         driver.send(IN, at_ms, "a")
@@ -80,7 +80,7 @@ def test_a_window_closes_at_its_end_plus_grace_and_names_its_bounds() -> None:
     (window,) = driver.output(OUT)
     assert (window.key, window.value, window.timestamp_ms) == ("a", 29, 19)
     assert window.headers == [("logeion.window.start", b"10"), ("logeion.window.end", b"20")]
-    assert [one.value for one in driver.output(Topic("p-w-changelog")) if one.key == (10).to_bytes(8) + b"a"][
+    assert [record.value for record in driver.output(Topic("p-w-changelog")) if record.key == (10).to_bytes(8) + b"a"][
         -1
     ] is None
 
@@ -106,4 +106,4 @@ def test_the_dead_letter_of_a_window_has_its_key_and_total() -> None:
     driver = Driver(processor)
     driver.send(IN, 7, "a", timestamp_ms=0)
     driver.send(IN, 1, "b", timestamp_ms=10)
-    assert [(one.key, one.value) for one in driver.output(OUT)] == [("a", 7)]
+    assert [(record.key, record.value) for record in driver.output(OUT)] == [("a", 7)]
