@@ -150,6 +150,8 @@ def test_a_topic_object_gives_its_types_and_its_policy(
     code, said = export("--type", "tests.frames.test_export:SKIPPING")
     assert code == 0 and "1 record cannot be decoded; no file has them" in said
     assert found(tmp_path, "(_key, id)") == [("ada", 1)]
+    code, said = export("--type", "tests.frames.test_export:SKIPPING", "--on-decode-error", "keep")
+    assert code == 1 and "has left out records" in said
 
 
 def test_an_open_transaction_is_waited_for_or_left_to_the_next_run(

@@ -58,11 +58,15 @@ def test_a_run_without_a_file_keeps_its_starts(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("later", [None, ["a", "b"]])
-def test_a_folder_that_may_lack_skipped_records_never_looks_whole(tmp_path: Path, later: list[str] | None) -> None:
-    begin(tmp_path)
-    (tmp_path / name_of(Span(0, 10, 20))).touch()
-    begin(tmp_path, replace(FIRST, skipping=["a"]))
-    with pytest.raises(CliError, match="may lack records"):
+def test_a_folder_that_lacks_skipped_records_never_looks_whole(tmp_path: Path, later: list[str] | None) -> None:
+    for undecoded in (0, 1):
+        begin(tmp_path, replace(FIRST, skipping=later))  # so far no record was left out
+        folder = Folder(tmp_path)
+        with folder.locked():
+            (span,) = folder.begin(replace(FIRST, skipping=["a"]), SPANS)
+            folder.unfinished.touch()
+            folder.finish(Span(0, span.start, span.start + 1), undecoded)
+    with pytest.raises(CliError, match="has left out records"):
         begin(tmp_path, replace(FIRST, skipping=later))
 
 

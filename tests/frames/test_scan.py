@@ -246,6 +246,15 @@ def test_protobuf_gives_the_columns_of_its_outer_message(client: logeion.Client,
     assert rows(client.scan(later), *columns) == [(*first, ""), second]
 
 
+def test_protobuf_without_a_path_is_the_first_message(client: logeion.Client, name: str) -> None:
+    order = message_class("Order", {"o.proto": "message Order { string item = 1; }"})
+    typed = Topic(name, value=order, codec="protobuf")
+    publish(client, typed, order(item="cup"))
+    start = rows(client.scan(Topic(name, value=bytes)), "value")[0][:5]
+    publish(client, name, start + b"\x0a\6teapot", start)
+    assert rows(client.scan(name), "item") == rows(client.scan(typed), "item") == ["cup", "teapot", ""]
+
+
 def test_a_schema_of_another_subject_loses_no_field_in_silence(
     client: logeion.Client, logeion_registry: Registry, name: str
 ) -> None:

@@ -35,7 +35,8 @@ _NAME = re.compile(r"(\d+)-(\d+)-(\d+)\.parquet", re.ASCII)
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The content of ``_export.json``. ``options`` are those that choose or change the rows.
 
-    ``skipping`` has the values of ``--subject`` if a run may have left records out, and is None otherwise.
+    ``skipping`` has the values of ``--subject`` if the run leaves bad records out, and is None otherwise. The folder's
+    plan has them only from the first file on that lacks a record.
     """
 
     topic: str
@@ -57,14 +58,12 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
                 message = f"the folder's export was begun with {option} {_shown(before)}, not {_shown(value)}"
                 raise CliError(message, f"repeat the options of the first run, or {NEW_FOLDER}")
         if self.skipping not in (None, now.skipping):
-            message = (
-                "an earlier run had --on-decode-error skip, so the files may lack records that this run would have"
-            )
+            message = "an earlier run with --on-decode-error skip has left out records that this run might have"
             raise CliError(message, f"repeat the options of the last run, or {NEW_FOLDER}")
         if (lost := lost_column(self.columns, now.columns)) is not None:
             message = f"the column {lost!r} of the folder's files would be missing, or have another type"
             raise CliError(message, f"repeat the options of the last run, or {NEW_FOLDER}")
-        return msgspec.structs.replace(self, columns=now.columns, skipping=now.skipping)
+        return msgspec.structs.replace(self, columns=now.columns)
 
     def missing(self, now: Iterable[Span], files: Iterable[Span]) -> list[Span]:
         """The offsets from the plan's starts to the ends of ``now`` that no file has. Raises CliError."""
@@ -100,6 +99,7 @@ class Folder:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._files = Files()
+        self._plan_with_skips: Plan | None = None  # until it is stored
         self.unfinished: Path = path / UNFINISHED
 
     @contextlib.contextmanager
@@ -129,21 +129,30 @@ class Folder:
                 raise CliError(f"{path} is damaged, or of a newer release: {error}", NEW_FOLDER) from error
         names = filter(None, (_NAME.fullmatch(entry.name) for entry in self._path.iterdir()))
         files = [Span(int(name[1]), int(name[2]), int(name[3]) + 1) for name in names]
-        plan = now
+        plan = msgspec.structs.replace(now, skipping=None)
         if before is not None and files:
             plan = before.continued(now)
         elif before is not None and (before.topic_id, before.options) == (now.topic_id, now.options):
-            plan = msgspec.structs.replace(now, starts=before.starts)  # no file binds the columns yet
+            plan = msgspec.structs.replace(plan, starts=before.starts)  # no file binds the columns yet
         missing = plan.missing(spans, files)
         if plan != before:
             if before is not None and files and plan.columns != before.columns:
                 note("note: the new files have more columns; DuckDB reads old and new files with union_by_name=true")
-            self._files.replace_file(str(path), msgspec.json.format(msgspec.json.encode(plan)) + b"\n", durable=True)
-            self._files.sync_dir(str(self._path))
+            self._store(plan)
+        if now.skipping != plan.skipping:
+            self._plan_with_skips = msgspec.structs.replace(plan, skipping=now.skipping)
         return missing
 
-    def finish(self, span: Span) -> None:
-        """Gives the unfinished file the name of these offsets, durably."""
+    def _store(self, plan: Plan) -> None:
+        content = msgspec.json.format(msgspec.json.encode(plan)) + b"\n"
+        self._files.replace_file(str(self._path / PLAN), content, durable=True)
+        self._files.sync_dir(str(self._path))
+
+    def finish(self, span: Span, undecoded: int = 0) -> None:
+        """Gives the unfinished file the name of these offsets, durably. ``undecoded`` counts their bad records."""
+        if undecoded and self._plan_with_skips is not None:
+            self._store(self._plan_with_skips)
+            self._plan_with_skips = None
         with self.unfinished.open("rb+") as file:
             self._files.fdatasync(file.fileno())
         self.unfinished.rename(self._path / name_of(span))

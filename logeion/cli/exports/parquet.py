@@ -48,9 +48,10 @@ def write(scan: TopicScan, spans: list[Span], folder: Folder, file_records: int)
             pieces, start = pieces_of(span), span.start
             try:
                 while start < span.end:
+                    undecoded_before = written.undecoded
                     with folder.unfinished.open("wb") as file:
                         end = _write_file(file, scan.schema, pieces, file_records)
-                    folder.finish(Span(span.partition, start, end))
+                    folder.finish(Span(span.partition, start, end), written.undecoded - undecoded_before)
                     written.files += 1
                     start = end
             except (DecodeError, GapError) as error:
