@@ -119,7 +119,9 @@ class AgentShell:
             self._open_pipe(number)
         living = {number: entry.incarnation for number, entry in keepers.items()}
         # The instances that have ended while there was no Agent.
-        notes = {one.number: read(plan.note(one.number), Note) for one in earlier.instances if one.pid}
+        notes = {
+            instance.number: read(plan.note(instance.number), Note) for instance in earlier.instances if instance.pid
+        }
         ended = {number: note for number, note in notes.items() if note is not None and number not in living}
         living |= {number: note.incarnation for number, note in ended.items()}
         machine = RunnerMachine(limits, earlier, living, self._loop.time(), max(time.time_ns(), listed.highest))
@@ -216,7 +218,7 @@ class AgentShell:
         return True
 
     async def _remove(self, dead: list[remains.DeadMember]) -> None:
-        await asyncio.gather(*(self._tried("remove a member", self._remains.remove(one)) for one in dead))
+        await asyncio.gather(*(self._tried("remove a member", self._remains.remove(member)) for member in dead))
 
     # The job's topics
 
@@ -236,10 +238,9 @@ class AgentShell:
 
     def _note_status(self) -> None:
         for number, instance in self._machine.instances.items():
-            if instance.incarnation and not instance.pid:
-                instance.pid = self._note(number, instance.incarnation).pid
-                if instance.pid:
-                    log.info("instance %d has started pid=%d", number, instance.pid)
+            if instance.incarnation and not instance.pid and (pid := self._note(number, instance.incarnation).pid):
+                self._machine.launched(number, pid, self._loop.time())
+                log.info("instance %d has started pid=%d", number, pid)
         status = replace(self._machine.status(), problem=self._problems.get("take orders", ""))
         if status != self._status:
             self._status = status

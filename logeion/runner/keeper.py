@@ -70,10 +70,10 @@ class Keeper(RunnerActor):
                 self._ask_to_end(ended=status is not None)
         end_descendants()
         # An exit code after a SIGTERM does not say that the program's work is done.
-        told = -signal.SIGTERM if stopping else status
-        noted = write(self.plan.note(self._number), Note(self.spec.incarnation, self._program.pid, told))
-        if not noted and told in UNNOTED:
-            os._exit(UNNOTED[told])
+        exit_status = -signal.SIGTERM if stopping else status
+        noted = write(self.plan.note(self._number), Note(self.spec.incarnation, self._program.pid, exit_status))
+        if not noted and exit_status in UNNOTED:
+            os._exit(UNNOTED[exit_status])
 
     def _ask_to_end(self, *, ended: bool) -> None:
         with contextlib.suppress(ProcessLookupError, PermissionError):

@@ -21,6 +21,7 @@ from .progress import Watch
 # How long the group waits for a dead member's successor.
 GRACE_S = 1.0
 # An instance counts as running after so long. If its predecessor reported progress it must do so, too, or last longer.
+# An instance without a known pid must last longer, too: its Keeper is slow, or a full disk has refused the note.
 SETTLE_S, SILENT_SETTLE_S = 3.0, 60.0
 LOOP_S = 60.0
 
@@ -203,6 +204,13 @@ class RunnerMachine:
         instance.clearing = False
         instance.clean = reached or not self._needed(instance)
 
+    def launched(self, number: int, pid: int, now: float) -> None:
+        """An instance's program has this process now. The time until it counts as running begins here."""
+        instance = self.instances[number]
+        instance.pid = pid
+        if instance.state == "starting":
+            instance.since = now
+
     def heard(self, number: int, data: bytes, now: float) -> None:
         """These bytes have come on an instance's progress pipe."""
         if (instance := self.instances.get(number)) is not None and instance.incarnation:
@@ -238,6 +246,7 @@ class RunnerMachine:
 
     def _look_at(self, instance: Instance, now: float) -> None:
         age = now - instance.since
+        silent = not instance.pid or (instance.spoke_before and not instance.watch.spoke)
         if instance.state == "stopping":
             if age >= self._limits.stop_s:
                 self._kill(instance, f"has not ended within {self._limits.stop_s:g} s")
@@ -245,7 +254,7 @@ class RunnerMachine:
             self._ask_to_end(instance, now)
         elif hung := instance.watch.hung(now):
             self._kill(instance, hung)
-        elif age >= (SILENT_SETTLE_S if instance.spoke_before and not instance.watch.spoke else SETTLE_S):
+        elif age >= (SILENT_SETTLE_S if silent else SETTLE_S):
             instance.state = "running"
 
     def _bring_up(self, instance: Instance, now: float) -> Iterator[Effect]:
@@ -302,7 +311,9 @@ class RunnerMachine:
             return self.stopping
         if any(instance.incarnation or not instance.clean for instance in instances):
             return False
-        return self.stopping or (bool(instances) and all(one.state in ("failed", "finished") for one in instances))
+        return self.stopping or (
+            bool(instances) and all(instance.state in ("failed", "finished") for instance in instances)
+        )
 
     def status(self) -> RunnerStatus:
         """The runner's report. That of a stopped runner has only the instances that have finished or failed."""
@@ -312,9 +323,15 @@ class RunnerMachine:
             state="stopped" if over else "paused" if self._paused else "running",
             wanted=self._wanted,
             instances=[
-                InstanceStatus(number=n, state=one.state, pid=one.pid, restarts=one.restarts, last_error=one.last_error)
-                for n, one in sorted(self.instances.items())
-                if not over or one.state in ("failed", "finished")
+                InstanceStatus(
+                    number=n,
+                    state=instance.state,
+                    pid=instance.pid,
+                    restarts=instance.restarts,
+                    last_error=instance.last_error,
+                )
+                for n, instance in sorted(self.instances.items())
+                if not over or instance.state in ("failed", "finished")
             ],
             restart=self._restart,
             restarting=self._rollout is not None,
@@ -327,4 +344,4 @@ def _cause(status: int | None) -> str:
         return "has lost its keeper"
     if status > 0:
         return f"exited with {status}"
-    return f"was ended by {next((one.name for one in signal.Signals if one == -status), f'signal {-status}')}"
+    return f"was ended by {next((known.name for known in signal.Signals if known == -status), f'signal {-status}')}"

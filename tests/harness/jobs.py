@@ -34,9 +34,13 @@ class JobRunner(Command):
 
         def found() -> InstanceStatus | None:
             status = self.status()
-            for one in status.instances if status else ():
-                if one.number == number and one.restarts >= restarts and (one.state in states if states else one.pid):
-                    return one
+            for instance in status.instances if status else ():
+                if (
+                    instance.number == number
+                    and instance.restarts >= restarts
+                    and (instance.state in states if states else instance.pid)
+                ):
+                    return instance
             return None
 
         instance: InstanceStatus = until(found, READY_S, lambda: f"{self.status()}\n{self.tail()}")

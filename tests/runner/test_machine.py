@@ -11,15 +11,15 @@ from hypothesis import strategies as st
 
 from logeion.console import jobs
 from logeion.console.jobs import InstanceStatus, Pause, Restart, RunnerStatus, Scale
-from logeion.runner.machine import SETTLE_S, Clear, Effect, Limits, RunnerMachine, Say, Start, Stop
+from logeion.runner.machine import SETTLE_S, SILENT_SETTLE_S, Clear, Effect, Limits, RunnerMachine, Say, Start, Stop
 from logeion.runner.progress import LOOPS_MAX, Watch
 
 
 class Host:
-    """A machine whose cluster answers at once."""
+    """A machine whose cluster answers at once, and whose programs start at once."""
 
     def __init__(self, limits: Limits, earlier: RunnerStatus | None = None, living: dict[int, int] | None = None):
-        self.now, self.reached = 0.0, True
+        self.now, self.reached, self.launches = 0.0, True, True
         earlier = earlier or RunnerStatus(host="a", run="one", wanted=limits.instances)
         self.machine = RunnerMachine(limits, earlier, living or {}, self.now, 100)
 
@@ -28,7 +28,11 @@ class Host:
         effects = self.machine.step(self.now)
         for clear in [effect for effect in effects if isinstance(effect, Clear)]:
             self.machine.cleared(clear.number, reached=self.reached)
-        return [effect for effect in effects + self.machine.step(self.now) if not isinstance(effect, Say)]
+        effects += self.machine.step(self.now)
+        for number, instance in self.machine.instances.items():
+            if self.launches and instance.incarnation and not instance.pid:
+                self.machine.launched(number, instance.incarnation, self.now)
+        return [effect for effect in effects if not isinstance(effect, Say)]
 
     def end(self, number: int, status: int | None) -> list[Effect]:
         self.machine.exited(number, self.machine.instances[number].incarnation, status, self.now)
@@ -121,6 +125,25 @@ def test_a_restart_goes_one_at_a_time_and_waits_for_progress_from_an_instance_th
     assert host.machine.status().restarting
     host.step(SETTLE_S)
     assert not host.machine.status().restarting and host.states() == ["running", "running"]
+
+
+def test_a_restart_waits_for_a_program_that_starts_late() -> None:
+    host = running()
+    host.order(Restart("a", "one", 1))
+    host.launches = False
+    host.end(0, 0)
+    assert host.step(2 * SETTLE_S) == []
+    host.machine.launched(0, 7, host.now)
+    assert host.step(SETTLE_S - 1) == [] and host.states() == ["starting", "running"]
+    assert host.step(1) + host.step() == [Stop(1, 102)]
+
+
+def test_a_restart_goes_on_if_a_pid_never_becomes_known() -> None:
+    host = running()
+    host.order(Restart("a", "one", 1))
+    host.launches = False
+    host.end(0, 0)
+    assert host.step(SILENT_SETTLE_S) + host.step() == [Stop(1, 102)]
 
 
 def test_a_restart_begins_with_a_failed_instance_and_stops_at_a_crash() -> None:

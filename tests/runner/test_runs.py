@@ -25,7 +25,7 @@ MORTAL = """
 import ctypes, os, pathlib, resource, subprocess, sys, threading, time, logeion
 mark = pathlib.Path(os.environ["LOGEION_STATE_DIR"], "mark")
 if mark.exists():
-    raise SystemExit(print(os.environ["LOGEION_INSTANCE"], "is done"))
+    raise SystemExit(print(os.environ["LOGEION_INSTANCE"] + " is done"))
 mark.touch()
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 match os.environ["LOGEION_INSTANCE"][-1]:
@@ -43,6 +43,18 @@ match os.environ["LOGEION_INSTANCE"][-1]:
         settings = {"auto_offset_reset": "earliest", "max_poll_interval_ms": 1000}
         logeion.Consumer("mortal", group_id="mortal", **settings).poll(None)
 time.sleep(3600)
+"""
+# The handler hangs at its first call.
+PROCESSOR = """
+import pathlib, time, logeion
+from logeion import streams
+processor, mark = streams.Processor("hanging"), pathlib.Path("mark")
+@processor.on(logeion.Topic("hanging"))
+def handle(record, task):
+    if not mark.exists():
+        mark.touch()
+        time.sleep(3600)
+streams.run(processor)
 """
 # No timeout comes to the test's help. With the file "slow", a start does not get as far as the group.
 OURS = """
@@ -84,7 +96,10 @@ FAMILY = ["sh", "-c", "sleep 3601 & (setsid sleep 3602 &); wait"]
 def members(client: logeion.Client, group: str) -> dict[str | None, tuple[str, int]]:
     """By instance id: the member's id, and how many partitions it has."""
     with contextlib.suppress(GroupIdNotFoundError):
-        return {one.instance_id: (one.member_id, len(one.partitions)) for one in client.admin.group(group).members}
+        return {
+            member.instance_id: (member.member_id, len(member.partitions))
+            for member in client.admin.group(group).members
+        }
     return {}
 
 
@@ -100,7 +115,7 @@ def shared(client: logeion.Client, runner: JobRunner, *counts: int) -> dict[str 
 
 def open_transactions(client: logeion.Client, name: str) -> list[str]:
     ids = [entry.transactional_id for entry in client.admin.transactions(states=["Ongoing"])]
-    return [one for one in ids if one.startswith(f"tx.{name}.")]
+    return [transactional_id for transactional_id in ids if transactional_id.startswith(f"tx.{name}.")]
 
 
 def test_a_dead_worker_does_not_stay_dead(broker: Broker, client: logeion.Client, tmp_path: Path) -> None:
@@ -110,10 +125,26 @@ def test_a_dead_worker_does_not_stay_dead(broker: Broker, client: logeion.Client
     with running_job(tmp_path, broker.bootstrap, "mortal", python(MORTAL), "-n5", "--max-memory=150MB") as runner:
         assert runner.wait() == 0, runner.tail()
         status = runner.status()
-    assert status is not None and {(one.state, one.restarts) for one in status.instances} == {("finished", 1)}
+    assert status is not None and {(instance.state, instance.restarts) for instance in status.instances} == {
+        ("finished", 1)
+    }
     causes = ("SIGSEGV", "exited with 1", "more than --max-memory", "no progress for 0.1 s", "in group mortal")
     for cause, instance in zip(causes, status.instances, strict=True):
         assert cause in instance.last_error and f"mortal.here.{instance.number} is done" in runner.log.read_text()
+
+
+def test_a_processor_may_be_idle_but_its_handler_may_not_hang(
+    broker: Broker, client: logeion.Client, tmp_path: Path
+) -> None:
+    client.admin.create_topic("hanging", partitions=1)
+    with running_job(tmp_path, broker.bootstrap, "hanging", python(PROCESSOR), "--hung-after=4s") as runner:
+        shared(client, runner, 1)
+        time.sleep(5.5)  # nothing may happen
+        assert runner.instance(0).restarts == 0, runner.tail()
+        with client.producer() as producer:
+            producer.send("hanging", b"hang")
+        assert "no progress for 4 s" in runner.instance(0, restarts=1).last_error
+        until(lambda: list(client.admin.group_offsets("hanging").values()) == [1], READY_S, runner.tail)
 
 
 def test_a_runner_whose_instances_have_all_failed_fails(broker: Broker, tmp_path: Path) -> None:
@@ -184,7 +215,8 @@ def family(runner: JobRunner, restarts: int = 0) -> dict[int, str]:
 
     def whole() -> object:
         found = {pid: title for pid, title in runner.processes().items() if title.startswith(("sh ", "sleep "))}
-        return {"sleep 3601", "sleep 3602"} <= set(found.values()) and found
+        # A fourth process is the subshell that has started the second sleep, and that subshell ends soon.
+        return len(found) == 3 and {"sleep 3601", "sleep 3602"} <= set(found.values()) and found
 
     return until(whole, READY_S, runner.processes)
 
