@@ -370,12 +370,13 @@ class _Parent:
 
     def _collect(self) -> StartError | None:
         """Collect the node commands that have ended, and plan their restarts. Returns the cause if no restart helps."""
-        for pid, code in reap():
-            child = next((child for child in self._children if child.pid == pid), None)
-            if child is None:
-                continue
+        codes = dict(reap())
+        ended = [(child, child.pid, codes[child.pid]) for child in self._children if child.pid in codes]
+        # Close all before a cause is returned. Else the stop would wait for a process that is already collected.
+        for child, _, _ in ended:
             self._hear(child)
             child.close()
+        for child, pid, code in ended:
             how = f"signal={-code}" if code < 0 else f"status={code}"
             cause, hint = child.failure or (how, "the log lines above have the details")
             child.failure = None

@@ -338,3 +338,16 @@ def test_a_node_whose_directory_is_deleted_says_so_and_ends(tmp_path: Path, flag
         gone(before)
         assert f"logeion: {broker.data} was removed or moved while the node ran\ntry: " in broker.tail()
         assert "Traceback" not in broker.tail(200)
+
+
+def test_the_command_ends_if_it_finds_two_ended_nodes_at_once(tmp_path: Path) -> None:
+    with running_broker(tmp_path, "-n", "2") as broker:
+        nodes = {pid: title for pid, title in broker.processes().items() if title.endswith("] command")}
+        assert len(nodes) == 2
+        broker.send_signal(signal.SIGSTOP)
+        try:
+            shutil.rmtree(broker.data, ignore_errors=True)
+            gone(nodes, STOP_S)
+        finally:
+            broker.send_signal(signal.SIGCONT)
+        assert broker.wait() == 1
