@@ -182,9 +182,9 @@ class Admin:
         """
         return await self._cluster.topic(name, fresh=True)
 
-    async def topic_configs(self, name: str) -> list[ConfigValue]:
-        """The topic's settings, sorted by name."""
-        return await configs_of(self._cluster, TOPIC_RESOURCE, name, None)
+    async def topic_configs(self, name: str, *, node: int | None = None) -> list[ConfigValue]:
+        """The topic's settings, sorted by name, as broker ``node`` or any broker knows them."""
+        return await configs_of(self._cluster, TOPIC_RESOURCE, name, None, node)
 
     async def broker_configs(self, node: int, keys: Iterable[str] | None = None) -> list[ConfigValue]:
         """The settings of broker ``node``, sorted by name: those in ``keys``, or all. That broker itself is asked."""
@@ -304,7 +304,9 @@ class Admin:
 
         Every other group of these topics gets the jobs a second time. ``dry_run`` only counts the letters.
         """
-        letters = next((one.value for one in await self.queue_configs(name) if one.name == DEAD_LETTER_TOPIC), None)
+        letters = next(
+            (setting.value for setting in await self.queue_configs(name) if setting.name == DEAD_LETTER_TOPIC), None
+        )
         if not letters:
             raise errors.ConfigError(f"queue {name!r} keeps no dead letters: its setting {DEAD_LETTER_TOPIC} is empty")
         if to is not None:

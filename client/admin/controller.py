@@ -24,13 +24,17 @@ class Controller:
         """The time that a request may give the controller for its work."""
         return int(self._cluster.request_timeout_s * 1000)
 
+    @property
+    def node(self) -> int | None:
+        """The broker that gets the requests, or None for any broker. The other brokers hear of a change later."""
+        known = self._cluster.metadata
+        return known.controller_id if self._node is None and known.controller_id in known.brokers else self._node
+
     async def call(self, api_key: int, request: Struct, what: str = REQUEST) -> Struct:
         """The answer to a request, which is retried as ``retries.advise`` says. ``what`` names it in errors."""
         return await self._cluster.retrying(lambda: self.call_once(api_key, request), what=what)
 
     async def call_once(self, api_key: int, request: Struct) -> Struct:
         """The answer to a request. Does not retry."""
-        known, node = self._cluster.metadata, self._node
-        if node is None and known.controller_id in known.brokers:
-            node = known.controller_id
-        return await self._cluster.call(api_key, request, node=node, timeout_s=self._cluster.request_timeout_s + 1.0)
+        timeout_s = self._cluster.request_timeout_s + 1.0
+        return await self._cluster.call(api_key, request, node=self.node, timeout_s=timeout_s)

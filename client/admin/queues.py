@@ -95,7 +95,9 @@ class Queues(Groups):
                     where = TopicPartition(topic.topic_name, row.partition_index)
                     _check(row.error_code, row.error_message, f"{where.topic}[{where.partition}] of queue {group!r}")
                     counts = () if row.counts is None else msgspec.structs.astuple(row.counts)
-                    found[where] = Backlog(*(one if one >= 0 else None for one in (row.start_offset, row.lag, *counts)))
+                    found[where] = Backlog(
+                        *(figure if figure >= 0 else None for figure in (row.start_offset, row.lag, *counts))
+                    )
             return dict(sorted(found.items()))
 
         with needs_queues():

@@ -194,7 +194,9 @@ class Redrive:
                     for time in (EARLIEST, LATEST)
                 ]
                 scan = Scan(self._cluster, place, info.topic_id, committed=False)
-                for record in await _records_at(scan, deque(sorted(one for one in offsets if start <= one < end))):
+                for record in await _records_at(
+                    scan, deque(sorted(offset for offset in offsets if start <= offset < end))
+                ):
                     found[place, record.offset] = record
         return found
 

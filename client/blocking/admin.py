@@ -111,9 +111,9 @@ class Admin:
         """One topic with its partitions. Raises UnknownTopicOrPartitionError."""
         return self._run(self._core.topic(name))
 
-    def topic_configs(self, name: str) -> list[ConfigValue]:
-        """The topic's settings, sorted by name."""
-        return self._run(self._core.topic_configs(name))
+    def topic_configs(self, name: str, *, node: int | None = None) -> list[ConfigValue]:
+        """The topic's settings, sorted by name, as broker ``node`` or any broker knows them."""
+        return self._run(self._core.topic_configs(name, node=node))
 
     def broker_configs(self, node: int, keys: Iterable[str] | None = None) -> list[ConfigValue]:
         """The settings of broker ``node``, sorted by name: those in ``keys``, or all."""

@@ -71,8 +71,8 @@ def _of_all(own: list[ConfigValue], shared: list[ConfigValue], node: int) -> lis
     from logeion.client.admin.admin import SOURCES, ConfigValue
 
     found = {
-        one.name: ConfigValue(one.name, None, f"see --node {node}") if one.source == SOURCES[2] else one
-        for one in own
-        if not one.read_only
+        setting.name: ConfigValue(setting.name, None, f"see --node {node}") if setting.source == SOURCES[2] else setting
+        for setting in own
+        if not setting.read_only
     }
-    return list((found | {one.name: one for one in shared}).values())
+    return list((found | {setting.name: setting for setting in shared}).values())

@@ -19,7 +19,6 @@ from logeion.cli.kit.common import (
     output_option,
     print_json,
     print_table,
-    run_admin,
     run_client,
     yes_option,
 )
@@ -287,8 +286,8 @@ def config(
     name: str, changes: tuple[str, ...], unset: tuple[str, ...], output: str, bootstrap: str, timeout_s: float
 ) -> None:
     """Show or change the settings of group NAME. They count for members with group.protocol=consumer."""
-    found = run_admin(bootstrap, timeout_s, group_settings("group", name, changes, unset))
-    print_settings([one for one in found if one.name.startswith("consumer.")], output)
+    found = run_client(bootstrap, timeout_s, group_settings("group", name, changes, unset))
+    print_settings([setting for setting in found if setting.name.startswith("consumer.")], output)
 
 
 @group.command()

@@ -102,7 +102,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         {**where._asdict(), "start": row.start_offset, **{figure: getattr(row, figure) for figure in FIGURES}}
         for where, row in backlog.items()
     ]
-    workers = [{"worker": one.member_id, "client": one.client_id, "host": one.host} for one in info.members]
+    workers = [{"worker": member.member_id, "client": member.client_id, "host": member.host} for member in info.members]
     if archiving := sum(row.archiving or 0 for row in backlog.values()):
         note(
             f"warning: {count(archiving, 'dead letter')} not written yet. If that lasts, check that their topic exists "
@@ -127,8 +127,8 @@ def config(
     name: str, changes: tuple[str, ...], unset: tuple[str, ...], output: str, bootstrap: str, timeout_s: float
 ) -> None:
     """Show or change the settings of queue NAME. The queue need not exist yet."""
-    found = run_admin(bootstrap, timeout_s, group_settings("queue", name, changes, unset))
-    print_settings([one for one in found if not one.name.startswith(("consumer.", "streams."))], output)
+    found = run_client(bootstrap, timeout_s, group_settings("queue", name, changes, unset))
+    print_settings([setting for setting in found if not setting.name.startswith(("consumer.", "streams."))], output)
 
 
 @queue.command()

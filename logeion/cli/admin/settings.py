@@ -10,7 +10,8 @@ import click
 from logeion.cli.kit.common import F, name_cluster, print_json, print_table, setting_values
 
 if TYPE_CHECKING:
-    from logeion.client.admin.admin import Admin, ConfigValue
+    from logeion.client.admin.admin import ConfigValue
+    from logeion.client.net.cluster import Cluster
 
 
 def settings_options(command: F) -> F:
@@ -39,16 +40,21 @@ def check_unset(keys: Iterable[str], known: Iterable[ConfigValue], noun: str) ->
 
 def group_settings(
     noun: str, name: str, changes: Iterable[str], unset: Iterable[str]
-) -> Callable[[Admin], Coroutine[Any, Any, list[ConfigValue]]]:
+) -> Callable[[Cluster], Coroutine[Any, Any, list[ConfigValue]]]:
     """The work that changes the settings of a consumer group or a queue, and returns all of them."""
     wanted, keys = wanted_settings(changes, unset)
 
-    async def work(admin: Admin) -> list[ConfigValue]:
+    async def work(cluster: Cluster) -> list[ConfigValue]:
+        from logeion.client.admin.admin import Admin
+        from logeion.client.admin.controller import Controller
+
+        admin = Admin(cluster)
         if keys:
             check_unset(keys, await admin.queue_configs(name), noun)
-        if wanted or keys:
-            await admin.alter_queue(name, set_values=wanted, unset=keys)
-        return await admin.queue_configs(name)
+        if not (wanted or keys):
+            return await admin.queue_configs(name)
+        await admin.alter_queue(name, set_values=wanted, unset=keys)
+        return await admin.queue_configs(name, node=Controller(cluster).node)
 
     return work
 

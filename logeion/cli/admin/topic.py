@@ -235,14 +235,16 @@ def config(
     async def work(cluster: Cluster) -> list[ConfigValue]:
         from logeion.cli.kit.names import existing_topic
         from logeion.client.admin.admin import Admin
+        from logeion.client.admin.controller import Controller
 
         admin = Admin(cluster)
         await existing_topic(cluster, name)
         if keys:
             check_unset(keys, await admin.topic_configs(name), "topic")
-        if wanted or keys:
-            await admin.alter_topic(name, set_values=wanted, unset=keys)
-        return await admin.topic_configs(name)
+        if not (wanted or keys):
+            return await admin.topic_configs(name)
+        await admin.alter_topic(name, set_values=wanted, unset=keys)
+        return await admin.topic_configs(name, node=Controller(cluster).node)
 
     print_settings(run_client(bootstrap, timeout_s, work), output)
 
