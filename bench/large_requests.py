@@ -148,8 +148,8 @@ def requests(bootstrap: str, options: argparse.Namespace) -> Iterator[tuple[apis
             if "bytes" in options.shapes:
                 given = {"strings": lambda at: str(at).ljust(STRING_MAX, "x")}
                 given |= dict.fromkeys(("auth_bytes", "metrics"), bytes(COPIED_MAX - 100))
-                none, one = (len(framed(api, filled(api, path, count, given))) for count in (0, 1))
-                count = (COPIED_MAX - none) // max(one - none, STRING_MAX)
+                empty_size, single_size = (len(framed(api, filled(api, path, count, given))) for count in (0, 1))
+                count = (COPIED_MAX - empty_size) // max(single_size - empty_size, STRING_MAX)
                 yield api, f"bytes {'.'.join(path)}", filled(api, path, count, given)
 
 

@@ -75,6 +75,16 @@ def test_nothing_is_left_for_later() -> None:
     assert left == []
 
 
+def test_no_variable_is_named_one() -> None:
+    named = [
+        f"{path}:{node.lineno}"
+        for path in sources()
+        for node in nodes(path)
+        if (isinstance(node, ast.Name) and node.id == "one") or (isinstance(node, ast.arg) and node.arg == "one")
+    ]
+    assert named == []
+
+
 def test_no_method_of_the_product_only_says_that_it_is_not_written() -> None:
     unwritten = [
         f"{path}:{node.lineno}"

@@ -9,11 +9,11 @@ Such an actor takes four steps:
 
 After a failed or doubtful append the content of the log is unknown. So the actor ends, and the next one replays.
 
-    class RegistryShell(StateLogShell):
+    class CounterShell(StateLogShell):
         async def start(self):
-            self.machine = RegistryMachine()
-            await self.replay(await self.fence("registry"), self.machine.load)
-            self.listen("registry")
+            self.machine = CounterMachine()
+            await self.replay(await self.fence("counter"), self.machine.load)
+            self.listen("counter")
 
         def on_message(self, lane, request, message, frame):
             records, answer = self.machine.handle(message)

@@ -497,7 +497,7 @@ _UNANSWERED = ClientError("the broker has not answered, but may have stored the 
 
 
 def _before(batch: OutgoingBatch, other: OutgoingBatch) -> bool:
-    """Whether the sequence of ``one`` comes before that of ``other``; sequences wrap at 2^31."""
+    """Whether the sequence of ``batch`` comes before that of ``other``; sequences wrap at 2^31."""
     return batch.sequence >= 0 and 0 < (other.sequence - batch.sequence) % SEQUENCE_LIMIT < SEQUENCE_LIMIT // 2
 
 

@@ -96,7 +96,8 @@ class WorkerMachine:
         """Whether the answer to a fetch is expected soon."""
         flights = (session.flight for session in self._sessions.values())
         return any(
-            one and isinstance(one.request, apis.ShareFetchRequest) and now < one.sent_at + OVERDUE_S for one in flights
+            flight and isinstance(flight.request, apis.ShareFetchRequest) and now < flight.sent_at + OVERDUE_S
+            for flight in flights
         )
 
     def take(self, now: float) -> Lock | None:

@@ -71,7 +71,10 @@ class ShareMember:
     async def _start_on(self, admin: Admin, node: int | None) -> str | None:
         """The group's own setting as one broker knows it; None if only the default applies."""
         settings = await admin.queue_configs(self._group, node=node)
-        return next((one.value for one in settings if one.name == AUTO_OFFSET_RESET and one.source == "group"), None)
+        return next(
+            (setting.value for setting in settings if setting.name == AUTO_OFFSET_RESET and setting.source == "group"),
+            None,
+        )
 
     async def beat(self) -> float:
         """Sends one heartbeat. Returns the seconds until the next one. Raises LogeionError."""

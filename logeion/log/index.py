@@ -48,8 +48,8 @@ def rank(read: ReadAt, entry: struct.Struct, count: int, key: int, *, field: int
             last = middle
     if first == 0:
         return low, (-1, -1)
-    one, two = unpack(data, (first - 1) * size)
-    return low + first, (one, two)
+    first_field, second_field = unpack(data, (first - 1) * size)
+    return low + first, (first_field, second_field)
 
 
 def floor(read: ReadAt, entry: struct.Struct, count: int, key: int, *, field: int = 0) -> tuple[int, int] | None:

@@ -59,7 +59,9 @@ class Passwords:
         """Bytes that change when the user gets a new password, or is deleted."""
         stored = image.security.credentials.get(user)
         secret = (
-            b"".join(one.stored_key for one in stored.values()) if stored else self._file.get().get(user, "").encode()
+            b"".join(credential.stored_key for credential in stored.values())
+            if stored
+            else self._file.get().get(user, "").encode()
         )
         return hmac.digest(self._salt_key, b"stamp " + secret, "sha256")
 

@@ -54,7 +54,11 @@ async def _directory(
 
 def _sizes(directory: apis.DescribeLogDirsResult | None) -> dict[tuple[str, int], int]:
     topics = directory.topics if directory else ()
-    return {(topic.name, one.partition_index): one.partition_size for topic in topics for one in topic.partitions}
+    return {
+        (topic.name, partition.partition_index): partition.partition_size
+        for topic in topics
+        for partition in topic.partitions
+    }
 
 
 async def disks(kafka: Kafka, call: Call) -> object:

@@ -117,8 +117,10 @@ async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, who
     for tp, copy in copies.items():
         saved[numbers[tp.topic]].partitions.append(await asyncio.to_thread(copy.finish))
     for topic in saved:
-        topic.offsets.extend(one for one in positions.offsets[topic.name] if one.partition < len(topic.partitions))
-        topic.queues.extend(one for one in positions.queues[topic.name] if one.partition < len(topic.partitions))
+        topic.offsets.extend(
+            offset for offset in positions.offsets[topic.name] if offset.partition < len(topic.partitions)
+        )
+        topic.queues.extend(queue for queue in positions.queues[topic.name] if queue.partition < len(topic.partitions))
     created = datetime.now(UTC).isoformat(timespec="seconds")
     manifest = Manifest(archive.FORMAT, created, cluster.metadata.cluster_id, saved, of_cluster, warnings)
     archive.finish(folder, manifest)

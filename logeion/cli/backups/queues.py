@@ -71,9 +71,9 @@ def marks(saved: SavedProgress) -> list[int]:
 
 def _renumbered(saved: SavedProgress, moved: Callable[[int], int]) -> apis.AlterShareGroupOffsetsRequestPartition:
     ranges = [
-        apis.ShareStoredRange(moved(one.first), moved(one.last + 1) - 1, *astuple(one)[2:]) for one in saved.ranges
+        apis.ShareStoredRange(moved(span.first), moved(span.last + 1) - 1, *astuple(span)[2:]) for span in saved.ranges
     ]
-    ranges = [one for one in ranges if one.first_offset <= one.last_offset]
+    ranges = [span for span in ranges if span.first_offset <= span.last_offset]
     progress = apis.ShareProgress(moved(saved.end), saved.dead, ranges)
     start = ranges[0].first_offset if ranges else progress.end
     return apis.AlterShareGroupOffsetsRequestPartition(saved.partition, start, progress)
@@ -81,11 +81,11 @@ def _renumbered(saved: SavedProgress, moved: Callable[[int], int]) -> apis.Alter
 
 async def _keep_letters(cluster: Cluster, saved: SavedProgress) -> SavedProgress:
     """A queue without a dead-letter topic would drop the letters that were not written yet. They become jobs again."""
-    held = sum(one.last - one.first + 1 for one in saved.ranges if one.state == ARCHIVING)
+    held = sum(span.last - span.first + 1 for span in saved.ranges if span.state == ARCHIVING)
     if not held or (await shared.own_settings(Admin(cluster), shared.GROUP, saved.group)).values.get(DEAD_LETTER_TOPIC):
         return saved
     note(f"warning: the queue {saved.group} has no dead-letter topic here, so it gets {count(held, 'dead job')} again")
-    ranges = [SavedRange(one.first, one.last) if one.state == ARCHIVING else one for one in saved.ranges]
+    ranges = [SavedRange(span.first, span.last) if span.state == ARCHIVING else span for span in saved.ranges]
     return replace(saved, dead=max(0, saved.dead - held), ranges=ranges)
 
 
@@ -93,14 +93,16 @@ async def write(cluster: Cluster, topic: str, saved: list[SavedProgress], moved:
     """Sets the queues' progress in a restored topic. ``moved`` gives the new offset of an old one, by partition."""
     requests: list[apis.AlterShareGroupOffsetsRequest] = []
     size = 0
-    for one in sorted(saved, key=lambda one: one.group):
-        size += 1 + len(one.ranges)
-        if not requests or requests[-1].group_id != one.group or size > REQUEST_RANGES:
-            size = 1 + len(one.ranges)
+    for queue in sorted(saved, key=lambda queue: queue.group):
+        size += 1 + len(queue.ranges)
+        if not requests or requests[-1].group_id != queue.group or size > REQUEST_RANGES:
+            size = 1 + len(queue.ranges)
             requests.append(
-                apis.AlterShareGroupOffsetsRequest(one.group, [apis.AlterShareGroupOffsetsRequestTopic(topic)])
+                apis.AlterShareGroupOffsetsRequest(queue.group, [apis.AlterShareGroupOffsetsRequestTopic(topic)])
             )
-        requests[-1].topics[0].partitions.append(_renumbered(await _keep_letters(cluster, one), moved[one.partition]))
+        requests[-1].topics[0].partitions.append(
+            _renumbered(await _keep_letters(cluster, queue), moved[queue.partition])
+        )
 
     def codes(answer: apis.AlterShareGroupOffsetsResponse) -> Iterator[tuple[int, str]]:
         yield answer.error_code, f"a queue of {topic}"

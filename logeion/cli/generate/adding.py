@@ -101,8 +101,8 @@ def _check_moved(settings: str, node: int, host: str, model: Path) -> None:
         path = Path(scratch) / "node.toml"
         path.write_text(settings, encoding="utf-8")
         config = load(path).config
-    told = {config.cluster_address()[0], parse_address(advertised(config.listeners), 0)[0]}
-    if config.node.id != node or told != {host}:
+    named_hosts = {config.cluster_address()[0], parse_address(advertised(config.listeners), 0)[0]}
+    if config.node.id != node or named_hosts != {host}:
         raise CliError(f"the id and the addresses in {model} are not in their generated form", _BY_HAND)
 
 

@@ -217,7 +217,9 @@ def current() -> Profile:
     context = click.get_current_context(silent=True)
     meta = context.meta if context is not None else {}
     named = os.environ.get(VARIABLE)
-    chosen: Profile | str | None = meta.get(_CHOSEN) or next((one for one in _kept if one.source == named), named)
+    chosen: Profile | str | None = meta.get(_CHOSEN) or next(
+        (profile for profile in _kept if profile.source == named), named
+    )
     if not isinstance(chosen, Profile):
         # The file is read once, because it may be a pipe.
         chosen = meta[_CHOSEN] = (_piped.get(chosen) or load(chosen)) if chosen else Profile("", {})
