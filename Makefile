@@ -113,7 +113,7 @@ transaction-kills: install ## KILLS=500 of partitions, coordinators and nodes un
 
 .PHONY: registry-kills
 registry-kills: install ## 100 kills of registries, leaders and nodes under registrations at three nodes, judged: SEED=0
-	$(PY) -m tests.soak.registry_kills --seed $(SEED)
+	$(PY) -m tests.soak.registry_kills --kills 100 --seed $(SEED)
 
 .PHONY: queue-kills
 queue-kills: install ## KILLS=500 of a queue's workers, its actors and nodes, judged: SEED=0
@@ -125,7 +125,7 @@ stream-kills: install ## KILLS=200 of a stream processor's instances and of brok
 	$(PY) -m tests.soak.stream_kills --kills $(KILLS) --seed $(SEED)
 
 .PHONY: tools
-tools: install ## fetch the foreign clients and brokers that the interop tests and benchmarks use into .tools/
+tools: install ## fetch foreign clients and brokers into .tools/ and compile the Java programs, for tests and benchmarks
 	$(PY) -m tests.harness.peers fetch
 
 .PHONY: kafka-peer

@@ -11,13 +11,12 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.harness.tools import AS_ON_A_MAC, ROOT
+from tests.harness.tools import AS_ON_A_MAC
 
 # Where Python is told to keep no bytecode, each of the thousands of processes that tests start would compile the
 # product again, and pytest the tests.
 if os.environ.pop("PYTHONDONTWRITEBYTECODE", ""):
     sys.dont_write_bytecode = False
-    sys.pycache_prefix = os.environ.setdefault("PYTHONPYCACHEPREFIX", str(ROOT / ".pytest_cache/bytecode"))
 
 # `LOGEION_PORTABLE=1 make test-all TESTS=tests/cluster`: all nodes of the tests run as on a Mac.
 if os.environ.get("LOGEION_PORTABLE") == "1":
@@ -47,6 +46,20 @@ def pytest_configure(config: pytest.Config) -> None:
     # A shell starts its background jobs with SIGINT ignored, and children inherit that: no test could press Ctrl-C.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    # Linux shares the CPU evenly between sessions, and each node has one. In one session, all workers of xdist and
+    # their clients together would get as much as one node, and a client would starve beside other tests' clusters.
+    if hasattr(config, "workerinput"):
+        own_session()
+
+
+def own_session() -> None:
+    """Ctrl-C then misses the processes that this worker starts. So a guard kills them when the worker ends."""
+    from logeion.runner.keeper import GUARD
+
+    os.setsid()
+    guards_end, _ = os.pipe()
+    os.posix_spawn(GUARD[0], GUARD, {}, file_actions=[(os.POSIX_SPAWN_DUP2, guards_end, 0)])
+    os.close(guards_end)
 
 
 @pytest.hookimpl(trylast=True)

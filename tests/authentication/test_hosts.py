@@ -177,8 +177,8 @@ def test_a_running_cluster_changes_from_the_secret_to_certificates(tmp_path: Pat
         assert not producer.flush(30) and errors == [None] * 20
         del producer
         cluster.wait_healthy()
-    one, other = (sorted(tmp_path.glob(f"data-{node}/orders-*/*.log")) for node in cluster.nodes)
-    assert one and [file.read_bytes() for file in one] == [file.read_bytes() for file in other]
+    first, second = (sorted(tmp_path.glob(f"data-{node}/orders-*/*.log")) for node in cluster.nodes)
+    assert first and [file.read_bytes() for file in first] == [file.read_bytes() for file in second]
 
 
 @pytest.mark.asyncio

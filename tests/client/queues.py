@@ -30,7 +30,7 @@ def configure(client: logeion.Client, name: str, settings: dict[str, str]) -> No
     client.admin.alter_queue(name, set_values=settings)
 
     def applied() -> bool:
-        return settings.items() <= {one.name: one.value for one in client.admin.queue_configs(name)}.items()
+        return settings.items() <= {setting.name: setting.value for setting in client.admin.queue_configs(name)}.items()
 
     until(applied, PATIENCE_S, "the settings apply")
 

@@ -58,9 +58,9 @@ def test_what_was_sent_is_read_with_every_codec(bootstrap: str, codec: str) -> N
             first = await producer.send(topic, b"v" * 5000, b"k", headers=headers, timestamp_ms=1234)
             second = await producer.send(topic, None, None)
         assert (first.offset, first.timestamp_ms, second.offset) == (0, 1234, 1)
-        one, two = (await read_all(client, topic))[0]
-        assert (one.key, one.value, one.headers, one.timestamp) == (b"k", b"v" * 5000, headers, 1234)
-        assert (two.key, two.value) == (None, None)
+        earlier, later = (await read_all(client, topic))[0]
+        assert (earlier.key, earlier.value, earlier.headers, earlier.timestamp) == (b"k", b"v" * 5000, headers, 1234)
+        assert (later.key, later.value) == (None, None)
 
     run(bootstrap, work)
 

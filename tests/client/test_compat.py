@@ -157,12 +157,12 @@ def test_a_group_goes_on_where_it_has_committed(
     settings["session_timeout_ms"] = 6000  # Tansu lets a new group wait for half of it
     first = kafka.KafkaConsumer(topic, enable_auto_commit=False, max_poll_records=4, **settings)
     assert [record.value for record in polled(first, 4)] == [b"0", b"1", b"2", b"3"]
-    zero, one = (kafka.TopicPartition(topic, index) for index in (0, 1))
-    assert first.position(zero) == 4 and first.assignment() == {zero, one}
+    partition_0, partition_1 = (kafka.TopicPartition(topic, index) for index in (0, 1))
+    assert first.position(partition_0) == 4 and first.assignment() == {partition_0, partition_1}
     first.commit()
-    assert first.committed(zero) == 4
-    first.commit({zero: kafka.OffsetAndMetadata(6, "note", -1)})
-    assert tuple(first.committed(zero, metadata=True))[:2] == (6, "note")
+    assert first.committed(partition_0) == 4
+    first.commit({partition_0: kafka.OffsetAndMetadata(6, "note", -1)})
+    assert tuple(first.committed(partition_0, metadata=True))[:2] == (6, "note")
     assert first.subscription() == {topic}
     assert first.group_metadata().group_id == topic
     first.close()
@@ -170,7 +170,7 @@ def test_a_group_goes_on_where_it_has_committed(
     assert [record.value for record in polled(second, 4)] == [b"6", b"7", b"8", b"9"]
     second.close()
     found = admin.list_group_offsets([topic])[topic]
-    assert found[zero].offset == 10
+    assert found[partition_0].offset == 10
     assert topic in [group["group_id"] for group in admin.list_groups()]
     assert admin.delete_groups([topic]) == {topic: "OK"}
 

@@ -35,7 +35,7 @@ def gone(cluster: FakeCluster, node: int) -> None:
     cluster.before = before
 
 
-async def one(records: Subscriber[Any, Any]) -> Any:
+async def next_record(records: Subscriber[Any, Any]) -> Any:
     return await anext(aiter(records))
 
 
@@ -60,11 +60,11 @@ def test_a_coordinator_that_is_gone_costs_neither_the_session_nor_a_commit_nor_a
         cluster = FakeCluster(a=2)
         cluster.write("a", 0, [b"0", b"1"])
         async with reader(cluster, partition_assignment_strategy=[strategy], **QUICK) as records:
-            await one(records)
+            await next_record(records)
             gone(cluster, 1)
             cluster.coordinator = 2
             asked = len(cluster.asked)
-            reading = asyncio.create_task(one(records))  # finishes the first
+            reading = asyncio.create_task(next_record(records))  # finishes the first
             await until(lambda: cluster.committed.get(A0) == 1)
             await until(lambda: (HEARTBEAT, 2) in cluster.asked[asked:])
             assert cluster.generation == 1, "nobody has to join again for that"
@@ -85,8 +85,8 @@ def test_a_commit_that_gets_no_answer_does_not_hold_up_the_heartbeats() -> None:
                 await silent.wait()
 
         async with reader(cluster, **QUICK) as records:
-            await one(records)
-            await one(records)
+            await next_record(records)
+            await next_record(records)
             cluster.before = before
             await until(lambda: cluster.count(OFFSET_COMMIT) > 0)
             beats = cluster.count(HEARTBEAT)
@@ -104,7 +104,7 @@ def test_a_topic_that_is_created_after_the_group_is_noticed(monkeypatch: pytest.
     async def work() -> None:
         cluster = FakeCluster()
         async with reader(cluster, **QUICK) as records:
-            reading = asyncio.create_task(one(records))
+            reading = asyncio.create_task(next_record(records))
             await until(lambda: cluster.count(HEARTBEAT) > 2)
             cluster.counts["a"] = 1
             cluster.write("a", 0, [b"late"])
@@ -125,7 +125,7 @@ def test_a_seek_in_on_assigned_comes_before_the_first_record() -> None:
 
         records = reader(cluster, on_assigned=assigned, **QUICK)
         async with records:
-            assert (await one(records)).value == b"7"
+            assert (await next_record(records)).value == b"7"
 
     run(work())
 
@@ -136,15 +136,15 @@ def test_what_is_finished_after_its_partition_was_lost_is_not_committed() -> Non
         cluster.write("a", 0, [b"%d" % n for n in range(600)])
         lost: list[TopicPartition] = []
         async with reader(cluster, on_lost=lost.extend, **QUICK) as records:
-            assert (await one(records)).offset == 0
+            assert (await next_record(records)).offset == 0
             # Others had the partition meanwhile, and it comes back further on.
             cluster.committed[A0] = 500
             cluster.codes[HEARTBEAT] = [IllegalGenerationError.code]
             await until(lambda: lost == [A0])
             await until(lambda: cluster.generation == 2 and records.assignment == [A0])
-            assert (await one(records)).offset == 500
+            assert (await next_record(records)).offset == 500
             await asyncio.sleep(0.1)  # nothing may happen: no commit of the old record's end
-            await one(records)
+            await next_record(records)
             await until(lambda: cluster.committed[A0] == 501)
         assert all(news[A0] >= 500 for news in cluster.commits)
 
@@ -163,8 +163,8 @@ def test_a_commit_in_on_revoked_takes_what_is_given_up_along() -> None:
 
         records = reader(cluster, on_revoked=on_revoked, **{**QUICK, **COOPERATIVE, "enable_auto_commit": False})
         async with records:
-            await one(records)
-            await one(records)
+            await next_record(records)
+            await next_record(records)
             assert cluster.commits == []
             # The group assigns A0 to somebody else, as a coordinator with a second member would.
             cluster.counts["a"] = 0
@@ -173,7 +173,7 @@ def test_a_commit_in_on_revoked_takes_what_is_given_up_along() -> None:
             membership: Any = member._membership
             membership.rejoin()
             cluster.codes[HEARTBEAT] = [27]  # REBALANCE_IN_PROGRESS
-            reading = asyncio.create_task(one(records))
+            reading = asyncio.create_task(next_record(records))
             await until(lambda: sorted(revoked) == [A0, A1])
             assert cluster.committed == {A0: 2}
             reading.cancel()
@@ -187,11 +187,11 @@ def test_without_a_committed_offset_and_without_a_reset_a_seek_says_where_to_beg
         cluster.write("a", 0, [b"0", b"1"])
         async with reader(cluster, auto_offset_reset="none", **QUICK) as records:
             with pytest.raises(OffsetOutOfRangeError, match="has no committed offset"):
-                await one(records)
+                await next_record(records)
             beats = cluster.count(HEARTBEAT)
             await until(lambda: cluster.count(HEARTBEAT) > beats)
             await records.seek(A0, 1)
-            assert (await one(records)).value == b"1"
+            assert (await next_record(records)).value == b"1"
 
     run(work())
 
@@ -212,8 +212,8 @@ def test_a_coordinator_that_does_not_answer_holds_up_a_close_for_seconds_and_is_
                 await asyncio.Event().wait()
 
         records = reader(cluster, group_id="g", on_revoked=revoked.extend)
-        await one(records)
-        await one(records)
+        await next_record(records)
+        await next_record(records)
         cluster.before = before
         began = waiting_clock.now()
         await records.close()
@@ -228,8 +228,8 @@ def test_a_static_member_comes_back_without_leaving() -> None:
         cluster = FakeCluster(a=1)
         cluster.write("a", 0, [b"0", b"1"])
         async with reader(cluster, group_instance_id="i", **QUICK) as records:
-            await one(records)
-            await one(records)
+            await next_record(records)
+            await next_record(records)
         assert cluster.committed == {A0: 1} and 13 not in [key for key, _ in cluster.asked]
 
     run(work())
@@ -245,7 +245,7 @@ def test_a_loop_that_stays_away_loses_its_partitions_and_comes_back(
         lost: list[TopicPartition] = []
         settings = QUICK if first == "the member" else {"group_id": "g", "heartbeat_interval_ms": 200}
         async with reader(cluster, on_lost=lost.extend, max_poll_interval_ms=100, **settings) as records:
-            await one(records)
+            await next_record(records)
             if first == "the coordinator":
                 cluster.codes[HEARTBEAT] = [UNKNOWN_MEMBER]
             await until(lambda: lost == [A0])
@@ -253,6 +253,6 @@ def test_a_loop_that_stays_away_loses_its_partitions_and_comes_back(
             joins = cluster.count(JOIN_GROUP)
             await asyncio.sleep(0.1)  # nothing may happen
             assert cluster.count(JOIN_GROUP) == joins, "it joins once the loop is back"
-            assert (await one(records)).value == b"0", "what was in hand was not finished in time"
+            assert (await next_record(records)).value == b"0", "what was in hand was not finished in time"
 
     run(work())

@@ -52,7 +52,12 @@ def only(machine: WorkerMachine, now: float) -> Flight:
 
 
 def acks(flight: Flight) -> list[tuple[int, ...]]:
-    rows = (row for topic in flight.request.topics for one in topic.partitions for row in one.acknowledgement_batches)
+    rows = (
+        row
+        for topic in flight.request.topics
+        for partition in topic.partitions
+        for row in partition.acknowledgement_batches
+    )
     return [(row.first_offset, row.last_offset, *row.acknowledge_types) for row in rows]
 
 
@@ -207,7 +212,7 @@ def test_closing_waits_for_the_outcomes_and_reports_those_that_stay_unanswered()
 @settings(max_examples=60)
 @given(st.sets(st.integers(0, 30), min_size=1), st.sets(st.integers(0, 34), min_size=1), st.booleans())
 def test_each_acquired_offset_gets_one_lock(stored: set[int], acquired: set[int], damaged: bool) -> None:
-    parts = [part for third in range(3) if (part := [one for one in sorted(stored) if one // 11 == third])]
+    parts = [part for third in range(3) if (part := [offset for offset in sorted(stored) if offset // 11 == third])]
     records = bytearray(b"".join(map(batch, parts)))
     records[-1] ^= damaged
     ranges: list[apis.AcquiredRecords] = []

@@ -85,13 +85,13 @@ def test_an_exception_releases_and_a_rejected_job_becomes_a_dead_letter(client: 
 
 
 def test_a_slow_job_keeps_its_lock_and_holds_back_no_other_job(client: logeion.Client) -> None:
-    name = jobs(client, [b"%d" % number for number in range(10)], {LOCK: "3000"})
+    name = jobs(client, [b"%d" % number for number in range(10)], {LOCK: "8000"})
     with client.queue(name, group=name) as slow, client.queue(name, group=name) as quick:
         held, began = next_job(slow), time.monotonic()
         for number in range(1, 10):
             with next_job(quick) as job:
                 assert (job.value, job.delivery_count) == (b"%d" % number, 1)
-        assert quick.poll(max(began + 4.5 - time.monotonic(), 0.0)) is None
+        assert quick.poll(max(began + 12 - time.monotonic(), 0.0)) is None
         held.accept().result(PATIENCE_S)
 
 

@@ -45,8 +45,8 @@ def response(client: RawClient, name: str) -> Any:
 
 def test_ten_thousand_topics_are_described_and_too_many_are_refused(client: RawClient) -> None:
     client.socket.sendall(b"".join(request("DescribeConfigs", "resources", n, strings="n0") for n in (10_000, 1)))
-    many, one = (response(client, "DescribeConfigs").results for _ in range(2))
-    assert one[0].configs and many == one * 10_000
+    many, single = (response(client, "DescribeConfigs").results for _ in range(2))
+    assert single[0].configs and many == single * 10_000
     client.socket.sendall(request("DescribeConfigs", "resources", 25_001))
     assert all("25000 are allowed" in result.error_message for result in response(client, "DescribeConfigs").results)
 

@@ -47,8 +47,10 @@ def create(cluster: Cluster, topic: str, configs: dict[str, str]) -> None:
 
 def answers(cluster: Cluster, topic: str, *records: Record | bytes) -> list[Any]:
     """The answers of both partitions for one batch. Errors that clients retry are retried."""
-    whole = [one if isinstance(one, Record) else Record(value=one) for one in records]
-    batch = build_batch([Record(at, 1, one.key, one.value, one.headers) for at, one in enumerate(whole)], codec=1)
+    whole = [record if isinstance(record, Record) else Record(value=record) for record in records]
+    batch = build_batch(
+        [Record(at, 1, record.key, record.value, record.headers) for at, record in enumerate(whole)], codec=1
+    )
 
     def answer(index: int) -> Any:
         data = apis.TopicProduceData(name=topic, partition_data=[apis.PartitionProduceData(index=index, records=batch)])
@@ -135,6 +137,7 @@ def test_a_payload_that_does_not_fit_is_refused_with_record_and_field(cluster: C
         5: "the value is refused: field id: the schema has string, and the payload has a varint",
     }
     assert "record 3: the value is refused: field price.cents" in answer.error_message
+    assert "path to the Protobuf message" in refusals(send(cluster, "payloads", proto[:5] + b"\x0a\1a"))[0]
     assert send(cluster, "payloads", *good).base_offset == 3
 
 

@@ -153,7 +153,9 @@ def test_health_names_the_awaited_node_and_then_the_loss_until_it_is_acknowledge
 
 def test_the_node_that_a_rolled_back_majority_has_left_out_can_be_the_survivor(site: Site) -> None:
     site.wait_healthy()
-    site.stop(1, 2, 3)
+    # Only a quorum can record this stop. Otherwise node 3 would count as live for a while, and get a replica of "late".
+    site.stop(3)
+    site.stop(1, 2)
     data = site.folder / "data-2"
     old = shutil.copytree(data, site.folder / "old", ignore=shutil.ignore_patterns("run", "reserve.*"))
     site.start(1, 2)

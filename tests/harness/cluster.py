@@ -197,12 +197,12 @@ class Cluster(Command):
     def actor(self, kind: str, *, node: int = 0, name: str = "", seconds: float = READY_S) -> Actor:
         """The one such actor, once there is exactly one."""
 
-        def one() -> Actor | None:
+        def only_actor() -> Actor | None:
             found = self.actors(kind, node=node, name=name)
             return found[0] if len(found) == 1 else None
 
         wanted = f"one {kind} {name} of node {node or 'any'}"
-        found: Actor = until(one, seconds, wanted)
+        found: Actor = until(only_actor, seconds, wanted)
         return found
 
     def command(self, node: int) -> int:

@@ -39,6 +39,13 @@ MIRROR_POM = ROOT / "tests/interop/java/mirror.xml"
 MIRROR_LIBS = TOOLS / "mirror/libs"
 STREAMS_LIBS, FLINK_LIBS = TOOLS / "streams/libs", TOOLS / "flink/libs"
 AVRO_LIBS = TOOLS / "avro/libs"
+# The programs in tests/interop/java that need other jars than Kafka's alone.
+PROGRAM_LIBS = {
+    "AvroVerdicts": (AVRO_LIBS,),
+    "FinalWindows": (KAFKA_LIBS, STREAMS_LIBS),
+    "StreamsCount": (KAFKA_LIBS, STREAMS_LIBS),
+    "FlinkCopy": (FLINK_LIBS,),
+}
 NODE_PACKAGE = ROOT / "tests/interop/kafkajs/package.json"
 NODE_MODULES = TOOLS / "node/node_modules"
 TANSU_VENV = TOOLS / "tansu"
@@ -62,6 +69,8 @@ TYPICAL_RUNS = (
 READY_WITHIN_S = 60.0
 # Kafka's defaults would make a test wait five minutes for retention, and 15 seconds for a lock's end.
 KAFKA_FOR_TESTS = {
+    # Many tests give their records old timestamps. Only a topic's own ``retention.ms`` deletes them.
+    "log.retention.ms": "-1",
     "log.retention.check.interval.ms": "1000",
     "log.initial.task.delay.ms": "1000",
     "group.share.min.record.lock.duration.ms": "1000",
@@ -126,6 +135,13 @@ def archive_classes() -> None:
 def fetch_mirror() -> None:
     """MirrorMaker 2; all that it needs beside is among Kafka's jars."""
     fetch_jars(MIRROR_POM, MIRROR_LIBS, "-DexcludeTransitive=true")
+
+
+def compile_programs() -> None:
+    """Compiles each Java program whose jars are there. Beside other tests, javac would outlast a test's deadline."""
+    for source in KAFKA_POM.parent.glob("*.java"):
+        if all(folder.is_dir() for folder in (KAFKA_LIBS, *PROGRAM_LIBS.get(source.stem, ()))):
+            java_program(source.stem)
 
 
 def fetch_node() -> None:
@@ -223,11 +239,9 @@ def java(
     return ["java", *jvm, quiet, "-cp", path, main, *arguments]
 
 
-def java_program(
-    name: str, *arguments: str, jvm: list[str] | None = None, libs: Sequence[Path] = (KAFKA_LIBS,)
-) -> list[str]:
+def java_program(name: str, *arguments: str, jvm: list[str] | None = None) -> list[str]:
     """The command line of a program in tests/interop/java. Each version of its source is compiled once."""
-    source = KAFKA_POM.with_name(f"{name}.java")
+    source, libs = KAFKA_POM.with_name(f"{name}.java"), PROGRAM_LIBS.get(name, (KAFKA_LIBS,))
     classes = KAFKA_LIBS / f"{name}-{zlib.crc32(source.read_bytes()):08x}"
     with KAFKA_LIBS.with_name("compiling").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -316,6 +330,7 @@ def main() -> int:
     if options.command == "fetch":
         for name in options.what or FETCHERS:
             (FETCHERS | FRAMEWORKS)[name]()
+        compile_programs()
         return 0
     command = options.arguments[1:] if options.arguments[:1] == ["--"] else options.arguments
     with tempfile.TemporaryDirectory() as folder:

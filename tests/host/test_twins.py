@@ -238,7 +238,9 @@ from logeion import host
 from logeion.actors.runtime.processes import end_descendants
 
 def fork(depth):
-    if os.fork():
+    if child := os.fork():
+        if depth == 3 and os.WIFSTOPPED(os.waitpid(child, os.WUNTRACED)[1]):
+            print("stopped", flush=True)
         return
     host.end_with_parent()
     if depth == 1:
@@ -269,8 +271,9 @@ def tree(twin: ModuleType) -> Iterator[tuple[subprocess.Popen[str], list[int]]]:
         assert head.stdout is not None
         pids = [head.pid, *(int(head.stdout.readline()) for _ in range(3))]
         os.kill(pids[-1], signal.SIGSTOP)
-        until(lambda: host.is_stopped(pids[-1]))
         try:
+            # Only the parent learns when all threads have stopped. Before that, the kernel wakes no orphaned group.
+            assert head.stdout.readline() == "stopped\n"
             yield head, pids
         finally:
             for pid in host.living(pids):

@@ -18,7 +18,7 @@ from pathlib import Path
 import confluent_kafka
 import pytest
 
-from tests.harness.peers import FLINK_LIBS, KAFKA_LIBS, QUICK_JVM, STREAMS_LIBS, java, java_program, stop
+from tests.harness.peers import QUICK_JVM, STREAMS_LIBS, java, java_program, stop
 from tests.harness.ports import free_ports
 from tests.harness.wire_client import WireClient
 from tests.interop.clients import Record
@@ -115,7 +115,7 @@ def job(bootstrap: str, topic_name: str, tmp_path: Path) -> Iterator[Job]:
 def test_kafka_streams_counts_exactly_after_a_kill(job: Job) -> None:
     def start(hang_at: int) -> None:
         arguments = job.bootstrap, job.name, str(job.folder / "state"), str(hang_at)
-        job.start(java_program("StreamsCount", *arguments, libs=(KAFKA_LIBS, STREAMS_LIBS)))
+        job.start(java_program("StreamsCount", *arguments))
 
     def counted(quiet_s: float = 0.2) -> Counter[str]:
         return Counter({word: int(count) for word, count in map(str.split, job.counts.values(quiet_s))})
@@ -134,7 +134,7 @@ def test_kafka_streams_counts_exactly_after_a_kill(job: Job) -> None:
 def test_flinks_sink_writes_exactly_once_after_a_kill(job: Job, naming: str) -> None:
     def start(hang_at: int, *checkpoint: str) -> None:
         arguments = job.bootstrap, job.name, str(job.folder / "state"), str(hang_at), naming, *checkpoint
-        job.start(java_program("FlinkCopy", *arguments, libs=(FLINK_LIBS,), jvm=[*QUICK_JVM, "-Xmx1G"]))
+        job.start(java_program("FlinkCopy", *arguments, jvm=[*QUICK_JVM, "-Xmx1G"]))
 
     start(HANG_AT)
     job.commit_first_half()

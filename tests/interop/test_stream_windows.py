@@ -11,7 +11,7 @@ from typing import NamedTuple
 import pytest
 
 from logeion import Topic, streams
-from tests.harness.peers import KAFKA_LIBS, QUICK_JVM, STREAMS_LIBS, java_program
+from tests.harness.peers import QUICK_JVM, STREAMS_LIBS, java_program
 from tests.harness.tools import require_file
 from tests.interop.conftest import need_java
 
@@ -46,10 +46,10 @@ def generated(kind: str, seed: int) -> Case:
 
 def kafkas_windows(cases: list[Case], folder: Path, *, longer_retention_ms: int) -> list[list[Final]]:
     need_java()
-    libs = KAFKA_LIBS, require_file(STREAMS_LIBS, "make tools")
+    require_file(STREAMS_LIBS, "make tools")
     lines = (" ".join([*map(str, case[:4]), *(f"{key}:{at}" for key, at in case.records)]) for case in cases)
     jvm = [*QUICK_JVM, f"-Djava.io.tmpdir={folder}"]
-    command = java_program("FinalWindows", str(folder), str(longer_retention_ms), jvm=jvm, libs=libs)
+    command = java_program("FinalWindows", str(folder), str(longer_retention_ms), jvm=jvm)
     done = subprocess.run(command, input="\n".join(lines), capture_output=True, text=True, timeout=200)
     assert done.returncode == 0, done.stderr[-3000:]
 

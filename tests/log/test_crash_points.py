@@ -248,13 +248,18 @@ def test_a_crash_during_recovery_is_recovered_from_too(run: str) -> None:
     for step in range(steps):
         stopped, told = _stopped_at(step, run)
         for content, names in [("torn", "kept"), ("lost", "lost"), ("process", "process")]:
+            crashed = stopped.fork()
+            if content == "process":
+                crashed.crash_process()
+            else:
+                crashed.crash_host(content, names)
+                # A power cut leaves nothing unsynced, so equal images have equal futures.
+                if (case := (crashed.image(), repr(told))) in seen:
+                    continue
+                seen.add(case)
             inner = 0
             while True:
-                disk = stopped.fork()
-                if content == "process":
-                    disk.crash_process()
-                else:
-                    disk.crash_host(content, names)
+                disk = crashed.fork()
                 disk.crash_at = inner
                 try:
                     open_log(disk).close(clean=False)

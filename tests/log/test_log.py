@@ -491,6 +491,39 @@ def test_a_follower_that_begins_in_the_middle_of_a_batch_takes_it_whole_and_hide
     assert records_of(follower) == {1: b"b", 2: b"c", 3: b"d"}
 
 
+@pytest.mark.parametrize("how", [None, *HOST_CRASHES])
+def test_a_crash_while_a_follower_takes_such_a_batch_brings_no_deleted_record_back(how: tuple[str, str] | None) -> None:
+    """To take the batch whole, the log lowers its start for a moment. Without ``how`` only the process crashes."""
+    leader = open_log(MemoryDisk())
+    leader.become_leader(1)
+    append(leader, b"a", b"b", b"c")
+    data = b"".join(bytes(part) for _header, part in batches_of(leader))
+    steps, done = 0, False
+    while not done:
+        disk = MemoryDisk()
+        follower = open_log(disk)
+        follower.become_leader(0)
+        append(follower, b"never committed")
+        follower.advance_high_watermark(1)
+        follower.delete_before(1)
+        follower.close()
+        follower = open_log(disk)
+        assert follower.size
+        disk.crash_at, disk.steps = steps, 0
+        try:
+            follower.append_fetched(data, now_ms=NOW)
+            done = True
+        except Crash:
+            pass
+        if how is None:
+            disk.crash_process()
+        else:
+            disk.crash_host(*how)
+        assert b"never committed" not in records_of(open_log(disk)).values(), steps
+        steps += 1
+    assert steps > 5
+
+
 def trimmed(disk: MemoryDisk) -> Log:
     """From 19 to 30, all of it committed, and its files' names on the device since long."""
     log = open_log(disk)

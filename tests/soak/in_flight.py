@@ -117,7 +117,11 @@ class Sending(Workload):
     def start(self) -> None:
         create_replicated(self.cluster, self.topic, 1)
         self._client = self._thread.submit(CLIENTS[self.name], self.cluster.bootstrap, self.topic, self._next_values)
-        until(lambda: self._client.done() or self._end_offset() > 0, 30, f"the first record of {self.name}")
+        until(
+            lambda: self._client.done() or self._end_offset() > 0,
+            30,
+            lambda: f"the first record of {self.name}\n{self.cluster.tail()}",
+        )
 
     def kill_leader(self) -> None:
         cluster, key = self.cluster, f"{self.topic}-0"

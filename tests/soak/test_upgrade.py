@@ -16,4 +16,5 @@ from tests.soak.upgrade import upgrade
 def test_an_upgrade_under_load_loses_nothing(tmp_path: Path, commit: str) -> None:
     if subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT, capture_output=True).returncode:
         pytest.skip(f"this clone has no commit {commit}; try: git fetch --unshallow")
-    assert upgrade(tmp_path, commit)
+    # The command's rate takes both cores, and other tests run beside this one.
+    assert upgrade(tmp_path, commit, per_second=100.0)

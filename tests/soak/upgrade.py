@@ -60,14 +60,16 @@ def upgrade_node(cluster: Served, run: Run, node: int) -> None:
         cluster.ask("cluster", "features", "--set", f"{name}={highest}")
 
 
-def upgrade(folder: Path, commit: str) -> bool:
+def upgrade(folder: Path, commit: str, per_second: float = 300.0) -> bool:
     """Whether the checker finds the history valid."""
     with served(folder, "abc", SETTINGS, voters=3, commit=commit) as cluster:
         create_topic(cluster.bootstrap, "idle", 3, 3)
         create_replicated(cluster, TOPIC, PARTITIONS)
         run = Run(cluster, folder, TOPIC, PARTITIONS)
         upgrades = [partial(upgrade_node, cluster, run, node) for node in cluster.nodes]
-        judgement = soak(run, upgrades, per_second=300.0, **(FIRST_RELEASE_LOAD if commit == FIRST_RELEASE else {}))
+        judgement = soak(
+            run, upgrades, per_second=per_second, **(FIRST_RELEASE_LOAD if commit == FIRST_RELEASE else {})
+        )
         (folder / "verdict.json").write_bytes(msgspec.json.encode(report(judgement, run.paths, 0.0)))
         pauses = [round(max(gaps.values(), default=0.0)) for gaps in judgement.fault_gaps]
         print(f"{run.acked()} records acknowledged, {run.batches} batches of {run.replicas} replicas compared")

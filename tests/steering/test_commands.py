@@ -120,7 +120,7 @@ def test_a_disconnected_node_drops_its_clients(cluster, run):
 
 
 @pytest.mark.parametrize(("verb", "state"), [("partition", "fenced"), ("pause", "paused"), ("kill", "down")])
-def test_a_struck_node_loses_its_leaders_until_heal(cluster, run, verb, state):
+def test_a_node_with_a_fault_loses_its_leaders_until_heal(cluster, run, verb, state):
     topic = cluster.topic(3)
     cluster.wait_healthy()
     gateway = cluster.actor("gateway/1").pid

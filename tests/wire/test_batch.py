@@ -185,12 +185,12 @@ def test_log_append_time_is_every_records_time() -> None:
 
 
 def test_batches_are_walked_until_one_is_cut_short() -> None:
-    one, two = build_batch(RECORDS), build_batch(RECORDS, base_offset=0, last_offset=7)
-    log = one + two + one[:-1]
-    assert [at for at, _ in iter_headers(log)] == [0, len(one)]
-    assert [at for at, _ in iter_headers(log, len(one))] == [len(one)]
+    first, second = build_batch(RECORDS), build_batch(RECORDS, base_offset=0, last_offset=7)
+    log = first + second + first[:-1]
+    assert [at for at, _ in iter_headers(log)] == [0, len(first)]
+    assert [at for at, _ in iter_headers(log, len(first))] == [len(first)]
     with pytest.raises(errors.CorruptMessageError, match="no record batch"):
-        list(iter_headers(one + bytes(HEADER_SIZE)))
+        list(iter_headers(first + bytes(HEADER_SIZE)))
 
 
 GOOD = build_batch(RECORDS, producer_id=1, producer_epoch=0, base_sequence=0)

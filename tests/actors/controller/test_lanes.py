@@ -354,24 +354,24 @@ async def test_a_voter_with_a_new_disk_answers_a_leader_that_it_has_never_heard_
     added = world.hosts[4]
     follower = await added.follow()
     await added.register(follower)
-    one, other = (host for node, host in world.hosts.items() if host is not first and node != 4)
+    second, third = (host for node, host in world.hosts.items() if host is not first and node != 4)
     await change(follower, m.ChangeVoters(add=4))
-    await change(follower, m.ChangeVoters(remove=other.node))
+    await change(follower, m.ChangeVoters(remove=third.node))
     await change(follower, m.ChangeVoters(remove=first.node))
     while (leader := await world.leader()) is not added:
         assert leader.shell is not None
         leader.shell._post(Resign())
         await asyncio.sleep(0.5)
     # Of the two voters that are left, the one that is configured loses all it had.
-    one.kill()
-    for path in one.directory.iterdir():
+    second.kill()
+    for path in second.directory.iterdir():
         if path.name != "run":
             shutil.rmtree(path) if path.is_dir() else path.unlink()
-    await one.start()
+    await second.start()
     given = await ids_in_the_end(follower)
-    inside = await one.follow()
+    inside = await second.follow()
     await until(lambda: inside.image.next_producer_id >= given + 1000, seconds=30, what="it has the log")
-    assert one.shell is not None and one.shell.member.votes and one.shell.member.leader == 4
+    assert second.shell is not None and second.shell.member.votes and second.shell.member.leader == 4
 
 
 @on_quorum()

@@ -163,7 +163,7 @@ def test_leaders_and_replicas_are_spread_over_racks_and_nodes() -> None:
     placed = place(list(RACKS), 60, 3, 0, RACKS)
     leaders = [replicas[0] for replicas in placed]
     assert {node: leaders.count(node) for node in RACKS} == dict.fromkeys(RACKS, 10)
-    assert all(RACKS[one] != RACKS[other] for one, other in pairwise(leaders))
+    assert all(RACKS[leader] != RACKS[following] for leader, following in pairwise(leaders))
     everywhere = [node for replicas in placed for node in replicas]
     assert all(20 <= everywhere.count(node) <= 40 for node in RACKS)
 

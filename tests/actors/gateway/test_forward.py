@@ -235,22 +235,22 @@ def in_world(tmp_path: Path) -> Callable[[Callable[[World], Awaitable[None]]], N
 
 def test_what_was_held_goes_to_the_new_leader_in_order_and_newer_requests_are_sent_there(in_world: Any) -> None:
     async def body(world: World) -> None:
-        one, two = await world.client(), await world.client()
+        first, second = await world.client(), await world.client()
         for number in range(3):
-            await one.produce(number)
+            await first.produce(number)
             await until(lambda number=number: world.held == 2 * number + 1)
-            await two.produce(number, producer=8)
+            await second.produce(number, producer=8)
             await until(lambda number=number: world.held == 2 * number + 2)
         world.lead(2, 4)
-        await one.produce(3)
+        await first.produce(3)
         remote = await world.leader(world.there, 4)
-        await until(lambda: len(one.answers) == 4 and len(two.answers) == 3)
+        await until(lambda: len(first.answers) == 4 and len(second.answers) == 3)
         assert remote.appended == [(producer, number) for number in range(3) for producer in (7, 8)]
         assert remote.epochs == {4}
-        assert one.produced == [(0, 100), (0, 101), (0, 102), (NOT_LEADER, -1)]
-        row = one.answers[3].responses[0].partition_responses[0]
+        assert first.produced == [(0, 100), (0, 101), (0, 102), (NOT_LEADER, -1)]
+        row = first.answers[3].responses[0].partition_responses[0]
         assert (row.current_leader.leader_id, row.current_leader.leader_epoch) == (2, 4)
-        assert [(end.node_id, end.host, end.port) for end in one.answers[3].node_endpoints] == [(2, "other", 9093)]
+        assert [(end.node_id, end.host, end.port) for end in first.answers[3].node_endpoints] == [(2, "other", 9093)]
         await until(lambda: not remote.listener.lanes)
         assert (ORDERS, 0) not in world.gateway.partitions.links, "nothing is left to be forwarded"
 
@@ -260,16 +260,16 @@ def test_what_was_held_goes_to_the_new_leader_in_order_and_newer_requests_are_se
 def test_what_the_old_leader_did_not_answer_is_forwarded_if_its_copy_would_be_recognised(in_world: Any) -> None:
     async def body(world: World) -> None:
         local = await world.leader(world.here, 3, answers=False)
-        one, two = await world.client(), await world.client()
-        await one.produce(0)
-        await two.produce(0, producer=-1)
+        first, second = await world.client(), await world.client()
+        await first.produce(0)
+        await second.produce(0, producer=-1)
         await until(lambda: len(local.appended) == 2)
         world.lead(2, 4)
-        await until(lambda: two.answers)
-        assert two.produced == [(NOT_LEADER, -1)]
+        await until(lambda: second.answers)
+        assert second.produced == [(NOT_LEADER, -1)]
         remote = await world.leader(world.there, 4)
-        await until(lambda: one.answers)
-        assert remote.appended == [(7, 0)] and one.produced == [(0, 100)]
+        await until(lambda: first.answers)
+        assert remote.appended == [(7, 0)] and first.produced == [(0, 100)]
 
     in_world(body)
 

@@ -47,7 +47,7 @@ const main = async () => {
   )
   await last.send({ topic: target, messages: [0, 1].map((partition) => ({ value: 'end', partition })) })
   await last.commit()
-  const found = await read(target, `${name}-reader`, (some) => some.filter((one) => one === 'end').length === 2)
+  const found = await read(target, `${name}-reader`, (some) => some.filter((value) => value === 'end').length === 2)
   process.stdout.write(JSON.stringify({ fenced, read: found }), () => process.exit(0))
 }
 

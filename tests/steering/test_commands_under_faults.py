@@ -7,7 +7,7 @@ import pytest
 
 import logeion
 from logeion.cli.shells.session import Session
-from tests.steering.conftest import eventually
+from tests.steering.conftest import Commands, eventually
 
 
 def test_a_first_group_and_a_first_transaction_name_the_drained_node(cluster, run):
@@ -18,6 +18,26 @@ def test_a_first_group_and_a_first_transaction_name_the_drained_node(cluster, ru
         client.producer(transactional_id="first", max_block_ms=3000).begin_transaction()
     run("cluster undrain 3 --yes")
     run("group reset first -t few --to-earliest --yes")
+
+
+def test_a_changed_setting_is_shown_although_the_first_node_hears_of_the_change_late(cluster, run):
+    run("topic create tuned")
+    with logeion.connect(cluster.bootstrap) as client:
+        late = client.admin.cluster().controller_id % 3 + 1
+    run_late = Commands(cluster.address(late))
+    eventually(lambda: run_late.attempt("topic config tuned")[0] == 0, "the node knows the topic")
+    cluster.delay(late, 0.5)
+    for what, name in (("topic", "retention.ms"), ("queue", "share.record.lock.duration.ms")):
+        rows = run_late.json(f"{what} config tuned --set {name}=45000")
+        assert [row["value"] for row in rows if row["name"] == name] == ["45000"]
+
+
+def test_a_changed_setting_is_shown_although_the_controller_has_just_died(cluster, run):
+    with logeion.connect(cluster.bootstrap) as client:
+        dead = client.admin.cluster().controller_id
+    cluster.kill(dead)
+    rows = Commands(cluster.address(dead % 3 + 1)).json("queue config orphan --set share.delivery.count.limit=7")
+    assert [row["value"] for row in rows if row["name"] == "share.delivery.count.limit"] == ["7"]
 
 
 def test_a_topic_that_is_deleted_while_it_moves_leaves_no_throttle(cluster, run):
