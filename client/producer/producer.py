@@ -32,6 +32,7 @@ from .transaction_accumulator import TransactionAccumulator
 from .transaction_requests import TransactionRequests
 from .transaction_sender import TransactionSender
 from .transaction_state import TransactionState, check_settings
+from .turns import Lines, Turn
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -120,6 +121,7 @@ class Producer:
         self._loop = asyncio.get_running_loop()
         self._clock = clock.now
         self._append = self._accumulator.append
+        self._lines: Lines = {}
         self._closed = False
 
     async def __aenter__(self) -> Producer:
@@ -209,33 +211,39 @@ class Producer:
 
         If ``topic`` is a str, key and value are bytes, or what the serializers accept. A ``Topic`` has its own types.
         Waits at most ``max_block_ms`` for each of the registry, metadata and room. Raises KafkaError, DeadlineError,
-        BufferFullError, RegistryError.
+        BufferFullError, RegistryError. Concurrent calls for one topic keep their order: each waits for the earlier.
         """
         state = self.transaction_state
         number = 0 if state is None else state.number
-        try:
-            topic, value, key = self.encoded(topic, value, key)
-        except UnregisteredError:
-            await self.prepare(topic)
-            topic, value, key = self.encoded(topic, value, key)
-        if headers:
-            headers = checked_headers(headers)
-        stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
-        if self.lacks(topic, partition):
-            await self.look_up(topic, partition)
-        until = clock.now() + self.max_block_s
-        while True:
-            if state is not None:
-                state.check_sending(number)  # a record that has waited must not join a later transaction
+        with Turn(self._lines, topic.name if isinstance(topic, Topic) else topic) as turn:
             try:
-                batch, index = self.place(topic, value, key, headers, partition, stamp)
-                break
-            except BufferFullError as full:
+                topic, value, key = self.encoded(topic, value, key)
+            except UnregisteredError:
+                await self.prepare(topic)
+                topic, value, key = self.encoded(topic, value, key)
+            if headers:
+                headers = checked_headers(headers)
+            stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
+            if self.lacks(topic, partition):
+                await self.look_up(topic, partition)
+            until = clock.now() + self.max_block_s
+            if not turn.is_first:
+                await turn.wait()
+            while True:
+                if state is not None:
+                    state.check_sending(number)  # a record that has waited must not join a later transaction
                 try:
-                    async with clock.timeout_at(until):
-                        await self.room(size_bound(key, value, headers))
-                except TimeoutError:
-                    raise full from None
+                    batch, index = self.place(topic, value, key, headers, partition, stamp)
+                    break
+                except BufferFullError as full:
+                    if clock.now() >= until:
+                        raise
+                    turn.woken = 1
+                    try:
+                        async with clock.timeout_at(until):
+                            await self.room(size_bound(key, value, headers))
+                    except TimeoutError:
+                        raise full from None
         return await Delivery(batch, index, stamp)
 
     def encoded(self, topic: Any, value: Any, key: Any) -> tuple[str, bytes | None, bytes | None]:

@@ -363,6 +363,73 @@ def test_without_acknowledgements_a_stalled_broker_fills_the_buffer_and_not_the_
     run(work)
 
 
+def test_a_send_does_not_overtake_one_that_waits_for_metadata(monkeypatch: pytest.MonkeyPatch) -> None:
+    broker = FakeBroker()
+
+    async def work() -> None:
+        answers = [asyncio.Event() for _ in range(4)]
+        waiting = iter(answers)
+
+        async def topic(name: str, *, auto_create: bool = False) -> object:
+            await next(waiting).wait()
+            return broker.metadata.topic(name)
+
+        monkeypatch.setattr(broker, "topic", topic)
+        async with broker.started(linger_ms=0, max_block_ms=10) as producer:
+            sends = [asyncio.create_task(producer.send("t", value)) for value in (b"a", b"gone", b"b", b"c")]
+            await asyncio.sleep(0)
+            for answer in answers[:0:-1]:
+                answer.set()
+            await until(lambda: not producer.lacks("t", None))
+            sends.pop(1).cancel()
+            sends.append(asyncio.create_task(producer.send("t", b"d")))
+            await asyncio.sleep(0.05)  # nothing may happen, though max_block_ms passes
+            answers[0].set()
+            await asyncio.wait_for(asyncio.gather(*sends), 5)
+            assert broker.values() == [b"a", b"b", b"c", b"d"] and not producer._lines
+
+    run(work)
+
+
+@pytest.mark.parametrize("first", ["placed", "cancelled"])
+def test_a_small_record_does_not_overtake_one_that_waits_for_room(first: str) -> None:
+    broker = FakeBroker()
+    values = [bytes([number]) * size for number, size in enumerate((6000, 6000, 1, 6000, 1, 1))]
+
+    async def work() -> None:
+        async with broker.started(buffer_memory=10_000, linger_ms=0) as producer:
+            broker.hold = True
+            sends = [asyncio.create_task(producer.send("t", value)) for value in values]
+            await until(lambda: broker.held)
+            if first == "cancelled":
+                sends.pop(1).cancel()
+                del values[1]
+            broker.answer()
+            await asyncio.wait_for(asyncio.gather(*sends), 5)
+            assert broker.values() == values
+
+    run(work)
+
+
+def test_sends_that_wait_in_line_for_room_fail_at_their_own_deadlines() -> None:
+    broker = FakeBroker()
+
+    async def work() -> None:
+        async with broker.started(buffer_memory=10_000, linger_ms=0, max_block_ms=100) as producer:
+            await producer.prepare("t")
+            broker.hold = True
+            producer.send_nowait("t", bytes(6000))
+            began = waiting_clock.now()
+            sends = (producer.send("t", bytes(6000)) for _ in range(100))
+            assert {type(error) for error in await asyncio.gather(*sends, return_exceptions=True)} == {BufferFullError}
+            assert waiting_clock.now() - began < 2.0
+            broker.answer()
+            await producer.send("t", b"y")
+            assert broker.values() == [bytes(6000), b"y"]
+
+    run(work)
+
+
 # Where records go
 
 
