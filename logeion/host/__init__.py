@@ -46,6 +46,8 @@ __all__ = [
     "living",
     "load",
     "mark_port",
+    "marked",
+    "marking",
     "memory",
     "new_flag",
     "notice_lost_peer",

@@ -1,7 +1,8 @@
 """The Keeper: the parent of one instance. When the Keeper ends, no process of the instance is left.
 
 It adopts the instance's orphans, so it finds also those that have left their process group. If the Keeper itself is
-killed, the Supervisor does that. If both are killed at once, a guard in the instance's process group ends the group.
+killed, the Supervisor does that. If both are killed at once, a guard in the instance's process group ends the group,
+and a second guard ends all processes with the instance's mark. A Mac adopts no orphans, so the mark finds them there.
 """
 
 from __future__ import annotations
@@ -11,17 +12,20 @@ import os
 import select
 import signal
 import subprocess
+import sys
 
 from logeion import host
 from logeion.actors.runtime import signals
 from logeion.actors.runtime.processes import end_descendants, reap
 from logeion.client import instance
 
+from . import strays
 from .plan import UNNOTED, Note, write
 from .process import RunnerActor
 
-# The guard reads a pipe that only the Keeper holds open.
+# Each guard reads a pipe that only the Keeper holds open. Variables keep `pkill -f logeion` from finding a guard.
 GUARD = ("/bin/sh", "-c", "trap '' HUP INT TERM; read end; kill -s KILL 0")
+STRAYS_GUARD = ("/bin/sh", "-c", 'trap "" HUP INT TERM; read end; exec "$INTERPRETER" -P -m "$STRAYS" "$MARK"')
 # What a shell answers for a command that cannot be run.
 EXIT_NOT_RUN = 127
 # How often a stop looks whether the processes of the instance have ended.
@@ -36,7 +40,10 @@ class Keeper(RunnerActor):
         self._number = number = int(self.spec.actor.partition("/")[2])
         host.end_with_parent(signal.SIGHUP)
         host.lead_tree()
+        self._mark = plan.marks[os.getpid()]
+        words = {"INTERPRETER": sys.executable, "STRAYS": strays.__name__, "MARK": str(self._mark)}
         self._guard = subprocess.Popen(GUARD, stdin=subprocess.PIPE, process_group=0)
+        self._strays = subprocess.Popen(STRAYS_GUARD, stdin=subprocess.PIPE, env=os.environ | words, process_group=0)
         own = {
             instance.JOB: plan.name,
             instance.INSTANCE: plan.instance_id(number),
@@ -46,9 +53,11 @@ class Keeper(RunnerActor):
         }
         try:
             plan.state_dir(number).mkdir(exist_ok=True)
-            self._program = subprocess.Popen(
-                plan.command, stdout=plan.output, env={**plan.environment, **own}, process_group=self._guard.pid
-            )
+            with host.marking(self._mark) as marks:
+                environment = {**plan.environment, **own, **marks}
+                self._program = subprocess.Popen(
+                    plan.command, stdout=plan.output, env=environment, process_group=self._guard.pid
+                )
         except OSError:
             write(plan.note(number), Note(self.spec.incarnation, 0, EXIT_NOT_RUN))
             raise
@@ -68,6 +77,7 @@ class Keeper(RunnerActor):
             if signal.SIGTERM in received and not stopping:
                 stopping = True
                 self._ask_to_end(ended=status is not None)
+        strays.end_instance(self._mark)
         end_descendants()
         # An exit code after a SIGTERM does not say that the program's work is done.
         exit_status = -signal.SIGTERM if stopping else status

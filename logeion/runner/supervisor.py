@@ -18,6 +18,7 @@ from logeion.actors.tree.supervisor import Child, Supervisor
 from .agent import FAREWELL_S, Agent
 from .keeper import Keeper
 from .plan import AGENT, KEEPER, Plan
+from .strays import end_instance
 
 
 class RunnerSupervisor(Supervisor):
@@ -39,6 +40,7 @@ class RunnerSupervisor(Supervisor):
 
     def _exited(self, child: Child) -> None:
         """A Keeper that was killed leaves its instance to this process. That must end before the next one starts."""
+        end_instance(Plan.current.marks[child.pid])
         deadline = time.monotonic() + END_S
         ours = {known.pid for known in self._children.values()}
         while (orphans := set(host.children(os.getpid())) - ours) and time.monotonic() < deadline:

@@ -13,8 +13,9 @@ import pytest
 import logeion
 from logeion.actors.runtime import signals
 from logeion.errors import GroupIdNotFoundError
+from tests.harness.actors import Processes
 from tests.harness.broker import Broker, running_broker
-from tests.harness.command import READY_S, gone, run_logeion
+from tests.harness.command import READY_S, gone, run_logeion, title_of
 from tests.harness.jobs import JobRunner, python, running_job
 from tests.harness.polling import until
 from tests.harness.ports import free_ports
@@ -91,6 +92,7 @@ while True:
 """
 # A child, and a grandchild that has left its parent, its process group and its session.
 FAMILY = ["sh", "-c", "sleep 3601 & (setsid sleep 3602 &); wait"]
+DAEMON = "sleep 3601 & (setsid sleep 3602 & echo $! > daemon); wait"
 
 
 def members(client: logeion.Client, group: str) -> dict[str | None, tuple[str, int]]:
@@ -239,18 +241,34 @@ def test_no_process_outlives_a_killed_actor_and_the_instance_outlives_the_agent(
         assert second.returncode == 1 and "is in use" in second.stderr and "--state-dir" in second.stderr
 
 
-@pytest.mark.parametrize("victims", ["command", "all", "command on a Mac"])
+def daemon(runner: JobRunner, restarts: int = 0) -> dict[int, str]:
+    """The process that DAEMON has left, with its title. On a Mac that process is not below the runner."""
+    runner.instance(0, restarts=restarts)
+    told = runner.folder / "daemon"
+    pid = int(until(lambda: told.exists() and told.read_text(), READY_S, runner.tail))
+    told.unlink()
+    until(lambda: title_of(pid) == "sleep 3602", READY_S, "the daemon")
+    runner.below(pid, Processes())
+    return {pid: "sleep 3602"}
+
+
+def test_no_process_outlives_its_instance_on_a_mac(broker: Broker, tmp_path: Path) -> None:
+    with running_job(tmp_path, broker.bootstrap, "mac", ["sh", "-c", DAEMON], environment=AS_ON_A_MAC) as runner:
+        before = daemon(runner)
+        for restarts, victim in enumerate(("program", "keeper 0", "supervisor", "admin"), 1):
+            os.kill(runner.instance(0).pid if victim == "program" else runner.actor(victim), signal.SIGKILL)
+            before, old = daemon(runner, restarts), before
+            gone(old, 0)
+
+
+@pytest.mark.parametrize("victims", ["command", "all", "command on a Mac", "all on a Mac"])
 def test_no_process_outlives_a_killed_runner(victims: str, broker: Broker, tmp_path: Path) -> None:
-    # Without any of the runner's processes, and on a Mac, only the instance's process group can be ended.
-    command = FAMILY if victims == "command" else ["sh", "-c", "sleep 3601 & (sleep 3602 &); wait"]
-    environment = AS_ON_A_MAC if "Mac" in victims else {}
-    with running_job(tmp_path, broker.bootstrap, "killed", command, environment=environment) as runner:
-        if "Mac" in victims:
-            runner.instance(0, "running")
-        else:
-            family(runner)
+    # On Linux the daemon drops its environment, too.
+    script, environment = (DAEMON, AS_ON_A_MAC) if "Mac" in victims else (DAEMON.replace("setsid", "env -i setsid"), {})
+    with running_job(tmp_path, broker.bootstrap, "killed", ["sh", "-c", script], environment=environment) as runner:
+        daemon(runner)
         own = [pid for pid, title in runner.processes().items() if title.startswith("logeion[")]
-        pids = [runner.pid, *own] if victims == "all" else [runner.pid]
+        pids = [runner.pid, *own] if "all" in victims else [runner.pid]
         signals.send(pids, signal.SIGSTOP)
         signals.send(pids, signal.SIGKILL)
         assert runner.wait() == -signal.SIGKILL
