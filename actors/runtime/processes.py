@@ -26,7 +26,7 @@ def end_descendants() -> None:
     deadline = time.monotonic() + END_S
     while True:
         for pid in descendants(children(os.getpid())):
-            with contextlib.suppress(ProcessLookupError):
+            with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.kill(pid, signal.SIGKILL)
         reap()
         if not any_below() or time.monotonic() > deadline:

@@ -34,7 +34,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 
 # macOS refuses a limit that is too high, and its hard limit may be infinite.
-MARK = "LOGEION_MARK"
+MARK = "LOGEION_MARK_"
 DESCRIPTORS_MAX, DESCRIPTORS_MIN = 1 << 20, 1 << 8
 # A socket address of macOS has room for so many bytes and a zero.
 SOCKET_NAME_MAX = 103
@@ -182,8 +182,8 @@ def any_below() -> bool:
 
 @contextlib.contextmanager
 def marking(mark: int) -> Iterator[dict[str, str]]:
-    """The mark is a variable of the environment, so a program can drop it."""
-    yield {MARK: str(mark)}
+    """The mark is a variable of the environment, so a program can drop it. The marks of outer runs stay."""
+    yield {f"{MARK}{mark}": "1"}
 
 
 def marked(marks: range) -> list[int]:
@@ -193,8 +193,8 @@ def marked(marks: range) -> list[int]:
         return {int(row[0]): any(map(is_mark, row)) for row in _listed("command", every=option)}
 
     def is_mark(word: str) -> bool:
-        name, _, number = word.partition("=")
-        return name == MARK and number.isdecimal() and int(number[:20]) in marks
+        number = word.removeprefix(MARK).removesuffix("=1")
+        return word.startswith(MARK) and number.isdecimal() and int(number[:20]) in marks
 
     found = [pid for pid, shown in showing("axeww").items() if shown]
     in_arguments = showing("axww") if found else {}

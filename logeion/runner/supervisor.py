@@ -40,8 +40,8 @@ class RunnerSupervisor(Supervisor):
 
     def _exited(self, child: Child) -> None:
         """A Keeper that was killed leaves its instance to this process. That must end before the next one starts."""
-        end_instance(Plan.current.marks[child.pid])
         deadline = time.monotonic() + END_S
+        end_instance(Plan.current.marks[child.pid])
         ours = {known.pid for known in self._children.values()}
         while (orphans := set(host.children(os.getpid())) - ours) and time.monotonic() < deadline:
             signals.send(host.descendants(orphans), signal.SIGKILL)

@@ -70,7 +70,7 @@ def test_a_mark_is_found_at_its_heirs_and_at_no_other_process(twin: ModuleType) 
                 heirs.add(start(env={}, user=65534))
         with twin.marking(mark + 1) as marks:
             neighbour = start(env=os.environ | marks)
-        start("grep", f"LOGEION_MARK={mark}", env=os.environ | {"LINES_OF_TEXT": "a\n1 b\udcff"})
+        start("grep", f"LOGEION_MARK_{mark}=1", env=os.environ | {"LINES_OF_TEXT": "a\n1 b\udcff"})
         assert set(twin.marked(range(mark, mark + 1))) == heirs
         assert set(twin.marked(range(mark, mark + 2))) == {*heirs, neighbour}
 
