@@ -9,6 +9,8 @@ import time
 
 from logeion.host import any_below, children, descendants
 
+from .signals import send
+
 END_S = 5.0
 
 
@@ -25,9 +27,7 @@ def end_descendants() -> None:
     """SIGKILL for every process below this one, however deep, and wait for them."""
     deadline = time.monotonic() + END_S
     while True:
-        for pid in descendants(children(os.getpid())):
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                os.kill(pid, signal.SIGKILL)
+        send(descendants(children(os.getpid())), signal.SIGKILL)
         reap()
         if not any_below() or time.monotonic() > deadline:
             return

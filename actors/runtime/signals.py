@@ -11,11 +11,11 @@ from logeion.host import descendants
 
 
 def send(pids: Iterable[int], number: int) -> None:
-    """Send the signal to each process that is still there."""
+    """Send the signal to each process that is still there, and that this user may signal."""
     for pid in pids:
         # A pid of 0 or less would mean a whole group of processes.
         if pid > 0:
-            with contextlib.suppress(ProcessLookupError):
+            with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.kill(pid, number)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import subprocess
 import time
 from pathlib import Path
 
@@ -19,7 +20,7 @@ from tests.harness.command import READY_S, gone, run_logeion, title_of
 from tests.harness.jobs import JobRunner, python, running_job
 from tests.harness.polling import until
 from tests.harness.ports import free_ports
-from tests.harness.tools import AS_ON_A_MAC
+from tests.harness.tools import AS_ON_A_MAC, require_root
 
 # Each first start dies in its own way. The second one finishes.
 MORTAL = """
@@ -272,6 +273,30 @@ def test_no_process_outlives_a_killed_runner(victims: str, broker: Broker, tmp_p
         signals.send(pids, signal.SIGSTOP)
         signals.send(pids, signal.SIGKILL)
         assert runner.wait() == -signal.SIGKILL
+
+
+def test_a_process_that_may_not_be_killed_does_not_save_the_others() -> None:
+    require_root()
+    program = """
+import os, subprocess
+from logeion import host
+from logeion.actors.runtime import processes
+from logeion.runner import strays
+def start(**more):
+    return subprocess.Popen(["sh", "-c", "read end"], stdin=subprocess.PIPE, **more)
+processes.END_S, strays.END_S, mark = 0.1, 3600, 2**60 + os.getpid()
+with host.marking(mark) as marks:
+    under_sudo, marked = start(env=os.environ | marks), start(env=os.environ | marks, user=65534)
+plain = start(user=65534)
+os.setuid(65534)
+strays.end_instance(mark)
+print(marked.wait())
+processes.end_descendants()
+plain.wait()
+print(under_sudo.poll())
+under_sudo.communicate()
+"""
+    assert subprocess.check_output(python(program), text=True, timeout=READY_S).split() == ["-9", "None"]
 
 
 def test_a_stop_gives_the_children_of_a_script_their_time_and_kills_after_its_limit(
