@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from tests.checker import cycles, gaps, history, logs, members, orders
-from tests.checker.history import FINALS, History, Op
+from tests.checker.history import FINALS, Fault, History, Op
 from tests.checker.tables import Processes, Tables, seen_unsure
 from tests.checker.transactions import Transactions
 from tests.checker.verdict import Config, Finding, Findings
@@ -112,16 +112,22 @@ def judge_ops(ops: Iterable[Op], config: Config | None = None) -> Judgement:
 
 
 def judge_files(
-    paths: list[Path], config: Config | None = None, *, shard_bytes: int = history.SHARD_BYTES
+    paths: list[Path],
+    config: Config | None = None,
+    *,
+    shard_bytes: int = history.SHARD_BYTES,
+    faults: Iterable[Fault] = (),
 ) -> Judgement:
     """Judges the files of one run. A history larger than a shard is split by key into temporary files.
 
+    ``faults`` are those that another history of the same cluster has.
     Raises HistoryError for an invalid line, OSError for a missing file.
     """
     directory = tempfile.mkdtemp(prefix="checker-")
     enabled = gc.isenabled()
     try:
         events = history.load(paths, directory, shard_bytes=shard_bytes)
+        events.faults.extend(faults)
         gc.disable()
         return Judgement(events, config or msgspec.convert(events.config, Config))
     finally:

@@ -204,6 +204,12 @@ def test_gaps_are_waits_for_an_acknowledgement_not_quiet_periods() -> None:
     ]
 
 
+def test_a_pause_is_excused_by_a_fault_that_another_history_has(tmp_path: Path) -> None:
+    path = write(tmp_path / "history.jsonl", [Op("send", "ok", 1, 0.0, 34.0, [["send", "x", [0, 1]]])])
+    assert "stuck" in judge_files([path]).findings.strict
+    assert "stuck" not in judge_files([path], faults=[Fault(5.0, 32.0, "power_all", False)]).findings.strict
+
+
 def test_the_report_shows_what_is_around_a_fault(tmp_path: Path) -> None:
     ops = spoiled()
     ops.append(Op("fault", "ok", "nemesis", 3.0, 3.1, {"what": "kill -9 node 2"}))

@@ -25,6 +25,7 @@ from pathlib import Path
 import msgspec
 from confluent_kafka.admin import AdminClient
 
+from tests.checker.history import Fault
 from tests.checker.judge import judge_files
 from tests.checker.report import report
 from tests.harness.chaos import HEAL_S, Chaos
@@ -76,7 +77,7 @@ class Round(Chaos):
             verdict = report(judgement, self.run.paths, self.sum_up(judgement).seconds)
             (self.run.folder / "verdict.json").write_bytes(msgspec.json.encode(verdict))
             self.outcome.notes.clear()
-            self._judge_transactions()
+            self._judge_transactions(judgement.faults)
         except (Exception, KeyboardInterrupt) as error:
             self.interrupted = isinstance(error, KeyboardInterrupt)
             del self.failed(error).notes[1:]
@@ -84,10 +85,10 @@ class Round(Chaos):
             self.outcome.anomalies |= broken
             self.outcome.valid = False
 
-    def _judge_transactions(self) -> None:
+    def _judge_transactions(self, faults: list[Fault]) -> None:
         load = self.run.transactions
         assert load is not None
-        judgement = judge_files([load.history])
+        judgement = judge_files([load.history], faults=faults)
         self.faults.broken.update({f"transactions: {name}": n for name, n in judgement.findings.strict.items()})
         self.faults.broken["transactions: no verdict"] += judgement.valid is None
         self.faults.effects.update({f"transactions, {name}": count for name, count in load.counts.items()})
