@@ -121,7 +121,7 @@ def test_locks_outlast_the_stores_node(cluster: Cluster) -> None:
 
 
 def test_the_locks_of_a_queue_that_does_not_answer_are_unknown_and_not_zero(cluster: Cluster) -> None:
-    topic = Topic(cluster, "silent", away_from_store(cluster))
+    topic = Topic(cluster, "paused", away_from_store(cluster))
     topic.set_group(HOUR)
     topic.fill(2)
     with topic.member("a") as member:
