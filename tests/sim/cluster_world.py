@@ -61,7 +61,8 @@ GATEWAYS = 16
 GROUPS = 16
 # In one of so many, a disk comes back damaged or rolled back.
 BAD_DISK = 8
-
+# Nodes and voters. The nodes with the highest numbers have no vote.
+SHAPES = ((3, 1), (3, 1), (3, 3), (3, 3), (3, 3), (4, 1), (4, 3), (4, 3), (5, 3), (5, 5), (6, 5))
 
 # A seed fills several journals, and has appends that are too large for them.
 SIZES = ((journal, "FULL_BYTES", 4096), (journal, "STEP_BYTES", 1024), (journal_links, "ENTRY_BYTES", 1024))
@@ -143,11 +144,12 @@ def drawn(seed: int) -> Settings:
             slow_disk=chance.choice((0.002, 0.004, 0.05)),
             snapshot_bytes=chance.choice((1_048_576, 1_500)),
         )
-    nodes = chance.choice((3, 3, 3, 4))
+    nodes, voters = chance.choice(SHAPES)
     min_isr = chance.choice((2, 2, 2, 1))
     settings = Settings(
         nodes=nodes,
-        voters=chance.choice((1, 3, 3)),
+        voters=voters,
+        replicas=chance.choice((3, 3, 3, 2)),
         partitions=chance.choice((1, 1, 2)),
         min_isr=min_isr,
         flush=chance.choice(("ack", "ack", "ack", "os")),
