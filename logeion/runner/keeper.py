@@ -56,7 +56,7 @@ class Keeper(RunnerActor):
             with host.marking(self._mark) as marks:
                 environment = {**plan.environment, **own, **marks}
                 self._program = subprocess.Popen(
-                    plan.command, stdout=plan.output, env=environment, process_group=self._guard.pid
+                    plan.command, cwd=plan.directory, stdout=plan.output, env=environment, process_group=self._guard.pid
                 )
         except OSError:
             write(plan.note(number), Note(self.spec.incarnation, 0, EXIT_NOT_RUN))
@@ -64,7 +64,7 @@ class Keeper(RunnerActor):
         write(plan.note(number), Note(self.spec.incarnation, self._program.pid))
 
     def work(self) -> None:
-        status, stopping = None, False
+        status, stopping, group_asked = None, False, False
         # A wrapper script ends at once by SIGTERM. The processes that it has started get their time all the same.
         while status is None or (stopping and self._others()):
             select.select([self.signals], [], [], LOOK_S if stopping else None)
@@ -76,7 +76,12 @@ class Keeper(RunnerActor):
                 break
             if signal.SIGTERM in received and not stopping:
                 stopping = True
-                self._ask_to_end(ended=status is not None)
+                if status is None:
+                    self._ask_program()
+            if stopping and not group_asked and (self.plan.stops_group or status is not None):
+                group_asked = True
+                with contextlib.suppress(ProcessLookupError, PermissionError):
+                    os.killpg(self._guard.pid, signal.SIGTERM)
         strays.end_instance(self._mark)
         end_descendants()
         # An exit code after a SIGTERM does not say that the program's work is done.
@@ -85,11 +90,10 @@ class Keeper(RunnerActor):
         if not noted and exit_status in UNNOTED:
             os._exit(UNNOTED[exit_status])
 
-    def _ask_to_end(self, *, ended: bool) -> None:
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.killpg(self._guard.pid, signal.SIGTERM)
+    def _ask_program(self) -> None:
+        """Sends the program SIGTERM, unless it gets that with its group."""
         with contextlib.suppress(ProcessLookupError):
-            if not ended and os.getpgid(self._program.pid) != self._guard.pid:
+            if not self.plan.stops_group or os.getpgid(self._program.pid) != self._guard.pid:
                 signals.send([self._program.pid], signal.SIGTERM)
 
     def _others(self) -> bool:

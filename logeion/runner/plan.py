@@ -28,7 +28,8 @@ Shape = TypeVar("Shape")
 class Plan:
     """One ``logeion run``. The actors inherit ``Plan.current`` by the fork, so no message holds a password.
 
-    ``output`` is a copy of the command's standard output. ``connect`` makes a client of the cluster.
+    ``output`` is a copy of the command's standard output. ``connect`` makes a client of the cluster. ``directory``
+    is the working directory. Without ``stops_group``, the program's children get SIGTERM only after its end.
     """
 
     current: ClassVar[Plan]
@@ -38,6 +39,8 @@ class Plan:
     host: str
     run: str
     command: Sequence[str]
+    directory: Path
+    stops_group: bool
     environment: Mapping[str, str]
     folder: Path
     limits: Limits

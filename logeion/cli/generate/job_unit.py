@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from logeion.cli.jobs.directory import through_links, working_directory
 from logeion.cli.jobs.run import SETTINGS, most_of, program_of, run_options
 from logeion.cli.kit import profiles
 from logeion.cli.kit.terminal import note, say
@@ -37,7 +38,8 @@ def run(user: str | None, name: str, command: tuple[str, ...], bootstrap: str, *
     user = user or name
     if not re.fullmatch(r"[A-Za-z_][\w.-]{0,30}", user, re.ASCII):
         raise click.UsageError(f"{user!r} cannot be the name of a system user: name one with --user")
-    directory = os.getcwd()
+    folder = options["chdir"] = working_directory(options["chdir"])
+    directory = str(folder)
     if not directory.isprintable() or directory.endswith((" ", "\\")):
         raise click.UsageError(f"a unit cannot name the working directory {directory!r}")
     options["max_instances"] = most_of(options)
@@ -46,9 +48,16 @@ def run(user: str | None, name: str, command: tuple[str, ...], bootstrap: str, *
         raise click.UsageError("the profile in use is yours: name the job's own profile with --profile")
     if source := profiles.current().source:
         options["profile"] = os.path.abspath(profiles.path_of(source))
-    words = [sys.executable, "-m", "logeion", "run", f"--name={name}", f"--bootstrap={bootstrap}"]
+    words = [
+        through_links(sys.executable, folder),
+        "-m",
+        "logeion",
+        "run",
+        f"--name={name}",
+        f"--bootstrap={bootstrap}",
+    ]
     words += [f"--{key.replace('_', '-')}={value}" for key, value in sorted(options.items()) if value is not None]
-    words += ["--", os.path.abspath(program_of(command)), *command[1:]]
+    words += ["--", program_of(command, folder), *command[1:]]
     unit = Template((files("logeion.cli") / "templates" / "job.service").read_text(encoding="utf-8")).substitute(
         name=name,
         user=user,

@@ -13,6 +13,7 @@ from typing import Any
 
 import click
 
+from logeion.cli.jobs.directory import environment_in, through_links, working_directory
 from logeion.cli.kit.common import CliError, F, check_system, connection_options, new_cluster
 from logeion.cli.kit.paths import UserPath, user_path
 from logeion.cli.kit.units import Duration, Size
@@ -52,6 +53,14 @@ def run_options(command: F) -> F:
             "--stop-timeout", type=Duration(0, DAY_S), default="30s", show_default=True,
             help="The time from SIGTERM to SIGKILL.",
         ),
+        click.option(
+            "--stop-target", type=click.Choice(["group", "program"]), default="group", show_default=True,
+            help="Who gets SIGTERM: the whole process group, or the program, so that its running commands can finish.",
+        ),
+        click.option(
+            "--chdir", type=UserPath(exists=True, file_okay=False, path_type=Path),
+            help="The instances' working directory. Each start follows its links anew.  [default: this directory]",
+        ),
         click.option("--host", callback=checked_name, help="This host's name in ids.  [default: its host name]"),
         click.option(
             "--state-dir", type=UserPath(file_okay=False, path_type=Path),
@@ -76,11 +85,11 @@ def most_of(options: dict[str, Any]) -> int:
     return most
 
 
-def program_of(command: tuple[str, ...]) -> str:
-    """The path of the command's program. Raises a usage error."""
-    if (found := shutil.which(command[0])) is None:
+def program_of(command: tuple[str, ...], directory: Path) -> str:
+    """The absolute path of the program, for a command that is run in ``directory``. Raises a usage error."""
+    if (found := shutil.which(str(directory / command[0]) if os.sep in command[0] else command[0])) is None:
         raise click.UsageError(f"{command[0]!r} is no program that can be run; for a script write: -- python SCRIPT")
-    return found
+    return through_links(str(Path(found).absolute()), directory)
 
 
 @click.command(context_settings=SETTINGS)
@@ -92,10 +101,11 @@ def run(name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> 
     exits with 0 has finished. Run the same command on more hosts, and steer them all with `logeion job`.
     """
     check_system()
+    directory = working_directory(options["chdir"])
     # Taken before the imports below, which add variables of their own.
-    environment = dict(os.environ)
+    environment = environment_in(directory, os.environ)
     most = most_of(options)
-    program_of(command)
+    program_of(command, directory)
 
     from logeion.actors.tree.claim import StartError
     from logeion.client.net.cluster import Cluster
@@ -115,7 +125,9 @@ def run(name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> 
         name=name,
         host=host,
         run=secrets.token_hex(8),
-        command=command,
+        command=(through_links(command[0], directory), *command[1:]),
+        directory=directory,
+        stops_group=options["stop_target"] == "group",
         environment=environment,
         folder=(home / f"{name}.{host}").absolute(),
         limits=Limits(
