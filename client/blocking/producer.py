@@ -22,7 +22,7 @@ from ..producer.batches import OutgoingBatch
 from ..producer.deliveries import Delivery, RecordMetadata
 from ..producer.producer import Headers, unsent
 from ..producer.producer import Producer as Core
-from ..producer.record_bytes import checked_headers, checked_timestamp, size_bound
+from ..producer.record_bytes import GivenHeaders, checked_headers, checked_timestamp, size_bound
 from ..producer.transaction_offsets import GroupIdentity, Offsets
 from ..producer.transaction_sender import ABORTED
 from ..registry.registered import UnregisteredError
@@ -247,7 +247,7 @@ class Producer:
         value: Any = None,
         key: Any = None,
         *,
-        headers: Headers = (),
+        headers: GivenHeaders = (),
         partition: int | None = None,
         timestamp_ms: int | None = None,
     ) -> SendFuture: ...
@@ -259,7 +259,7 @@ class Producer:
         value: V | None = None,
         key: K | None = None,
         *,
-        headers: Headers = (),
+        headers: GivenHeaders = (),
         partition: int | None = None,
         timestamp_ms: int | None = None,
     ) -> SendFuture: ...
@@ -270,7 +270,7 @@ class Producer:
         value: Any = None,
         key: Any = None,
         *,
-        headers: Headers = (),
+        headers: GivenHeaders = (),
         partition: int | None = None,
         timestamp_ms: int | None = None,
     ) -> SendFuture:
@@ -295,8 +295,7 @@ class Producer:
             except UnregisteredError:
                 self.background.run(self._core.prepare(topic))
                 name, data, key_data = self._core.encoded(topic, value, key)
-        if headers:
-            headers = checked_headers(headers)
+        headers = checked_headers(headers) if headers else ()
         stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
         if name not in self._topics:
             if self._closed:

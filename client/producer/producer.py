@@ -24,8 +24,8 @@ from .deliveries import Delivery as Delivery
 from .deliveries import RecordMetadata as RecordMetadata
 from .deliveries import as_bytes
 from .placement import Placement
+from .record_bytes import GivenHeaders, checked_headers, checked_timestamp, size_bound
 from .record_bytes import Headers as Headers
-from .record_bytes import checked_headers, checked_timestamp, size_bound
 from .sender import REQUESTS_IN_FLIGHT, Sender
 from .sender import unsent as unsent
 from .transaction_accumulator import TransactionAccumulator
@@ -180,7 +180,7 @@ class Producer:
         value: Any = None,
         key: Any = None,
         *,
-        headers: Headers = (),
+        headers: GivenHeaders = (),
         partition: int | None = None,
         timestamp_ms: int | None = None,
     ) -> RecordMetadata: ...
@@ -192,7 +192,7 @@ class Producer:
         value: V | None = None,
         key: K | None = None,
         *,
-        headers: Headers = (),
+        headers: GivenHeaders = (),
         partition: int | None = None,
         timestamp_ms: int | None = None,
     ) -> RecordMetadata: ...
@@ -203,7 +203,7 @@ class Producer:
         value: Any = None,
         key: Any = None,
         *,
-        headers: Headers = (),
+        headers: GivenHeaders = (),
         partition: int | None = None,
         timestamp_ms: int | None = None,
     ) -> RecordMetadata:
@@ -221,8 +221,7 @@ class Producer:
             except UnregisteredError:
                 await self.prepare(topic)
                 topic, value, key = self.encoded(topic, value, key)
-            if headers:
-                headers = checked_headers(headers)
+            headers = checked_headers(headers) if headers else ()
             stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
             if self.lacks(topic, partition):
                 await self.look_up(topic, partition)
@@ -267,7 +266,7 @@ class Producer:
         value: Any = None,
         key: Any = None,
         *,
-        headers: Headers = (),
+        headers: GivenHeaders = (),
         partition: int | None = None,
         timestamp_ms: int | None = None,
     ) -> Delivery: ...
@@ -279,7 +278,7 @@ class Producer:
         value: V | None = None,
         key: K | None = None,
         *,
-        headers: Headers = (),
+        headers: GivenHeaders = (),
         partition: int | None = None,
         timestamp_ms: int | None = None,
     ) -> Delivery: ...
@@ -290,7 +289,7 @@ class Producer:
         value: Any = None,
         key: Any = None,
         *,
-        headers: Headers = (),
+        headers: GivenHeaders = (),
         partition: int | None = None,
         timestamp_ms: int | None = None,
     ) -> Delivery:
@@ -300,8 +299,7 @@ class Producer:
         UnknownTopicOrPartitionError, ClosedError.
         """
         topic, value, key = self.encoded(topic, value, key)
-        if headers:
-            headers = checked_headers(headers)
+        headers = checked_headers(headers) if headers else ()
         stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
         batch, index = self.place(topic, value, key, headers, partition, stamp)
         return Delivery(batch, index, stamp)

@@ -7,13 +7,14 @@ ordinary record costs a few look-ups and one join instead of a call for each num
 from __future__ import annotations
 
 import operator
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from logeion.wire.batch import BatchHeader, pack_batch
 from logeion.wire.compression import compress
 
 Headers = Sequence[tuple[str, bytes | None]]
+GivenHeaders = Headers | Mapping[str, bytes | None]
 # timestamp in ms, key, value, headers
 Entry = tuple[int, bytes | None, bytes | None, Headers]
 
@@ -50,9 +51,9 @@ def size_bound(key: bytes | None, value: bytes | None, headers: Headers) -> int:
 def checked_headers(headers: Any) -> Headers:
     """A checked copy of the headers, which are encoded only later, in another task. Raises TypeError, ValueError."""
     found: list[tuple[str, bytes | None]] = []
-    if isinstance(headers, str | bytes | dict):
-        raise TypeError(f"headers must be a list of (name, value), not {type(headers).__name__}")
-    for header in headers:
+    if isinstance(headers, str | bytes):
+        raise TypeError(f"headers must be a dict or a list of (name, value), not {type(headers).__name__}")
+    for header in headers.items() if hasattr(headers, "items") else headers:
         try:
             name, content = header
         except (TypeError, ValueError):

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import msgspec
 
 from logeion.client import topics
-from logeion.client.producer.record_bytes import Headers, checked_headers, checked_timestamp, size_bound
+from logeion.client.producer.record_bytes import GivenHeaders, Headers, checked_headers, checked_timestamp, size_bound
 from logeion.client.topics import Topic
 from logeion.wire.records import Record as RawRecord
 
@@ -166,7 +166,7 @@ class Task:
         value: V | None = None,
         key: K | None = None,
         *,
-        headers: Headers = (),
+        headers: GivenHeaders = (),
         partition: int | None = None,
         timestamp_ms: int | None = None,
     ) -> None:

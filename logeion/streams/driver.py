@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from logeion.client.partitioner import by_murmur2
 from logeion.client.positions import TopicPartition
-from logeion.client.producer.record_bytes import Headers, checked_headers, checked_timestamp
+from logeion.client.producer.record_bytes import GivenHeaders, checked_headers, checked_timestamp
 from logeion.client.topics import Record, Topic
 from logeion.wire.errors import ConfigError
 from logeion.wire.records import Record as RawRecord
@@ -63,7 +63,7 @@ class Driver:
         value: V | None = None,
         key: K | None = None,
         *,
-        headers: Headers = (),
+        headers: GivenHeaders = (),
         partition: int | None = None,
         timestamp_ms: int | None = None,
     ) -> None:

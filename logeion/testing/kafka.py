@@ -98,7 +98,7 @@ class Kafka:
         value: bytes | str | None = None,
         key: bytes | str | None = None,
         *,
-        headers: Iterable[tuple[str, bytes | None]] = (),
+        headers: Iterable[tuple[str, bytes | None]] | Mapping[str, bytes | None] = (),
         partition: int | None = None,
     ) -> RecordMetadata:
         """Publishes one record and waits until it is acknowledged: topic, partition, offset, timestamp_ms."""
@@ -107,7 +107,11 @@ class Kafka:
             if self._producer is None:
                 self._producer = await Producer(cluster, linger_ms=0).__aenter__()
             return await self._producer.send(
-                topic, _bytes(value), _bytes(key), headers=list(headers), partition=partition
+                topic,
+                _bytes(value),
+                _bytes(key),
+                headers=headers if isinstance(headers, Mapping) else list(headers),
+                partition=partition,
             )
 
         return self._call(work)

@@ -134,7 +134,7 @@ MISTAKES: list[tuple[dict[str, Any], type[Exception], str]] = [
     ({"headers": [("a", "text")]}, TypeError, "header 'a': the value must be bytes or None, not str"),
     ({"headers": [(b"a", b"1")]}, TypeError, "a header's name must be a str, not bytes"),
     ({"headers": ["name"]}, TypeError, "a pair"),
-    ({"headers": {"a": b"1"}}, TypeError, "not dict"),
+    ({"headers": "a=1"}, TypeError, "not str"),
     ({"headers": [("a",)]}, TypeError, "a pair"),
     ({"headers": [("\ud800", b"1")]}, ValueError, "cannot be encoded as UTF-8"),
     ({"timestamp_ms": 1.5}, TypeError, "a whole number, not 1.5"),
