@@ -18,6 +18,7 @@ from .. import clock
 from ..errors import ClosedError
 from ..forks import closed_here, headless, not_picklable, of_the_parent, watch
 from ..net.cluster import Cluster, lone_cluster
+from . import greenlets
 
 T = TypeVar("T")
 log: logging.Logger = logging.getLogger("logeion.client")
@@ -108,7 +109,7 @@ class Background:
     """An event loop in a daemon thread. It runs until the process ends."""
 
     def __init__(self) -> None:
-        self.loop: asyncio.AbstractEventLoop = asyncio.new_event_loop()
+        self.loop: asyncio.AbstractEventLoop = greenlets.new_loop() if greenlets.patched() else asyncio.new_event_loop()
         clock.keep_going(self.loop)
         self.pid: int = os.getpid()
         self.thread: threading.Thread = threading.Thread(target=self._run, name="logeion-client", daemon=True)
@@ -116,6 +117,9 @@ class Background:
         self._jobs: queue.SimpleQueue[Callable[[], object]] | None = None
         self._last_thread = 0
         watch(self)
+
+    def start(self) -> None:
+        """Starts the thread. Work that was given to the loop before waits until then."""
         self.thread.start()
         if headless():
             threading.Thread(target=self._end_with, args=(threading.main_thread(),), daemon=True).start()
@@ -157,7 +161,8 @@ class Background:
         self.loop.call_soon_threadsafe(self.loop.stop)
 
     def _run(self) -> None:
-        asyncio.set_event_loop(self.loop)
+        if greenlets.patched():
+            greenlets.keep_loop_private()
         while True:
             try:
                 self.loop.run_forever()
@@ -222,11 +227,18 @@ def background() -> Background:
     """This process's background loop, started at the first call."""
     global _current
     with _lock:
-        if _current is None or _current.elsewhere:
-            _open.clear()
-            _current = Background()
-            _end_with_worker()
-        return _current
+        if _current is not None and not _current.elsewhere:
+            return _current
+        _open.clear()
+        new = _current = Background()
+        _end_with_worker()
+    # Not under the lock: gevent runs other greenlets meanwhile, and the lock may be older than its patches.
+    try:
+        new.start()
+    except RuntimeError:  # no thread can be started
+        _current = None
+        raise
+    return new
 
 
 def own_cluster(settings: dict[str, Any]) -> tuple[Background, Cluster]:

@@ -1,0 +1,55 @@
+"""The client's event loop under gevent, where its thread is a greenlet in the program's own thread.
+
+asyncio keeps the running loop for each real thread. So all other greenlets would see the client's loop as theirs:
+Django would refuse their queries, and ``asyncio.run`` would refuse to start.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import selectors
+import sys
+import threading
+from typing import Any
+
+
+def patched() -> bool:
+    """Whether gevent has made threads greenlets."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and bool(monkey.is_module_patched("threading"))
+
+
+def new_loop() -> asyncio.AbstractEventLoop:
+    """A loop that waits by gevent's selector, and stands still in a forked child. Greenlets survive a fork."""
+    pid = os.getpid()
+
+    class Selector(selectors.DefaultSelector):
+        def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+            events = super().select(timeout)
+            if os.getpid() != pid:
+                threading.Event().wait()
+            return events
+
+    return asyncio.SelectorEventLoop(Selector())
+
+
+def keep_loop_private() -> None:
+    """Gives the calling greenlet a running loop of its own, which no other greenlet sees."""
+    greenlet = sys.modules["greenlet"]
+    own, earlier = greenlet.getcurrent(), greenlet.gettrace()
+    hidden: asyncio.AbstractEventLoop | None = None
+
+    def swap() -> None:
+        nonlocal hidden
+        shown, hidden = hidden, asyncio._get_running_loop()
+        asyncio._set_running_loop(shown)
+
+    def switched(event: str, greenlets: tuple[Any, Any]) -> None:
+        if own in greenlets:
+            swap()
+        if earlier is not None:
+            earlier(event, greenlets)
+
+    swap()
+    greenlet.settrace(switched)
