@@ -44,8 +44,12 @@ class RegistrySettings(TypedDict, total=False):
 
 
 class ClientSettings(SecuritySettings, RegistrySettings, total=False):
-    """Settings of a connection. ``default_api_timeout_ms`` limits a whole call, including its retries."""
+    """Settings of a connection. ``default_api_timeout_ms`` limits a whole call, including its retries.
 
+    ``profile`` is the name or the file of a profile of the command line. Other settings replace its values.
+    """
+
+    profile: str | Path
     bootstrap_servers: str | Sequence[str]
     client_id: str
     request_timeout_ms: int
@@ -130,6 +134,7 @@ class QueueSettings(TypedDict, total=False):
 class StandaloneProducerSettings(ProducerSettings, SecuritySettings, RegistrySettings, total=False):
     """Settings of a producer with its own connection."""
 
+    profile: str | Path
     bootstrap_servers: str | Sequence[str]
     client_id: str
     socket_connection_setup_timeout_ms: int
@@ -139,6 +144,7 @@ class StandaloneProducerSettings(ProducerSettings, SecuritySettings, RegistrySet
 class StandaloneConsumerSettings(ConsumerSettings, SecuritySettings, RegistrySettings, total=False):
     """Settings of a consumer with its own connection."""
 
+    profile: str | Path
     bootstrap_servers: str | Sequence[str]
     client_id: str
     request_timeout_ms: int

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from typing import Any, TypeVar, Unpack, overload
 
 from logeion.wire.errors import ConfigError
 
+from .. import crashes
 from ..admin.admin import Admin
 from ..consumer.consumer import Consumer
 from ..consumer.member import Callback
 from ..net.cluster import Cluster
+from ..profiles import with_profile
 from ..settings import (
     ClientSettings,
     ConsumerSettings,
@@ -49,6 +52,7 @@ class Client:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, error: object, traceback: object) -> None:
+        crashes.raised(error, asyncio.current_task())
         try:
             # After a cancellation, closing must not wait for a flush.
             await self._open_clients.close(flush=kind is None or issubclass(kind, Exception))
@@ -155,5 +159,5 @@ def cluster_of(bootstrap: str | None, config: Mapping[str, Any] | None, settings
                 "the brokers are given twice, as the first argument and as bootstrap_servers: leave one out"
             )
         taken["bootstrap_servers"] = bootstrap
-    addresses, options = cluster_settings(taken)
+    addresses, options = cluster_settings(with_profile(taken))
     return Cluster(addresses, **options)

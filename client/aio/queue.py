@@ -9,7 +9,7 @@ from typing import Any, Generic, TypeVar
 
 from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
 
-from .. import clock
+from .. import clock, crashes
 from ..consumer.closing import Closing
 from ..errors import ClosedError
 from ..forks import closed_here
@@ -76,6 +76,7 @@ class Queue(Generic[K, V]):
             self._open_clients.add(self)
 
     async def __aiter__(self) -> AsyncIterator[Job[K, V]]:
+        crashes.reading(self._group, asyncio.current_task())
         job = await self.poll(None)
         while job is not None:
             yield job

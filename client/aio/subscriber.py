@@ -11,7 +11,7 @@ from typing import Any, Generic, TypeVar, Unpack
 from logeion.wire.errors import ConfigError, LogeionError
 from logeion.wire.records import Record as RawRecord
 
-from .. import clock
+from .. import clock, crashes
 from ..consumer.classic_member import METADATA_AGE_S
 from ..consumer.closing import Closing
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
@@ -147,6 +147,7 @@ class Subscriber(Generic[K, V]):
 
     async def __aiter__(self) -> AsyncIterator[Record[K, V]]:
         self.usable()
+        crashes.reading(self._group, asyncio.current_task())
         with self.closing:
             while True:
                 for record in self.fetched():
@@ -159,6 +160,7 @@ class Subscriber(Generic[K, V]):
         A batch holds the records that arrive within ``max_wait`` seconds of its first one.
         """
         self.usable()
+        crashes.reading(self._group, asyncio.current_task())
         with self.closing:
             while True:
                 yield await self.batch(max_records, max_wait)

@@ -7,6 +7,7 @@ import weakref
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
+from .. import crashes
 from ..aio.connecting import cluster_of
 from ..consumer.member import Callback
 from ..net.cluster import Cluster
@@ -62,6 +63,7 @@ class Client:
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        crashes.raised(error)
         self._close(leaving_s(kind))
 
     def producer(self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[ProducerSettings]) -> Producer:

@@ -9,7 +9,7 @@ from typing import Any, Generic, TypeVar, Unpack, overload
 
 from logeion.wire.errors import LogeionError
 
-from .. import clock
+from .. import clock, crashes, instance
 from ..aio.subscriber import Subscriber, typed
 from ..consumer.member import Callback
 from ..net.cluster import Cluster
@@ -130,17 +130,23 @@ class Consumer(Generic[K, V]):
         self._core: Subscriber[K, V] = background.run(make())
         self._background = background
         self._own_cluster = None
+        self._watched_group = settings.get("group_id") if instance.name() else None
         self._started = False
         self._closed = False  # set once closing is complete
 
     def __enter__(self) -> Consumer[K, V]:
-        self._start()
+        self._open()
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        crashes.raised(error)
         self.close()
 
     def _start(self) -> None:
+        crashes.reading(self._watched_group)
+        self._open()
+
+    def _open(self) -> None:
         if not self._started:
             self._core.closing.check()
             self._started = True

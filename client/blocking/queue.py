@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Generic, TypeVar
 
+from .. import crashes
 from ..aio.queue import Queue as Core
 from ..net.cluster import Cluster
 from ..queues.jobs import Job
@@ -33,6 +34,7 @@ class Queue(Generic[K, V]):
 
         self._core = background.run(make())
         self._background = background
+        self._group = group
         opened(self)
 
     def __enter__(self) -> Queue[K, V]:
@@ -40,6 +42,7 @@ class Queue(Generic[K, V]):
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        crashes.raised(error)
         self.close()
 
     def __iter__(self) -> Iterator[Job[K, V]]:
@@ -57,6 +60,7 @@ class Queue(Generic[K, V]):
         Raises KafkaError, DecodeError (the job is released), RegistryError (the job is kept), and ClosedError
         after ``close``.
         """
+        crashes.reading(self._group)
         return self._background.run(self._core.poll(timeout))
 
     def stop(self) -> None:

@@ -144,6 +144,14 @@ class Member(abc.ABC):
         return self._membership.group
 
     @property
+    def session_advice(self) -> str:
+        """What to do if the program itself has kept the heartbeats back."""
+        setting = "the broker's group.consumer.session.timeout.ms"
+        if isinstance(self._membership, ClassicMembership):
+            setting = f"session_timeout_ms ({self._membership.session_timeout_ms})"
+        return f"if a call keeps the GIL for that long, raise {setting}, or make the call in another process"
+
+    @property
     def identity(self) -> tuple[int, str, str | None, str]:
         """(generation or member epoch, member id, instance id, "<stable>" or "<rebalancing>")."""
         member = self._membership
@@ -426,7 +434,7 @@ class Member(abc.ABC):
 
     async def _lose(self) -> None:
         gone = self._consumer.assignment
-        why = "the coordinator received no heartbeat in time"
+        why = f"the coordinator received no heartbeat in time; {self.session_advice}"
         if self._away:
             limit_ms = self._membership.rebalance_timeout_ms
             why = f"the program has not asked for a record within max_poll_interval_ms ({limit_ms})"

@@ -14,6 +14,7 @@ from logeion.wire.fields import Struct
 from .. import clock
 from ..errors import ClosedError, ConnectError, DeadlineError
 from ..forks import closed_here, not_picklable, of_the_parent, watch
+from ..profiles import with_profile
 from ..security import PLAINTEXT, Security
 from ..settings import ClientSettings, cluster_settings
 from .addresses import Address, parse_bootstrap
@@ -418,7 +419,7 @@ def lone_cluster(settings: dict[str, Any]) -> Cluster:
 
     Removes the cluster's own settings from ``settings``, which are already ``checked``. Raises ConfigError.
     """
-    bootstrap, options = cluster_settings(settings)
+    bootstrap, options = cluster_settings(with_profile(settings))
     cluster = Cluster(bootstrap, **options)
     for name in ClientSettings.__annotations__:
         if name != "request_timeout_ms":

@@ -323,6 +323,9 @@ class Runtime:
                 raise StreamsError(f"{self._processor!r} cannot commit: {said(cause)}", hint) from error
             self._aborts += 1
             if self._aborts == ABORTS_MAX:
+                if isinstance(cause, errors.IllegalGenerationError | errors.UnknownMemberIdError):
+                    what = f"{self._processor!r} has lost its tasks before a commit, again and again"
+                    raise TransactionFailedError(f"{what}; {self._group.member.session_advice}") from cause
                 raise
             log.warning("%r repeats its work since the last commit: %s", self._processor, said(cause))
             self._forget_all()

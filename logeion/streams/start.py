@@ -7,14 +7,13 @@ import itertools
 import os
 import re
 import secrets
-import signal
 import sqlite3
 import threading
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Literal, Unpack
 
-from logeion.client import instance
+from logeion.client import crashes, instance
 from logeion.client.aio.connecting import cluster_of
 from logeion.client.settings import ClientSettings
 from logeion.wire.errors import ConfigError
@@ -24,6 +23,7 @@ from .errors import StoreError, StreamsError
 from .machine import Counts
 from .processor import Processor
 from .runtime import Runtime, Settings
+from .stop_signals import noting_signals
 
 STATE_DIR = "logeion-state"
 
@@ -58,17 +58,19 @@ def run(
     given_id = instance.name() if instance_id is None else instance.own_id(instance_id)
     root = Path(state_dir or instance.state_dir() or STATE_DIR, processor.name)
     signals: list[int] = []
-    with _own_folder(root, given_id) as (folder, own_id), _noting_signals(signals):
+    with _own_folder(root, given_id) as (folder, own_id), noting_signals(signals):
         instance.keep_partitions(processor.name)
         timeouts = session_timeout_ms, transaction_timeout_ms
         chosen = Settings(folder, given_id or own_id, given_id is None, until == "end", *timeouts)
         runtime = Runtime(processor, cluster, chosen)
+        crashes.reading(processor.name)
         try:
             runtime.run(lambda: bool(signals) or (stop is not None and stop.is_set()))
         except StreamsError as error:
             if instance.name() is None:
                 raise
             log.exception("%r has stopped", processor)
+            crashes.raised(error)
             raise SystemExit(instance.EXIT_FAILED) from error
     if signals and instance.name() is not None:
         # The runner takes the exit code 0 for finished work, and would not start this instance again.
@@ -101,25 +103,3 @@ def _own_folder(root: Path, name: str | None) -> Iterator[tuple[Path, str]]:
             yield folder, own_id
             return
     raise StoreError(f"another process uses {root / str(name)}", "give each process its own instance_id")
-
-
-@contextlib.contextmanager
-def _noting_signals(signals: list[int]) -> Iterator[None]:
-    """Notes the first SIGTERM or SIGINT in ``signals``. A second one acts as it did before."""
-    numbers = (signal.SIGTERM, signal.SIGINT) if threading.current_thread() is threading.main_thread() else ()
-    before = {number: signal.getsignal(number) for number in numbers}
-
-    def restore() -> None:
-        for number, handler in before.items():
-            signal.signal(number, signal.SIG_DFL if handler is None else handler)
-
-    def note(number: int, frame: object) -> None:
-        signals.append(number)
-        restore()
-
-    for number in numbers:
-        signal.signal(number, note)
-    try:
-        yield
-    finally:
-        restore()

@@ -15,13 +15,14 @@ from logeion.cli.kit import profiles
 from logeion.cli.kit.common import NOT_FOUND, CliError, key_values, output_option, print_json, print_table
 from logeion.cli.kit.paths import user_path
 from logeion.cli.kit.terminal import note, person_at_stdin, say
+from logeion.profile_files import ADDRESS_KEYS, is_name
 
 SECRET = re.compile(r"password|secret|jaas|token$|key$|key.pem$|user.info$", re.IGNORECASE)
 PATH = re.compile(r"(location|file)$", re.IGNORECASE)
 
 
 def _name(context: click.Context, argument: click.Parameter, name: str) -> str:
-    if not profiles.is_name(name):
+    if not is_name(name):
         raise click.BadParameter("write letters, digits, - and _")
     return name
 
@@ -56,15 +57,15 @@ def profile() -> None:
 @click.option("--unset", multiple=True, metavar="KEY", help="Remove this property.")
 def set_(name: str, pairs: tuple[str, ...], file: str | None, ask: tuple[str, ...], unset: tuple[str, ...]) -> None:
     """Create or change profile NAME. The keys are those of Kafka's clients, and admin.token."""
-    from logeion.cli.kit.profile_keys import dotted
+    from logeion.client.profile_keys import dotted
 
     typed = key_values(pairs, "property") | {key: _asked(key) for key in ask}
     profiles.Profile(name, typed).settings(strict=True)
     properties = dict(profiles.load(name).properties) if name in profiles.names() else {}
     for layer in (profiles.load(file).properties if file else {}, typed):
         replaced = set(map(dotted, layer))
-        if replaced.intersection(profiles.ADDRESS_KEYS):
-            replaced.update(profiles.ADDRESS_KEYS)
+        if replaced.intersection(ADDRESS_KEYS):
+            replaced.update(ADDRESS_KEYS)
         # A setting has several names, and the last line counts.
         properties = {key: value for key, value in properties.items() if dotted(key) not in replaced}
         for key, value in layer.items():

@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-import codecs
+import contextlib
 import os
-import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from logeion.cli.kit.paths import user_path
+from logeion import profile_files
+from logeion.profile_files import ADDRESS_KEYS, ADMIN_TOKEN
 
 if TYPE_CHECKING:
     from logeion.client.security import Security
 
-SUFFIX = ".properties"
-FILE_MAX = 1 << 20
-ADMIN_TOKEN, TOKEN_FILE = "admin.token", "sasl.oauthbearer.token.file"
-ADDRESS_KEYS = ("bootstrap.servers", "metadata.broker.list")
 _CHOSEN, VARIABLE = "logeion.profile", "LOGEION_PROFILE"
 # The profiles that cannot be read a second time, by their source.
 _piped: dict[str, Profile] = {}
@@ -37,7 +33,7 @@ class Profile:
         # The same properties, with Kafka's spelling of each key.
         self.values: dict[str, str] = {}
         if properties:
-            from logeion.cli.kit.profile_keys import dotted
+            from logeion.client.profile_keys import dotted
 
             self.values = {dotted(key): value for key, value in properties.items()}
         self.bootstrap: str = next(filter(None, map(self.values.get, ADDRESS_KEYS)), "")
@@ -51,48 +47,18 @@ class Profile:
 
     def check_address(self) -> None:
         """Raises a usage error if the profile has two addresses, or means one that is not read."""
-        if not self.properties:
-            return
-        from logeion.cli.kit.profile_keys import dotted, meant_as_address
+        if self.properties:
+            from logeion.client.profiles import check_address
 
-        given = {key: value for key, value in self.properties.items() if dotted(key) in ADDRESS_KEYS}
-        if len(set(given.values())) > 1:
-            raise click.UsageError(f"profile {self.source}: {' and '.join(given)} differ: leave one out")
-        if not self.bootstrap and (key := meant_as_address(self.properties)):
-            raise click.UsageError(
-                f"profile {self.source}: {key} is {'empty' if key in given else 'not read as an address'}; "
-                "write bootstrap.servers=HOST:PORT, or add -b HOST:PORT"
-            )
+            with _as_usage():
+                check_address(self.source, self.properties, "add -b HOST:PORT")
 
     def settings(self, *, strict: bool = False) -> dict[str, Any]:
-        """The settings of the client's connections.
+        """The settings of the client's connections. ``strict`` refuses all other properties."""
+        from logeion.client.profiles import settings_of
 
-        A file for Kafka's tools has other properties too. These are refused if ``strict``, or if they would change
-        the connection.
-        """
-        from logeion.cli.kit.profile_keys import check_spellings, check_unread
-        from logeion.client.kafka_names import translated
-        from logeion.client.settings import ClientSettings, RegistrySettings, checked
-        from logeion.errors import ConfigError
-
-        try:
-            check_spellings(self.properties)
-            config = translated({key: value for key, value in self.values.items() if key not in ADDRESS_KEYS})
-            config.pop(ADMIN_TOKEN, None)
-            if self.bootstrap:
-                config["bootstrap.servers"] = self.bootstrap
-            if path := config.pop(TOKEN_FILE, None):
-                config["sasl.oauth.token.provider"] = _TokenFile(user_path(path))
-            known = ClientSettings.__annotations__
-            unread = {key: config.pop(key) for key in list(config) if not strict and key.replace(".", "_") not in known}
-            settings = checked(ClientSettings, {}, config)
-            of_brokers = {
-                name: value for name, value in settings.items() if name not in RegistrySettings.__annotations__
-            }
-            check_unread(unread, self.values, of_brokers)
-            return settings
-        except ConfigError as error:
-            raise click.UsageError(f"profile {self.source}: {error}") from None
+        with _as_usage():
+            return settings_of(self.source, self.properties, strict=strict)
 
     def security(self, **changes: str) -> Security:
         """TLS and SASL as the properties ask for them. ``changes`` replace single settings."""
@@ -105,32 +71,24 @@ class Profile:
             raise click.UsageError(f"profile {self.source}: {error}") from None
 
 
-class _TokenFile:
-    """A token that another program keeps fresh in a file."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-
-    def token(self) -> str:
-        return self._path.read_text().strip()
-
-
-def folder() -> Path:
-    """Where the named profiles are."""
-    base = os.path.expanduser(os.environ.get("XDG_CONFIG_HOME") or "~/.config")
-    if base.startswith("~"):
-        raise click.UsageError("this user has no home folder for profiles: set HOME or XDG_CONFIG_HOME")
-    return Path(base) / "logeion" / "profiles"
+@contextlib.contextmanager
+def _as_usage() -> Iterator[None]:
+    try:
+        yield
+    except profile_files.ProfileError as error:
+        raise click.UsageError(str(error)) from None
 
 
 def names() -> list[str]:
     """The named profiles."""
-    return sorted(path.stem for path in folder().glob("*" + SUFFIX))
+    with _as_usage():
+        return profile_files.names()
 
 
 def in_use_file() -> Path:
     """The file with the name that ``profile use`` has chosen."""
-    return folder() / "in-use"
+    with _as_usage():
+        return profile_files.folder() / "in-use"
 
 
 def in_use() -> str:
@@ -141,43 +99,16 @@ def in_use() -> str:
         return ""
 
 
-def is_name(source: str) -> bool:
-    """Whether this text names a profile. Any other text is the path of a file."""
-    return re.fullmatch(r"[\w-]+", source) is not None
-
-
 def path_of(source: str) -> Path:
     """The file of a profile."""
-    return folder() / (source + SUFFIX) if is_name(source) else user_path(source)
+    with _as_usage():
+        return profile_files.path_of(source)
 
 
 def load(source: str) -> Profile:
     """The profile of this name, or in this file. Raises a usage error."""
-    import javaproperties
-
-    if is_name(source) and source not in names():
-        known = ", ".join(names()) or "none"
-        raise click.UsageError(f"there is no profile {source!r} (known: {known}); `logeion profile set` creates one")
-    path = path_of(source)
-    try:
-        with path.open("rb") as file:
-            content = file.read(FILE_MAX + 1)
-        if len(content) > FILE_MAX:
-            raise click.UsageError(f"{path} has more than {FILE_MAX} bytes: name a file of KEY=VALUE lines")
-        return Profile(source, {key: value.strip() for key, value in javaproperties.loads(_text(content)).items()})
-    except OSError as cause:
-        raise click.UsageError(f"cannot read the profile {path}: {cause.strerror}") from None
-    except ValueError:
-        raise click.UsageError(f"{path} is not a properties file: check its encoding, and double each \\") from None
-
-
-def _text(content: bytes) -> str:
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return content.decode("utf-16")
-    try:
-        return content.decode("utf-8-sig")
-    except UnicodeDecodeError:
-        return content.decode("latin-1")  # Java's own encoding of these files
+    with _as_usage():
+        return Profile(source, profile_files.read(source))
 
 
 def choose(context: click.Context, option: click.Parameter, source: str | None) -> None:

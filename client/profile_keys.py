@@ -11,8 +11,9 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from logeion.client.kafka_names import JAAS, RENAMED
 from logeion.wire.errors import ConfigError
+
+from .kafka_names import JAAS, RENAMED
 
 _ADDRESS = re.compile(r"(?<!re)bootstrap\W*(server|controller|url|=)|\b(brokers?(.list)?|zookeeper.connect)\W*=")
 _HOST_KEY = re.compile(r"((broker|cluster)s?\.)?((host|host.?name|server|url|endpoint)s?|address(es)?|port)")

@@ -1,0 +1,96 @@
+"""Tells ``logeion run`` that the reader of a group has crashed, while other threads or tasks keep its process alive.
+
+A reader is the thread or asyncio task that takes a group's records. It has crashed if it ends after an exception. That
+counts as a hang, until the process has another reader of the group. Without a runner this module does nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import os
+import sys
+import threading
+import time
+from types import TracebackType
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from . import instance
+
+# The time that a process has to end by itself, or to replace the reader. Its exit may flush for 10 s.
+GRACE_S = 15.0
+LOOK_S = 1.0
+
+Reader = threading.Thread | asyncio.Task[Any]
+_groups: WeakKeyDictionary[Reader, set[str]] = WeakKeyDictionary()
+# The groups of which a reader has had an exception, since the last one began to read.
+_failed: set[str] = set()
+
+
+def reading(group: str | None, task: asyncio.Task[Any] | None = None) -> None:
+    """Notes that this task, or else the calling thread, reads ``group``."""
+    if group is None or instance.name() is None:
+        return
+    _install(os.getpid())
+    reader = task or threading.current_thread()
+    if task is not None and task not in _groups:
+        task.add_done_callback(_task_ended)
+    _groups.setdefault(reader, set()).add(group)
+    _failed.discard(group)
+
+
+def raised(error: object, task: asyncio.Task[Any] | None = None) -> None:
+    """Notes an exception of this task, or else of the calling thread. Ctrl-C and an exit with 0 are no failure."""
+    if isinstance(error, Exception) or (isinstance(error, SystemExit) and error.code):
+        _failed.update(_groups.get(task or threading.current_thread(), ()))
+
+
+def _task_ended(task: asyncio.Task[Any]) -> None:
+    # Only a failed task has a stack now. ``exception`` would keep asyncio from logging one that nobody retrieves.
+    if task.get_stack(limit=1):
+        _failed.update(_groups.get(task, ()))
+
+
+@functools.cache
+def _install(pid: int) -> None:
+    """Once in each process: a forked child has none of its parent's readers."""
+    _groups.clear()
+    _failed.clear()
+    of_main, of_thread = sys.excepthook, threading.excepthook
+
+    def main_ended(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
+        raised(error)
+        of_main(kind, error, traceback)
+
+    def thread_ended(ended: threading.ExceptHookArgs) -> None:
+        raised(ended.exc_value)
+        of_thread(ended)
+
+    sys.excepthook, threading.excepthook = main_ended, thread_ended
+    threading.Thread(target=_watch, name="logeion-crashes", daemon=True).start()
+
+
+def _unread() -> set[str]:
+    """The groups that have no reader after an exception."""
+    groups = set(_failed)
+    for reference in _groups.keyrefs():
+        reader = reference()
+        if reader is not None and (reader.is_alive() if isinstance(reader, threading.Thread) else not reader.done()):
+            groups -= _groups[reader]
+    return groups
+
+
+def _watch() -> None:
+    """Reports a group at the second look: most processes end by themselves right after a crash."""
+    seen: set[str] = set()
+    reported: dict[str, instance.Progress] = {}
+    while True:
+        time.sleep(LOOK_S)
+        unread = _unread()
+        for group in reported.keys() - unread:
+            reported.pop(group).close()
+        for group in (unread & seen) - reported.keys():
+            reported[group] = instance.Progress(f"the reader of group {group} has crashed", GRACE_S)
+            reported[group].alive()
+        seen = unread

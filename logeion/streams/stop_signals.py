@@ -1,0 +1,60 @@
+"""SIGTERM and SIGINT while a processor runs. A child that a handler forks has the program's own signal handlers."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import threading
+from collections.abc import Iterator
+from typing import Any
+
+# The handlers that the running processor has replaced.
+_replaced: dict[int, Any] = {}
+_forking = threading.local()
+
+
+@contextlib.contextmanager
+def noting_signals(signals: list[int]) -> Iterator[None]:
+    """Notes the first SIGTERM or SIGINT in ``signals``. A second one acts as it did before."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+
+    def note(number: int, frame: object) -> None:
+        signals.append(number)
+        _restore()
+
+    for number in (signal.SIGTERM, signal.SIGINT):
+        _replaced.setdefault(number, signal.getsignal(number))
+        signal.signal(number, note)
+    try:
+        yield
+    finally:
+        _restore()
+
+
+def _restore() -> None:
+    for number, handler in list(_replaced.items()):
+        signal.signal(number, signal.SIG_DFL if handler is None else handler)
+    _replaced.clear()
+
+
+def _block() -> None:
+    """Python drops a signal that reaches a child before the child has restored its handlers. So the signal waits."""
+    _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, list(_replaced))
+
+
+def _unblock() -> None:
+    signal.pthread_sigmask(signal.SIG_SETMASK, _forking.mask)
+
+
+def _in_child() -> None:
+    try:
+        _restore()
+    finally:
+        _unblock()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_block, after_in_parent=_unblock, after_in_child=_in_child)

@@ -1,0 +1,130 @@
+"""``logeion run`` around programs as people deploy them: with other threads, with commands, and behind a link."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from tests.harness.command import LOGEION, READY_S
+from tests.harness.jobs import python, running_job
+from tests.harness.polling import until
+
+pytestmark = pytest.mark.second_tier
+
+# A thread keeps each process alive. The test reads the progress pipe in the runner's place.
+CRASHING = """
+import asyncio, os, sys, threading, time, logeion
+from logeion import aio, streams
+start = lambda *call: threading.Thread(target=call[0], args=call[1:]).start()
+start(time.sleep, 3600)
+
+def consume(group, error=RuntimeError()):
+    with logeion.connect() as client:
+        for record in client.consume("crashing", group=group, auto_offset_reset="earliest"):
+            if error:
+                raise error
+
+def work():
+    for job in logeion.connect().queue("crashing", group="queue"):
+        raise RuntimeError
+
+def process():
+    processor = streams.Processor("processor")
+    processor.on(logeion.Topic("crashing"))(lambda record, task: 1 / 0)
+    streams.run(processor)
+
+async def serve():
+    async def read(source):
+        async for record in source:
+            raise RuntimeError
+    async with aio.connect() as client:
+        asyncio.create_task(read(client.consume("crashing", group="task", auto_offset_reset="earliest")))
+        asyncio.create_task(read(client.queue("crashing", group="queue-task")))
+        await asyncio.sleep(3600)
+
+def replace():
+    sys.stdin.readline()
+    consume("thread", None)
+
+def catch():
+    try:
+        consume("caught")
+    except RuntimeError:
+        time.sleep(3600)
+
+for call in [(consume, "finished", SystemExit(0)), (catch,), (consume, "thread"), (consume, "exit", SystemExit(1)),
+             (work,), (process,), (asyncio.run, serve()), (replace,)]:
+    start(*call)
+consumer = logeion.Consumer("crashing", group_id="main", auto_offset_reset="earliest")
+consumer.poll(None)
+while not os.path.exists("crash"):
+    time.sleep(0.05)
+raise RuntimeError
+"""
+WAITS_FOR_A_COMMAND = """
+import pathlib, signal, subprocess
+signal.signal(signal.SIGTERM, lambda *_: pathlib.Path("asked").touch())
+subprocess.Popen(["sleep", "3600"])
+status = subprocess.call("touch begun; until [ -e asked ]; do sleep 0.05; done", shell=True)
+pathlib.Path("status").write_text(str(status))
+"""
+
+
+def test_a_crashed_reader_counts_as_hung_until_another_takes_over(broker, client, tmp_path):
+    client.admin.create_topic("crashing", partitions=1)
+    with client.producer() as producer:
+        producer.send("crashing", b"x")
+    os.mkfifo(tmp_path / "pipe")
+    own = {"INSTANCE": "job.here.0", "STATE_DIR": tmp_path, "PROGRESS": "pipe", "BOOTSTRAP": broker.bootstrap}
+    environment = os.environ | {f"LOGEION_{name}": str(value) for name, value in own.items()}
+    with (
+        open(os.open(tmp_path / "pipe", os.O_RDWR)) as pipe,
+        subprocess.Popen(python(CRASHING), cwd=tmp_path, env=environment, stdin=subprocess.PIPE) as program,
+    ):
+        try:
+            reports = (line.strip() for line in pipe if "crashed" in line)
+            groups = ["thread", "exit", "queue", "processor", "task", "queue-task"]
+            hung = "alive 15.000 the reader of group {} has crashed".format
+            assert {next(reports) for _ in groups} == set(map(hung, groups))
+            program.stdin.close()
+            assert next(reports) == "done the reader of group thread has crashed"
+            (tmp_path / "crash").touch()
+            assert next(reports) == hung("main")
+        finally:
+            program.kill()
+
+
+def test_a_stop_of_the_program_alone_lets_its_command_finish_and_then_ends_the_rest(broker, tmp_path):
+    flags = ["--stop-target", "program", "--stop-timeout", "1h"]
+    with running_job(tmp_path, broker.bootstrap, "patient", python(WAITS_FOR_A_COMMAND), *flags) as runner:
+        until((tmp_path / "begun").exists, READY_S, runner.tail)
+    assert (tmp_path / "status").read_text() == "0"
+
+
+def test_each_start_and_a_unit_follow_the_link_to_the_current_release(broker, tmp_path):
+    for release in "12":
+        (tmp_path / release / "app").mkdir(parents=True)
+        (tmp_path / release / "app/version").write_text(release)
+        (tmp_path / release / "serve").write_text(
+            f"#!/bin/sh\necho {release}$(cat version) >>../../ran; exec sleep 3600"
+        )
+        (tmp_path / release / "serve").chmod(0o755)
+    current, ran = tmp_path / "current", tmp_path / "ran"
+    current.symlink_to("1")
+    ran.touch()
+    activated = {"PATH": f"{tmp_path / '1'}:{os.environ['PATH']}", "PWD": str(current / "app")}
+    generate = [*LOGEION, "generate", "systemd", "run", "--name", "linked", "serve"]
+    unit = subprocess.check_output(generate, cwd=current / "app", env=os.environ | activated, text=True, timeout=60)
+    assert f"--chdir={current}/app " in unit
+    assert f" -- {current}/serve\n" in unit
+    flags = ["--chdir", "current/app"]
+    with running_job(tmp_path, broker.bootstrap, "linked", ["serve"], *flags, environment=activated) as runner:
+        until(ran.read_text, READY_S, runner.tail)
+        current.unlink()
+        current.symlink_to("2")
+        shutil.rmtree(tmp_path / "1")
+        os.kill(runner.instance(0).pid, 9)
+        until(lambda: ran.read_text().split() == ["11", "22"], READY_S, runner.tail)
