@@ -49,6 +49,8 @@ HELD_RECORDS = 30_000
 WAIT_S, STARTING_WAIT_S = 0.1, 0.02
 ABORTS_MAX = 8
 LATE_WARNING_S = 60.0
+# The refusals of a member whose session has ended. It has fenced itself if it has joined again meanwhile.
+EXPELLED = (errors.IllegalGenerationError, errors.UnknownMemberIdError, errors.FencedInstanceIdError)
 # A commit that is refused for one of these would be refused again.
 FINAL = (
     errors.GroupAuthorizationFailedError,
@@ -323,7 +325,7 @@ class Runtime:
                 raise StreamsError(f"{self._processor!r} cannot commit: {said(cause)}", hint) from error
             self._aborts += 1
             if self._aborts == ABORTS_MAX:
-                if isinstance(cause, errors.IllegalGenerationError | errors.UnknownMemberIdError):
+                if isinstance(cause, EXPELLED):
                     what = f"{self._processor!r} has lost its tasks before a commit, again and again"
                     raise TransactionFailedError(f"{what}; {self._group.member.session_advice}") from cause
                 raise
