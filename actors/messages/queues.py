@@ -186,39 +186,7 @@ class DeleteQueues(Message, frozen=True, kw_only=True):
     topic_ids: list[str] | None = None
 
 
-# Queue and Partition
-
-
-class ClaimLocks(Message, frozen=True, kw_only=True):
-    """Queue to Partition: let this Queue give the group's locks in this leader epoch. The answer is LocksClaimed."""
-
-    epoch: int
-    group: str
-    incarnation: int
-
-
-class LocksClaimed(Message, frozen=True, kw_only=True):
-    """Partition to Queue: the claim is ``granted``, unless locks of an earlier Queue may still be live."""
-
-    granted: bool
-
-
-class DropClaim(Message, frozen=True, kw_only=True):
-    """Queue to Partition: this Queue ends, and leaves no lock behind. No answer."""
-
-    group: str
-    incarnation: int
-
-
 # Queue and Node
-
-
-class EndEpoch(Message, frozen=True, kw_only=True):
-    """Queue to Node: the Queue's claim was refused, so the partition needs a new leader epoch. No answer."""
-
-    topic_id: str
-    partition: int
-    epoch: int
 
 
 class FindLeader(Message, frozen=True, kw_only=True):
@@ -309,10 +277,6 @@ AnyQueueMessage = (
     | QueuesDescribed
     | ResetQueues
     | DeleteQueues
-    | ClaimLocks
-    | LocksClaimed
-    | DropClaim
-    | EndEpoch
     | FindLeader
     | LeaderFound
     | OpenProgress

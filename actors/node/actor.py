@@ -413,7 +413,7 @@ class NodeShell(Shell):
                 self._step(events.Wanted(actor=peer.actor, wish=message))
             case m.FindLeader():
                 lane.reply(request, find_leader(self.machine.state, message))
-            case m.PartitionWanted() | m.LogReport() | m.EndEpoch():
+            case m.PartitionWanted() | m.LogReport():
                 self._step(message)
             case m.ReadFailed():
                 self.repairs.suspect((message.topic_id, message.partition), message.offset)

@@ -27,18 +27,15 @@ from ..messages import (
     Advanced,
     AlterPartition,
     Append,
-    ClaimLocks,
     Configure,
     DescribeLog,
     Done,
-    DropClaim,
     EpochEndFound,
     FetchLog,
     FindEpochEnd,
     FindOffset,
     Hello,
     ListProducers,
-    LocksClaimed,
     LogDescribed,
     LogTrimmed,
     Message,
@@ -58,7 +55,6 @@ from ..storage.room import Room
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.syncer import LogSyncer
 from ..storage.upkeep import Upkeep
-from .claims import Claims
 from .early import EarlyMessages
 from .effects import (
     Answer,
@@ -145,7 +141,6 @@ class LeaderService:
         self._slow: Line | None = None
         # None until the first transaction.
         self._verification: Verification | None = None
-        self._claims = Claims()
         self._alarm: Alarm = Alarm(loop, self._tick)
         self._closed = False
         log.become_leader(hello.epoch)
@@ -333,12 +328,6 @@ class LeaderService:
             case ListProducers():
                 self._check(message.epoch)
                 return ProducersListed(producers=self.writer.transactions.listed())
-            case ClaimLocks():
-                self._check(message.epoch)
-                return LocksClaimed(granted=self._claims.grant(message))
-            case DropClaim():
-                self._claims.drop(message)
-                return Done()
             case DescribeLog():
                 return self.described()
             case Configure():

@@ -37,8 +37,6 @@ AT_END, AT_START = -1, -2
 STEP_MS = 20
 # The pause before the leader is asked again for the first offset, and the time for the last messages to leave.
 AGAIN_S, GOODBYE_S = 0.02, 0.02
-# The pause before Node is asked again for a new leader epoch.
-REMIND_S = 0.1
 
 
 class _Wish(NamedTuple):
@@ -98,8 +96,6 @@ class QueueShell(CompanionShell):
     async def stop(self) -> None:
         """Stop listening. The locks are forgotten, and their attempts do not count."""
         self._ending = True
-        if self.machine is None or not self.machine.locked.all:
-            self._drop_claim()
         await super().stop()
         self._batches.close()
 
@@ -120,30 +116,9 @@ class QueueShell(CompanionShell):
             if 0 <= ended.end_offset < progress.end:
                 progress = cut(progress, ended.end_offset)
         machine = QueueMachine(progress, self._settings, self._now_ms(), inherited_end)
-        await self._claim()
-        # A request may have brought other settings meanwhile.
-        machine.settings = self._settings
         self._dead_letters = DeadLetters(self, machine, self.writer, self._batches, self._plan)
         self._plan()
         return machine
-
-    async def _claim(self) -> None:
-        """Get the right to give locks in this leader epoch, or else wait for the epoch's end, which ends this Queue."""
-        spec = self.spec
-        assert spec.group is not None and spec.topic_id is not None and spec.partition is not None
-        claim = m.ClaimLocks(epoch=self._epoch, group=spec.group, incarnation=spec.incarnation)
-        if await self._ask_leader(claim) == m.LocksClaimed(granted=True):
-            return
-        self.writer.obstacle = "an earlier queue may have ended with locks, so the partition needs a new leader epoch"
-        log.info("%s waits: %s", spec.actor, self.writer.obstacle)
-        while True:
-            self._tell_node(m.EndEpoch(topic_id=spec.topic_id, partition=spec.partition, epoch=self._epoch))
-            await asyncio.sleep(REMIND_S)
-
-    def _drop_claim(self) -> None:
-        """Let the next Queue serve in this leader epoch."""
-        assert self.spec.group is not None
-        self._partition.tell(m.DropClaim(group=self.spec.group, incarnation=self.spec.incarnation))
 
     async def _first_offset(self) -> int:
         """Where a new group begins, by ``share.auto.offset.reset``."""
@@ -364,8 +339,6 @@ class QueueShell(CompanionShell):
         """End for good: only a gateway's wish starts the next Queue."""
         log.info("%s ends: %s", self.spec.actor, reason)
         self._ending = True
-        # An idle Queue has no locks. Those of a fenced Queue have ended with its leader epoch, or by a reset.
-        self._drop_claim()
         self.report("stopping", IDLE)
         if self.listener is not None:
             self.listener.close()

@@ -184,6 +184,9 @@ class QueueMachine:
         check_form(message, may_renew=self.settings.may_renew)
         start = self.start
         for first, last, _ in message.ranges:
+            # Kafka confirms what lies below the start. But an earlier Queue's lock must not pass as held.
+            if first < min(start, self._inherited_end):
+                raise _no_lock(first)
             if last >= start:
                 self._check_held(message.member, max(first, start), last, start)
         for first, last, kind in by_type(message, start):
@@ -206,9 +209,7 @@ class QueueMachine:
                 break
             first = run.last + 1
         if first <= last:
-            raise InvalidRecordStateError(
-                f"this member has no lock on offset {first}: the lock has ended, or the record is acknowledged already"
-            )
+            raise _no_lock(first)
 
     def _renew(self, runs: list[Run], due_ms: int) -> None:
         for run in runs:
@@ -284,6 +285,12 @@ class QueueMachine:
         for run in runs:
             follows = changes and (changes[-1].state, changes[-1].last) == (FINISHED, run.first - 1)
             changes.append(StoredRange(changes.pop().first if follows else run.first, run.last, FINISHED))
+
+
+def _no_lock(offset: int) -> InvalidRecordStateError:
+    return InvalidRecordStateError(
+        f"this member has no lock on offset {offset}: the lock has ended, or the record is acknowledged already"
+    )
 
 
 class _Hand:

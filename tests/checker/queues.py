@@ -7,6 +7,7 @@ The lines have the form that ``history`` describes. A job is a partition and an 
   the answer. ok is confirmed, and fail is surely not applied.
 * ``disconnect``: the process gives up its session with ``node``, or all sessions.
 * ``connections_ended``: a kill has ended the gateway of ``node``, and so all connections to that node.
+* ``queue_ended``: a kill has ended the Queue of this partition on ``node``, at some moment of the line's time.
 * ``epochs``: for each partition the lowest and the highest leader epoch that any node has told.
 * ``record``: [partition, offset, content], read in the end. ``letter``: the same for a dead letter and its origin, with
   ``rejected`` and ``count``.
@@ -26,6 +27,8 @@ from typing import Any
 ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4
 # A Queue counts whole milliseconds.
 ROUNDING_S = 0.002
+# Another kill may end the epoch around a Queue's crash, but not around each of so many.
+CRASHES_MIN, ALONE = 10, "crashes of a Queue within one leader epoch"
 
 Op = dict[str, Any]
 
@@ -72,11 +75,16 @@ class QueueHistory:
         self._jobs: dict[tuple[int, int], Job] = defaultdict(Job)
         self._locks_of: dict[int, list[Lock]] = defaultdict(list)
         self._hang_ups: list[Op] = []
+        self._crashes: list[Op] = []
         self._epochs: list[Op] = []
         for op in sorted(ops, key=itemgetter("t_ret")):
             getattr(self, f"_on_{op['f']}")(op)
         for op in self._hang_ups:
-            self._end_connections(op)
+            self._end_locks(op, self._jobs.values())
+        for op in self._crashes:
+            self._judge_crash(op)
+        if len(self._crashes) >= CRASHES_MIN and not self.counts[ALONE]:
+            self.anomalies.append(f"Q8, each of {len(self._crashes)} crashes of a Queue has ended its leader's epoch")
         for (partition, offset), job in sorted(self._jobs.items()):
             broken = (*self._judge_end(job, partition), *self._judge_locks(job, partition))
             self.anomalies += (f"{rule}: partition {partition}, offset {offset}: {job}" for rule in broken)
@@ -101,6 +109,10 @@ class QueueHistory:
     def _on_acknowledged(self, op: Op) -> None:
         for partition, offset, kind in op["value"]:
             job = self._jobs[partition, offset]
+            if self._has_crashed_lock(op, partition, job):
+                self.counts["acknowledgements after their Queue's crash"] += 1
+                if op["type"] == "ok":
+                    self.anomalies.append(f"Q8, a lock that has ended with its Queue is acknowledged: {op}: {job}")
             held = job.accepting.pop(op["proc"], None) if kind == ACCEPT else None
             if held and op["type"] == "ok" and op["t_ret"] < held.until:
                 job.accepted.append(replace(held, told_at=op["t_ret"]))
@@ -122,12 +134,31 @@ class QueueHistory:
     def _on_connections_ended(self, op: Op) -> None:
         self._hang_ups.append(op)
 
-    def _end_connections(self, op: Op) -> None:
-        """A worker may read the last answer of a gateway after that gateway's end. So this comes after all lines."""
-        for job in self._jobs.values():
+    def _end_locks(self, op: Op, jobs: Iterable[Job]) -> None:
+        """A worker may read the last answer of an actor after that actor's end. So this comes after all lines."""
+        for job in jobs:
             for lock in (*job.locks, *job.accepted):
                 if lock.node == op["node"] and lock.asked_at < op["t_ret"]:
                     lock.end(op["t_inv"])
+
+    def _on_queue_ended(self, op: Op) -> None:
+        self._crashes.append(op)
+
+    def _judge_crash(self, op: Op) -> None:
+        """Only the locks of that Queue end. The next lock shows whether the partition's leader has lived on."""
+        jobs = [job for (partition, _), job in self._jobs.items() if partition == op["value"]]
+        self._end_locks(op, jobs)
+        later = (lock.told_at for job in jobs for lock in job.locks if lock.asked_at > op["t_ret"])
+        self.counts[ALONE] += not self._may_span_epochs(op["t_inv"], min(later, default=inf), op["value"])
+
+    def _has_crashed_lock(self, op: Op, partition: int, job: Job) -> bool:
+        """Whether the process's last lock on the job had ended with its Queue before this request left."""
+        last = next((lock for lock in reversed(job.locks) if lock.proc == op["proc"]), None)
+        return last is not None and any(
+            last.told_at < crash["t_inv"] and crash["t_ret"] < op["t_inv"]
+            for crash in self._crashes
+            if (crash["node"], crash["value"]) == (last.node, partition)
+        )
 
     def _on_epochs(self, op: Op) -> None:
         self._epochs.append(op)
@@ -151,7 +182,7 @@ class QueueHistory:
                 yield "Q4, the dead letter differs from its record"
         # A Queue also confirms a late acceptance of a job that is finished already. So only a live lock proves a fault.
         live = [lock for lock in job.accepted if lock.told_at < lock.until]
-        if job.letters and any(not self._may_span_epochs(lock, lock, partition) for lock in live):
+        if job.letters and any(not self._may_span_epochs(lock.asked_at, lock.told_at, partition) for lock in live):
             yield "Q4, a dead letter after a confirmed acceptance"
         if any(not letter["rejected"] for letter in job.letters):
             if not job.locks:
@@ -168,14 +199,13 @@ class QueueHistory:
 
     def _judge_locks(self, job: Job, partition: int) -> Iterable[str]:
         for first, second in combinations(job.locks, 2):
-            spans_epochs = self._may_span_epochs(first, second, partition)
+            spans_epochs = self._may_span_epochs(min(first.asked_at, second.asked_at), second.told_at, partition)
             self.counts["pairs of locks across epochs" if spans_epochs else "pairs of locks compared"] += 1
             if second.told_at < min(first.until, second.until) and not spans_epochs:
                 yield "Q2, two live locks in one leader epoch"
 
-    def _may_span_epochs(self, first: Lock, second: Lock, partition: int) -> bool:
-        """Whether a new leader epoch may lie between the two acquisitions."""
-        began, ended = min(first.asked_at, second.asked_at), second.told_at
+    def _may_span_epochs(self, began: float, ended: float, partition: int) -> bool:
+        """Whether a new leader epoch may lie between these two times."""
         before = bisect_left(self._epochs, began, key=itemgetter("t_ret")) - 1
         after = bisect_left(self._epochs, ended, key=itemgetter("t_inv"))
         if before < 0 or after == len(self._epochs):

@@ -1,4 +1,4 @@
-"""The judge of a queue's history sees each broken rule, and excuses two live locks only by a new leader epoch."""
+"""The judge of a queue's history sees each broken rule, and excuses two live locks only by a fault between them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.checker.queues import ACCEPT, REJECT, RENEW, Op, QueueHistory
+from tests.checker.queues import ACCEPT, CRASHES_MIN, REJECT, RENEW, Op, QueueHistory
 
 
 def op(f: str, at: float, value: Any = None, proc: int = 1, kind: str = "ok", **more: Any) -> Op:
@@ -26,6 +26,7 @@ def letter(content: str = "job", *, rejected: bool = True, count: int = 1) -> Op
 
 
 EXHAUSTED = letter(rejected=False, count=3)
+CRASHES = [op("queue_ended", 1.2, 0, node=1)] * CRASHES_MIN
 
 
 @pytest.mark.parametrize(
@@ -54,6 +55,14 @@ EXHAUSTED = letter(rejected=False, count=3)
         ([op("connections_ended", 1.2, node=1), gets(1.5, 2), *sends(3, ACCEPT)], ""),
         ([op("connections_ended", 1.2, node=2), gets(1.5, 2), *sends(3, ACCEPT)], "Q2"),
         ([op("connections_ended", 0.5, node=1), gets(1.5, 2), *sends(3, ACCEPT)], "Q2"),
+        ([op("queue_ended", 1.2, 0, node=1), gets(1.5, 2), *sends(3, ACCEPT, "info")], ""),
+        ([op("queue_ended", 1.2, 0, node=1), gets(1.5, 2), *sends(3, ACCEPT)], "Q8"),
+        ([op("queue_ended", 1.2, 0, node=1), gets(1.5), *sends(1.7, ACCEPT)], ""),
+        ([op("queue_ended", 1.2, 1, node=1), gets(1.5, 2), *sends(3, ACCEPT)], "Q2"),
+        ([op("queue_ended", 0.5, 0, node=1), gets(1.5, 2), *sends(3, ACCEPT)], "Q2"),
+        ([*sends(1.1, ACCEPT), op("queue_ended", 1.2, 0, node=1), gets(1.5, 2)], "Q3"),
+        ([*CRASHES, gets(1.5), *sends(1.7, ACCEPT)], ""),
+        ([*CRASHES, gets(1.5), op("epochs", 1.6, [[1, 1]]), *sends(1.7, ACCEPT)], "Q8"),
         ([gets(1.5, 2), op("epochs", 1.6, [[0, 1]]), *sends(3, ACCEPT)], ""),
     ],
 )

@@ -14,7 +14,7 @@ from logeion.actors.lanes.blocking_lane import BlockingLane
 from logeion.actors.queues import letters
 from logeion.actors.queues.store import CHECKPOINT_BYTES
 from logeion.actors.rules.queues_topic import QUEUES_TOPIC
-from logeion.wire import apis
+from logeion.wire import apis, errors
 from logeion.wire.batch import ZSTD
 from logeion.wire.records import Record
 from tests.harness.cluster import LONG_SESSION, Cluster, running_cluster
@@ -102,6 +102,19 @@ def test_acknowledgements_and_delivery_counts_outlast_the_leaders_node(cluster: 
     cluster.wait_healthy()
     with topic.member("b") as member:
         assert member.take() == [(0, 0, 1), (2, 2, 2), (5, 9, 1)]
+
+
+def test_a_queue_crashes_alone_and_its_locks_cannot_be_acknowledged(cluster: Cluster) -> None:
+    topic = Topic(cluster, "alone", away_from_store(cluster))
+    topic.set_group(HOUR)
+    topic.fill(2)
+    with topic.member("a") as holder, topic.member("b") as other:
+        assert holder.take() == [(0, 1, 1)] and holder.ack((1, 1, ACCEPT)) == 0
+        leader = cluster.leader(topic.key)
+        cluster.kill(*queue_of(topic))
+        assert other.take() == [(0, 0, 1)] and other.ack((0, 0, REJECT)) == 0
+        assert holder.ack((0, 0, ACCEPT)) == errors.InvalidRecordStateError.code
+        assert cluster.leader(topic.key) == leader
 
 
 def test_locks_outlast_the_stores_node(cluster: Cluster) -> None:

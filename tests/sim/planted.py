@@ -257,8 +257,8 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
         Plant(queues.renewal_ignored, "Q2: .* have locks", QUEUES),
         Plant(queues.any_member_acknowledges, "Q2: .* has acknowledged", QUEUES),
     ],
-    jobs.test_a_queue_that_dies_with_a_lock_ends_its_leader_epoch: [
-        Plant(queues.dead_claim_forgotten, "Q2: .* have locks", QUEUES),
+    jobs.test_a_lock_that_has_ended_with_its_queue_cannot_be_acknowledged: [
+        Plant(queues.ended_lock_confirmed, "Q8", QUEUES),
     ],
     jobs.test_a_queue_that_was_replaced_unawares_does_not_deliver_what_its_successor_has_finished: [
         Plant(queues.lease_without_end, "Q3", QUEUES_ON_TWO),

@@ -1,4 +1,4 @@
-"""What must hold of queues (Q1 to Q7).
+"""What must hold of queues (Q1 to Q8).
 
 The judge knows committed bytes, what workers asked and were told, and which records a Queue has sent to a gateway. It
 reads ``__share_group_state`` and the dead letters by itself, and never looks into a machine.
@@ -11,10 +11,11 @@ Q4  A rejected or exhausted record has a whole dead letter before it is finished
 Q5  What was confirmed is in the state log. That log takes nothing back, and is cut only below what it still needs.
 Q6  A worker gets the committed bytes of each record that it has acquired. With read_committed, T1 holds too.
 Q7  Delivery counts are true and within the limit, and a released record waits for its retry delay.
+Q8  A Queue confirms no acknowledgement of a lock that another Queue has given.
 
-A lock is live until its time or its leader epoch is over, or until its worker ends it or loses the connection. It
-outlives its Queue. The simulator also cuts lanes between two living processes of a host, which no kernel does. A Queue
-takes such a cut for the gateway's end, so the locks of that one lane end too.
+A lock is live until its time or its leader epoch is over, its worker ends it or loses the connection, or a fault kills
+its own Queue. The simulator also cuts lanes between two living processes of a host, which no kernel does. A Queue takes
+such a cut for the gateway's end, so the locks of that one lane end too.
 """
 
 from __future__ import annotations
@@ -104,6 +105,8 @@ class Job:
     offset: int
     attempts: int = 0
     hand_outs: dict[tuple[str, Process], HandOut] = field(default_factory=dict)
+    # For each member, the Queues that have locked this job for it.
+    givers: dict[str, set[QueueProcess]] = field(default_factory=dict)
     locks: list[Lock] = field(default_factory=list)
     # The acknowledgements that were sent and not refused, by type.
     sent: Counter[int] = field(default_factory=Counter)
@@ -276,6 +279,7 @@ class QueueJudge:
             for job in (self.job(spec.group, truth, offset) for offset in range(first, last + 1)):
                 job.attempts += 1
                 job.hand_outs[member, hand_out.lane.other] = hand_out
+                job.givers.setdefault(member, set()).add(hand_out.queue)
                 if hand_out.asked_at > job.confirmed_at:
                     raise Violated(f"Q3: {job} is delivered again, though its end was confirmed before")
                 if not job.released < count <= min(job.attempts, self.settings.delivery_limit):
@@ -307,6 +311,8 @@ class QueueJudge:
                 raise Violated(f"Q2: {other.member} and {member} have locks on {job} in leader epoch {_epoch(lock)}")
         if job.locks:
             self.count("delivered again" if _epoch(job.locks[-1]) == _epoch(lock) else "delivered in another epoch")
+            if job.locks[-1].hand_out.queue.was_killed and _epoch(job.locks[-1]) == _epoch(lock):
+                self.count("delivered after a Queue has crashed alone")
         if self._overtakes(job):
             self.count("overtaken")
         job.locks.append(lock)
@@ -323,7 +329,9 @@ class QueueJudge:
         """Whether the broker has had no cause to drop this lock."""
         lane, newest = lock.hand_out.lane, lock.job.truth.newest
         assert newest is not None
-        may_close = lane in self.world.faults.cut or newest.leader_epoch != _epoch(lock)
+        may_close = (
+            lock.hand_out.queue.was_killed or lane in self.world.faults.cut or newest.leader_epoch != _epoch(lock)
+        )
         return lock.connection.open and lock.connection.peer.open and (lane.open or not may_close)
 
     # Acknowledgements
@@ -341,6 +349,16 @@ class QueueJudge:
         """The Queue has not applied this acknowledgement."""
         sent.lock.job.sent[sent.kind] -= 1
         self.count("acknowledgement refused")
+
+    def applied(self, queue: QueueProcess, member: str, ranges: list[tuple[int, int, bytes]]) -> None:
+        """A Queue confirms these acknowledgements to a gateway."""
+        spec = queue.spec
+        assert spec.group is not None and spec.partition is not None
+        truth = self.world.partitions(TOPIC)[spec.partition]
+        for first, last, _ in ranges:
+            for job in (self.job(spec.group, truth, offset) for offset in range(first, last + 1)):
+                if queue not in job.givers[member]:
+                    raise Violated(f"Q8: {member} has acknowledged {job}, whose lock has ended with its Queue")
 
     def confirmed(self, sent: Acknowledgement) -> None:
         """A worker is told that this acknowledgement is durable."""

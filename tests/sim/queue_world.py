@@ -22,6 +22,7 @@ from logeion.actors.queues.actor import QueueShell
 from logeion.actors.rules.queue_settings import TAKES_DEAD_LETTERS, QueueSettings
 from logeion.actors.rules.queues_topic import QUEUES_CONFIGS, QUEUES_TOPIC
 from logeion.actors.rules.transactions_topic import TRANSACTIONS_TOPIC
+from logeion.actors.runtime.resident import KILLED
 from logeion.actors.storage import compaction, upkeep
 from logeion.wire.records import Record
 from tests.sim.cluster_world import CALM_S, ClusterWorld, main
@@ -96,14 +97,18 @@ class QueueProcess(Faulty):
 
     shell_class = QueueShell
     world: QueueWorld
+    was_killed = False
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._asked: dict[tuple[SimLane, int], tuple[str, float]] = {}
+        self._acknowledging: dict[tuple[SimLane, int], m.Acknowledge] = {}
         # By member, offset and delivery count: the hand-outs that the member has not acknowledged or released.
         self._returnable: dict[tuple[str, int, int], HandOut] = {}
 
     def hears(self, lane: SimLane, request: int, message: Any, payload: bytes) -> None:
+        if isinstance(message, m.Acknowledge):
+            self._acknowledging[lane, request] = message
         if isinstance(message, m.Acquire):
             self._asked[lane, request] = message.member, self.engine.time
         elif isinstance(message, m.ReturnUnsent):
@@ -126,9 +131,13 @@ class QueueProcess(Faulty):
                 hand_out = HandOut(self, lane.port, asked_at, self.engine.time)
                 self._returnable |= dict.fromkeys(_attempts(member, message.ranges), hand_out)
                 self.world.queues.handed_out(hand_out, member, message.ranges)
+        elif isinstance(message, m.ProgressStored):
+            acknowledged = self._acknowledging.pop((lane, request))
+            self.world.queues.applied(self, acknowledged.member, acknowledged.ranges)
         super().says(lane, request, message)
 
     def die(self, status: int, *, power: bool = False) -> None:
+        self.was_killed = status in (KILLED, -9)
         self.world.note(f"{self.name} of epoch {self.spec.epoch} ends with status {status}")
         super().die(status, power=power)
 

@@ -33,9 +33,11 @@ class QueueStage(TransactionStage, QueueWorld):
     Of three nodes, the first is the only voter, the second leads the jobs, and the third leads the state log.
     """
 
-    def __init__(self, jobs: int, nodes: int = 1, segment_bytes: int = 1 << 20, **changes: Any) -> None:
+    def __init__(
+        self, jobs: int, nodes: int = 1, segment_bytes: int = 1 << 20, groups: tuple[str, ...] = ("a",), **changes: Any
+    ) -> None:
         settings = replace(SETTINGS, **changes)
-        self.plan = Plan(settings, transactions=settings.read_committed)
+        self.plan = Plan(settings, groups, transactions=settings.read_committed)
         super().__init__(
             partitions=1, nodes=nodes, replicas=nodes, min_isr=max(nodes - 1, 1), segment_bytes=segment_bytes
         )
@@ -57,8 +59,8 @@ class QueueStage(TransactionStage, QueueWorld):
     def actor(self, kind: str) -> Any:
         return next(process for process in self.made if process.alive and process.hello.kind == kind)
 
-    def worker(self) -> Worker:
-        worker = Worker(self, "a", self.truth)
+    def worker(self, group: str = "a") -> Worker:
+        worker = Worker(self, group, self.truth)
         worker.version, worker.mode = 2, RECORD_LIMIT
         return worker
 
@@ -87,8 +89,9 @@ class QueueStage(TransactionStage, QueueWorld):
     def finish(self) -> None:
         for worker in self.callers:
             worker.run(worker.hang_up, self.truth)
-        last = self.worker()
-        last.begin(last.work(0.0))
+        for group in self.plan.groups:
+            last = self.worker(group)
+            last.begin(last.work(0.0))
         super().finish()
 
 
@@ -127,21 +130,44 @@ def epoch_of(lock: Lock) -> int:
     return int(lock.hand_out.queue.spec.epoch)
 
 
-def test_a_queue_that_dies_with_a_lock_ends_its_leader_epoch() -> None:
-    stage = QueueStage(jobs=1, lock_ms=60_000)
-    first = stage.take(holder := stage.worker())
-    stage.actor("queue").kill()
-    assert epoch_of(stage.take(stage.worker())) > epoch_of(first)
-    assert stage.end(holder, first) == [NO_LOCK]
+def test_a_queue_crashes_alone() -> None:
+    stage = QueueStage(jobs=2, groups=("a", "b"), lock_ms=60_000)
+    leader, worker, bystander = stage.leader(), stage.worker(), stage.worker("b")
+    kept, lock = stage.take(bystander), stage.take(worker)
+    assert stage.end(worker, stage.take(worker)) == [0]
+    for _ in range(3):
+        lock.hand_out.queue.kill()
+        lock = stage.take(worker := stage.worker())
+        assert (lock.job.offset, lock.count, epoch_of(lock)) == (0, 1, epoch_of(kept))
+        assert not stage.request(worker, worker.fetch({})), "the accepted job does not come again"
+    assert leader.alive and stage.end(bystander, kept) == [0]
     stage.finish()
 
 
-def test_a_queue_that_dies_together_with_node_ends_its_leader_epoch() -> None:
+def test_a_lock_that_has_ended_with_its_queue_cannot_be_acknowledged() -> None:
+    stage = QueueStage(jobs=1, lock_ms=60_000)
+    ended = stage.take(holder := stage.worker())
+    stage.actor("queue").kill()
+    stage.pause(0.1)
+
+    def is_refused() -> bool:
+        kinds = (ACK_RENEW, ACK_ACCEPT, ACK_RELEASE, ACK_REJECT)
+        return all(stage.end(holder, ended, kind) == [NO_LOCK] for kind in kinds)
+
+    assert is_refused(), "while the job is available"
+    lock = stage.take(other := stage.worker())
+    assert is_refused(), "while another worker has the job"
+    assert stage.end(other, lock) == [0]
+    assert is_refused(), "once the job is finished"
+    stage.finish()
+
+
+def test_a_queue_that_dies_together_with_node_leaves_its_leader_alone() -> None:
     stage = QueueStage(jobs=1, lock_ms=60_000)
     first = stage.take(stage.worker())
     stage.actor("node").kill()
     stage.actor("queue").kill()
-    assert epoch_of(stage.take(stage.worker())) > epoch_of(first)
+    assert epoch_of(stage.take(stage.worker())) == epoch_of(first)
     stage.finish()
 
 
@@ -161,17 +187,13 @@ def test_a_queue_that_ends_idle_or_dies_before_it_has_served_leaves_its_leader_a
     stage.finish()
 
 
-def test_without_a_quorum_the_successor_of_a_dead_queue_waits_and_the_leader_serves_on() -> None:
+def test_the_successor_of_a_dead_queue_needs_no_quorum() -> None:
     stage = QueueStage(jobs=1, nodes=3, lock_ms=60_000)
     first, leader, other = stage.take(stage.worker()), stage.leader(), stage.worker()
     (voter := stage.hosts[1].processes["controller"]).freeze()
     stage.actor("queue").kill()
-    for _ in range(5):
-        assert not stage.request(other, other.fetch({}))
-    stage.feed(1)
-    assert leader.alive and stage.truth.end == 2
+    assert epoch_of(stage.take(other)) == epoch_of(first) and leader.alive
     voter.thaw()
-    assert epoch_of(stage.take(other)) > epoch_of(first)
     stage.finish()
 
 

@@ -139,9 +139,15 @@ class Jobs(Workload):
             self.dead.append(worker)
             self._hire()
             return True
-        if not kill(self.cluster, VICTIMS[victim], node, self.chance):
+        share, kind, names = VICTIMS[victim]
+        partition = self.chance.randrange(PARTITIONS)
+        if kind == "queue":
+            names = f"{self._keys[partition]}/"
+        if not kill(self.cluster, (share, kind, names), node, self.chance):
             return False
-        if VICTIMS[victim][1] in HAVE_CONNECTIONS:
+        if kind == "queue":
+            self.history.write("queue_ended", "ok", 0, began, partition, node=node)
+        if kind in HAVE_CONNECTIONS:
             self.history.write("connections_ended", "ok", 0, began, victim, node=node, t_ret=time.monotonic() + DYING_S)
         return True
 

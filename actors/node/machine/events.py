@@ -157,7 +157,6 @@ AnyEvent = (
     | m.EpochsGranted
     | m.Recorded
     | m.PartitionWanted
-    | m.EndEpoch
     | m.LogReport
     | m.ActorsListed
     | m.ActorStarted

@@ -27,8 +27,6 @@ OFFLINE_RETRY_S = 30.0
 # is killed again and again comes back without delay, but an actor that crashes as soon as it serves is slowed down.
 FREE_EXITS = 4
 FORGOTTEN_PER_S = 4.0
-# A dead Queue ends its leader's epoch at once, if no Queue has done so for this long. Otherwise the pause doubles.
-SPENT_CALM_S, SPENT_PAUSE_MAX_S = 10.0, 30.0
 
 
 class RunningActor(msgspec.Struct, kw_only=True):
@@ -169,10 +167,6 @@ class Local(Backoff, kw_only=True):
     role: str | None = None
     # A leader epoch that was committed while this Node lives and that no start has used: good for one start.
     unused_epoch: int = -1
-    # The last leader epoch that a dead Queue has left useless, when that epoch may end, and the pause before that.
-    spent_epoch: int = -1
-    spent_at: float = float("-inf")
-    spent_pause_s: float = 0.0
     removing: bool = False
     # The log is unusable. Other replicas have the data, so the log begins afresh once this node has left ISR and ELR.
     lost: bool = False
@@ -200,14 +194,6 @@ class Local(Backoff, kw_only=True):
     def actor(self) -> str:
         """The id of the actor that should run, stable over restarts."""
         return f"{self.role or LEADER}/{self.directory}"
-
-    def spend(self, epoch: int, now: float) -> bool:
-        """Note that a Queue cannot serve in this epoch. Returns whether the epoch may end now."""
-        if epoch != self.spent_epoch:
-            longer_s = min(SPENT_PAUSE_MAX_S, max(BACKOFF_MIN_S, 2 * self.spent_pause_s))
-            self.spent_pause_s = longer_s if now < self.spent_at + SPENT_CALM_S else 0.0
-            self.spent_epoch, self.spent_at = epoch, now + self.spent_pause_s
-        return now >= self.spent_at
 
     def begin_afresh(self) -> None:
         """The directory is out of the way: forget the old log's failures."""

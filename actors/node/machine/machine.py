@@ -79,8 +79,6 @@ class NodeMachine:
                 return self.outbox.take()
             case m.PartitionWanted():
                 self._starts.hurry((event.topic_id, event.partition))
-            case m.EndEpoch():
-                self._starts.end_epoch((event.topic_id, event.partition), event.epoch, now)
             case events.BeatAnswered():
                 self.beats.answered(event.attempt, event.may_stop, now)
                 return self.outbox.take()

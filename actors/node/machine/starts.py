@@ -75,14 +75,6 @@ class Starts:
             del self._queues[LEADER][key]
             self._queues[HURRIED][key] = None
 
-    def end_epoch(self, key: Key, epoch: int, now: float) -> None:
-        """Ask for a new epoch for a leader that serves. The leader serves on until the metadata log has that epoch.
-
-        The Queue that needs the epoch repeats its wish, so a failed request and a back-off need no timer.
-        """
-        if self._state.serving_epoch(key) == epoch and self._state.locals[key].spend(epoch, now):
-            self.grants.wish(key)
-
     def _may_start(self, local: Local) -> bool:
         state = self._state
         if not state.settled or not state.due(local) or local.removing or self.downs.waits(local.key):
@@ -165,10 +157,9 @@ class Starts:
 
     def _seen_epoch(self, key: Key) -> int | None:
         local = self._state.locals.get(key)
-        if local is None or local.role != LEADER:
+        if local is None or local.role != LEADER or not self._may_start(local):
             return None
-        epoch = self._epoch(key)
-        return epoch if self._may_start(local) or epoch == local.spent_epoch else None
+        return self._epoch(key)
 
     def _start(self, key: Key, now: float) -> bool:
         state = self._state

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import hypothesis.strategies as st
-import pytest
 from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
@@ -307,28 +306,6 @@ def test_a_queue_runs_on_demand_for_one_epoch_of_its_partitions_leader() -> None
     host.settle()
     want_queue(host, "mail/eu-1")
     assert queue not in host.processes and queue not in host.node.companions.all
-
-
-def test_queues_that_die_again_and_again_wait_ever_longer_for_a_new_leader_epoch() -> None:
-    host = with_jobs()
-
-    def wait_for_next_epoch() -> float:
-        leader, began = host.processes["partition/jobs-0"], host.now
-        assert leader.topic_id is not None and leader.epoch is not None
-        wish = m.EndEpoch(topic_id=leader.topic_id, partition=0, epoch=leader.epoch)
-        while host.processes["partition/jobs-0"] is leader:
-            assert host.now < began + 60
-            host.step(wish)
-            host.settle()
-            host.elapse(0.05)
-        host.step(wish)
-        assert not host.to_controller, "a late wish does not end the next epoch"
-        return host.now - began
-
-    pauses = [0, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4, 12.8, 25.6, 30, 30]
-    assert [wait_for_next_epoch() for _ in pauses] == pytest.approx(pauses, abs=0.11)
-    host.elapse(10)
-    assert wait_for_next_epoch() < 0.1
 
 
 def test_queues_have_a_limit_of_their_own() -> None:

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from logeion.actors import messages as m
 from logeion.actors.gateway.queues.links import QueueLink
-from logeion.actors.partition.claims import Claims
 from logeion.actors.queues import progress_writer
 from logeion.actors.queues.actor import QueueShell
 from logeion.actors.queues.batches import Batches
@@ -56,9 +55,15 @@ def any_member_acknowledges(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(QueueMachine, "_check_held", check_held)
 
 
-def dead_claim_forgotten(patch: pytest.MonkeyPatch) -> None:
-    """The successor of a dead Queue gives locks in the same leader epoch."""
-    patch.setattr(Claims, "grant", lambda self, claim: True)
+def ended_lock_confirmed(patch: pytest.MonkeyPatch) -> None:
+    """The lock of an earlier Queue can be acknowledged, once its record lies below the start offset."""
+    honest = QueueMachine.acknowledge
+
+    def acknowledge(self: QueueMachine, message: m.Acknowledge, now_ms: int) -> None:
+        if any(last >= self.start for _, last, _ in message.ranges):
+            honest(self, message, now_ms)
+
+    patch.setattr(QueueMachine, "acknowledge", acknowledge)
 
 
 def lease_without_end(patch: pytest.MonkeyPatch) -> None:
