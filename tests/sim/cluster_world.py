@@ -35,7 +35,7 @@ from logeion.actors.coordinator import index_service
 from logeion.actors.node.machine import local, removal
 from logeion.log import journal, journal_links
 from tests.sim.clients.population import PopulatedWorld
-from tests.sim.faults import unclean
+from tests.sim.faults import hangs, unclean
 from tests.sim.faults.faults import Faults
 from tests.sim.faults.unclean import CLASS, UNCLEAN
 from tests.sim.world.cluster_judge import Key, Truth
@@ -61,6 +61,8 @@ GATEWAYS = 16
 GROUPS = 16
 # In one of so many, a disk comes back damaged or rolled back.
 BAD_DISK = 8
+# In one of so many, a host, a disk or a process hangs for long.
+HANGS = 16
 # Nodes and voters. The nodes with the highest numbers have no vote.
 SHAPES = ((3, 1), (3, 1), (3, 3), (3, 3), (3, 3), (4, 1), (4, 3), (4, 3), (5, 3), (5, 5), (6, 5))
 
@@ -79,6 +81,8 @@ def drawn(seed: int) -> Settings:
     if seed % UNCLEAN == CLASS:
         return Settings(**unclean.drawn(seed))  # type: ignore[arg-type]
     chance = random.Random(seed * 7919 + 1)
+    if seed % HANGS == 12:
+        return hangs.drawn(chance)
     if seed % SEESAW == 5:
         return Settings(
             voters=1,
@@ -201,6 +205,8 @@ class ClusterWorld(PopulatedWorld):
             self.faulty_s, self.pace = 4.5, 0.3
         if self.settings.groups:
             self.faulty_s, self.pace = chance.choice((3.0, 6.0)), chance.choice((0.1, 0.2, 0.5))
+        if self.settings.hangs:
+            self.faulty_s = hangs.OVER_S
         self.faults: Faults | None = None
 
     def live(self) -> None:
@@ -222,6 +228,10 @@ class ClusterWorld(PopulatedWorld):
         if self.groups is not None:
             self.groups.begin(until)
         for key in self.keys() if self.groups is None else ():
+            if self.settings.hangs:
+                # These worlds are long, so they have few records. Some partitions are idle when the hang begins.
+                self.add_producer(key, pace=chance.choice((0.4, 3.0)), until=until)
+                continue
             if self.settings.seesaw or self.settings.hunted:
                 for _ in range(3 if self.settings.seesaw else 1):
                     self.add_producer(key, pace=0.02, until=until)
@@ -232,7 +242,7 @@ class ClusterWorld(PopulatedWorld):
                 self.add_careless(key, pace=chance.choice((0.05, 0.3)), until=until)
             for _ in range(3 if self.settings.stranded else 1):
                 self.add_consumer(key)
-        self.faults = Faults(self, until, self.pace)
+        self.faults = (hangs.Hangs if self.settings.hangs else Faults)(self, until, self.pace)
         self.faults.begin()
         self.run(until + 1e-6)
         self.run_until(self.settled, CALM_S, "without faults, and not settled")

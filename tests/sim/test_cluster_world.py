@@ -29,7 +29,7 @@ def test_no_seed_breaks_an_invariant() -> None:
     # Seeds in which nothing happens prove nothing.
     assert total.acks > 20 * SEEDS and total.elections > SEEDS and total.group_acks > SEEDS // 4
     often = {name: count for name, count in total.faults.items() if name not in RARE}
-    assert len(often) == 68 and min(often.values()) > 2
+    assert len(often) == 70 and min(often.values()) > 2
 
 
 def test_one_seed_is_one_history() -> None:

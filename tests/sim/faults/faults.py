@@ -55,6 +55,7 @@ class Faults:
             (1, self.break_disk),
             (1, self.break_voter),
             (1, self.fill_disk),
+            (1, self.hang_disk),
             (1, self.lose_storage),
             (1, self.jump_clock),
             (1, self.trim),
@@ -395,6 +396,12 @@ class Faults:
         self.world.note(f"host {number}: each write of its voter fails")
         disk.broken.add(("write", "/__cluster_metadata-0/"))
         self.engine.after(self.engine.random.uniform(0.05, 0.5), disk.broken.clear)
+
+    def hang_disk(self) -> None:
+        host, chance = self.a_host(up=False), self.engine.random
+        if host is not None and not host.hang_s:
+            host.disk.hangs_until = min(self.until, self.engine.time + chance.choice((0.5, 6.0)) * chance.random())
+            self.world.note(f"host {host.number}: the disk hangs for {host.hang_s:.2f} s")
 
     def fill_disk(self) -> None:
         host = self.a_host(up=False)

@@ -33,6 +33,8 @@ class HostDisk(Device):
         self.chance = chance
         self.now_ms = now_ms
         self.full = False
+        # No sync ends before this time of the world.
+        self.hangs_until = 0.0
         # The free bytes that the disk tells of. A disk that is ``full`` fails without notice, as under a quota.
         self.free = 1 << 39
         # Grows with every change of a name, also of a durable one: whoever has looked need not look again.

@@ -206,6 +206,11 @@ class Host:
 
     # Disk
 
+    @property
+    def hang_s(self) -> float:
+        """For how much longer the disk hangs."""
+        return max(0.0, self.disk.hangs_until - self.world.engine.time)
+
     def lose_directory(self) -> None:
         """The data directory is replaced by an empty one; the host must be down. The voter's log is elsewhere."""
         assert not self.up

@@ -53,8 +53,8 @@ class SimSystem(System):
         return str(self.on.tree)
 
     def activity(self, pid: int) -> tuple[str, int]:
-        """Whoever runs in the simulator answers; whoever does not is stopped."""
-        return "T", 0
+        """Whoever runs in the simulator answers; whoever does not is stopped, or waits for a hung disk."""
+        return "D" if self.on.hang_s else "T", 0
 
     def entitle(self, title: str) -> None:
         """Nobody lists the processes of a simulated host."""
@@ -145,7 +145,7 @@ class SimSystem(System):
             elif not port.open or process.now > until:
                 port.close()
                 opened.set_exception(LaneClosed("no Hello"))
-            elif port.other.frozen:
+            elif port.other.frozen or (port.other.waits and port.other.on.hang_s):
                 port.on_message = lambda *message: early.append(message)
                 process.later(LOOK_AGAIN_S, greeted, port, until)
             else:
@@ -178,7 +178,7 @@ class SimThreads(Executor):
     def _next(self) -> None:
         if self._waiting and not self._busy:
             self._busy = True
-            self._process.later(self._process.world.disk_time(), self._done)
+            self._process.later(self._process.world.disk_time(self._process), self._done)
 
     def _done(self) -> None:
         self._busy = False

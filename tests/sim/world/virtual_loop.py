@@ -177,7 +177,7 @@ class AsyncProcess(Process):
     def _synced(self) -> None:
         """The loop waits for the disk, unless a thread does."""
         if not self.in_thread:
-            self.wait(self.world.disk_time())
+            self.wait(self.world.disk_time(self))
 
     def hears(self, lane: SimLane, request: int, message: Any, payload: bytes) -> None:
         """A lane has brought this, which the process has not seen yet."""

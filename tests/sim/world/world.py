@@ -76,6 +76,8 @@ class Settings(msgspec.Struct, kw_only=True):
     hunted: bool = False
     # One host's disk comes back damaged or rolled back.
     bad_disk: bool = False
+    # A host, a disk or a process hangs, and writing must go on meanwhile.
+    hangs: bool = False
     # The quorum's voters come and go, and their disks fail.
     moves_voters: bool = False
     # All who may lead are lost, and others lead all the same: "on" from the beginning, "switched" on meanwhile, or
@@ -320,6 +322,8 @@ class World:
         blocked = self.network.blocked
         if not host.up or (client, host.number) in blocked or (host.number, client) in blocked:
             return None
+        if host.hang_s and host.number in self.judge.image.fenced:
+            return None  # the other hosts no longer name this one to clients
         node = host.processes.get("node")
         if not isinstance(node, NodeProcess) or node.frozen or not node.serves:
             return None
@@ -333,9 +337,11 @@ class World:
         self.ids += 1
         return f"{self.ids:08x}-0000-4000-8000-000000000000"
 
-    def disk_time(self) -> float:
-        """How long a sync takes."""
-        return self.engine.random.uniform(0.0002, self.settings.slow_disk)
+    def disk_time(self, process: Process) -> float:
+        """How long a sync of this process takes."""
+        assert process.on is not None
+        hang_s = process.on.disk.hangs_until - max(self.engine.time, process.waits_until)
+        return max(hang_s, 0.0) + self.engine.random.uniform(0.0002, self.settings.slow_disk)
 
     def topic_id_in(self, host: Host, path: str) -> str | None:
         """Whose log lies there."""
