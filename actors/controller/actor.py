@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
+from itertools import count
 from pathlib import Path
 from typing import cast, get_args
 
@@ -109,6 +110,7 @@ class ControllerShell(Shell):
             on_ended=lambda node, term: self._post(Restarted(term=term, voter=node)),
             on_gone=lambda node: self._post(HostSeen(node, running=False)),
         )
+        self._rounds = count()
         self.observer: Observer = Observer(
             self.loop,
             self._dial,
@@ -117,6 +119,7 @@ class ControllerShell(Shell):
             lambda: self.member.applied,
             lambda committed: self._post(Learned(committed)),
             lambda: (self._belonging.known(self.member), self._belonging.stamp),
+            silent_s=2 * config.controller.election_ms / 1000,
         )
         storage = self._new_storage()
         if self._founders() or storage.exists:
@@ -213,7 +216,9 @@ class ControllerShell(Shell):
 
     def _voter_addresses(self) -> list[tuple[str, int]]:
         """The addresses at which a node without a vote may follow the metadata log, in the order to try them."""
-        nodes = voters.to_follow(self.spec.node, self._known, self.voters, self.member.image.brokers)
+        nodes = voters.to_follow(
+            self.spec.node, self._known, self.voters, self.member.image.brokers, next(self._rounds)
+        )
         return [address for node in nodes for address in self._addresses(node)]
 
     def _keep_voters(self) -> None:
@@ -460,6 +465,8 @@ class ControllerShell(Shell):
                 self.loop.call_later(BEHIND_S, self.subscribers.explain, lane)
         elif isinstance(message, _QUESTIONS):
             self._ask(cast(Question, message), lane, request, relayed=voter)
+        elif isinstance(message, m.Ping):
+            lane.reply(request, m.Pong())
         else:
             refusal = f"the controller does not answer {type(message).__name__}"
             lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=refusal))

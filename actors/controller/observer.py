@@ -4,23 +4,28 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 
-from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage
+from ..lanes.lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage
 from ..lanes.metadata_lane import MetadataLane
-from ..messages import Committed
+from ..messages import AnyMessage, Committed, Ping
 from ..metadata.image import MetadataImage
 from .peers import DialController
 
 FIRST_RETRY_S, LAST_RETRY_S = 0.05, 1.0
-SUBSCRIBE_S = 5.0
+SUBSCRIBE_S, DIAL_MAX_S = 5.0, 10.0
 # A voter that has known of no leader for this long may be cut off from the others.
 LEADERLESS_S = 3.0
+# The pause between the answer to a ping and the next ping.
+PING_S = 0.25
 
 
 class Observer:
     """Follows the metadata log at a voter.
 
-    ``addresses`` are the voters' cluster ports, ``image``, ``applied`` and ``origin`` what is known here.
+    ``addresses`` are the voters' cluster ports, ``image``, ``applied`` and ``origin`` what is known here. A voter
+    that does not answer a ping or a dial within ``silent_s`` is left for the next one. The kernel of a hung voter keeps
+    the connection open. A voter syncs in its event loop, so it is silent, too, while it waits for its disk.
     """
 
     def __init__(
@@ -32,7 +37,12 @@ class Observer:
         applied: Callable[[], int],
         on_committed: Callable[[Committed], None],
         origin: Callable[[], tuple[str, bytes]],
+        silent_s: float,
     ) -> None:
+        self._silent_s = silent_s
+        # Each dial that takes too long doubles this limit, so that slow voters are reached in the end.
+        self._dial_s = silent_s
+        self._subscribed = False
         self._origin = origin
         self._loop = loop
         self._dial = dial
@@ -72,26 +82,40 @@ class Observer:
         while self._left:
             host, port = self._left.pop(0)
             try:
-                return await self._dial(host, port, on_message=on_message, on_closed=on_closed)
+                async with asyncio.timeout(self._dial_s):
+                    return await self._dial(host, port, on_message=on_message, on_closed=on_closed)
+            except TimeoutError:
+                self._dial_s = min(2 * self._dial_s, max(DIAL_MAX_S, self._silent_s))
             except (OSError, LaneError):
                 continue
         raise LaneError("no voter of the metadata quorum answers")
 
     def _opened(self, lane: Lane) -> None:
-        self._leaderless_since = self._loop.time()
-        self._loop.call_later(LEADERLESS_S, self._look, lane)
+        self._leaderless_since, self._subscribed = self._loop.time(), False
+        self._loop.call_later(PING_S, self._look, lane)
 
     def _look(self, lane: Lane) -> None:
-        """Leave a voter that has known of no leader for too long."""
+        """Leave a voter that has known of no leader for too long, and ping any other."""
         if lane.closed:
             return
         since, now = self._leaderless_since, self._loop.time()
         if since is not None and now - since >= LEADERLESS_S:
             lane.close("it knows of no leader of the metadata quorum")
+        elif self._subscribed:
+            lane.call(Ping(), on_reply=partial(self._on_pong, lane), timeout_s=self._silent_s)
         else:
-            self._loop.call_later(LEADERLESS_S, self._look, lane)
+            # A ping would wait behind the first answer, which may be a large snapshot.
+            self._loop.call_later(PING_S, self._look, lane)
+
+    def _on_pong(self, lane: Lane, reply: AnyMessage | LaneError) -> None:
+        """A refusal is a sign of life, too: the Controllers of earlier releases refuse pings."""
+        if isinstance(reply, LaneTimeout):
+            lane.close(f"the voter has not answered for {self._silent_s:.1f} s")
+        else:
+            self._loop.call_later(PING_S, self._look, lane)
 
     def _take(self, committed: Committed) -> None:
+        self._subscribed, self._dial_s = True, self._silent_s
         if committed.leader >= 0:
             self._leaderless_since = None
         elif self._leaderless_since is None:

@@ -22,6 +22,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 NAME = "quorum-voters"
 _LIMIT = 65_536
+OTHERS_ASKED = 3
 
 Addresses = dict[int, tuple[str, int]]
 
@@ -43,14 +44,18 @@ def changes(image: MetadataImage, voters: Sequence[int]) -> list[ConfigChanged]:
     return found + [ConfigChanged(resource=QUORUM, name=str(voter), key=ADDRESS, value=None) for voter in gone]
 
 
-def to_follow(me: int, known: Iterable[int], configured: Iterable[int], registered: Iterable[int]) -> list[int]:
-    """The nodes to ask for the metadata log, in this order: the known voters, the configured ones, all registered
-    nodes.
+def to_follow(
+    me: int, known: Iterable[int], configured: Iterable[int], registered: Iterable[int], attempt: int = 0
+) -> list[int]:
+    """The nodes to ask for the metadata log, in this order: the known voters, the configured ones, some other nodes.
 
-    The known and the configured voters may all have been replaced while this node was away for a moment. A node without
-    a vote refuses at once, so asking it costs little time.
+    The known and the configured voters may all have been replaced while this node was away for a moment. So each
+    ``attempt`` asks a few more of the registered nodes. To ask them all would delay the return to the first voter.
     """
-    return [node for node in dict.fromkeys((*known, *configured, *sorted(registered))) if node != me]
+    likely = [node for node in dict.fromkeys((*known, *configured)) if node != me]
+    others = sorted(set(registered) - {me, *likely})
+    first = attempt * OTHERS_ASKED % max(len(others), 1)
+    return likely + (others[first:] + others[:first])[:OTHERS_ASKED]
 
 
 def load(data_dir: Path, files: Files | None = None) -> Addresses:

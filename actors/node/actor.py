@@ -35,6 +35,7 @@ from .chaos.steering import NodeSteering
 from .controller_lane import ControllerLane
 from .disk import clean_shutdown
 from .disk.sweeper import Sweeper
+from .disk.watch import DiskWatch
 from .http.access import open_guard
 from .http.server import AdminPort
 from .http.view import NodeView
@@ -110,6 +111,9 @@ class NodeShell(Shell):
         self._drains = count(1)
         self._http: asyncio.Task[None] | None = None
         self._sweeper = Sweeper(self.system, self.data_dir, self._step)
+        # Without another voter, no new leader could be elected while this disk hangs.
+        hung_s = self.config.node.disk_hung_ms / 1000 if voters else 0.0
+        self._disk = DiskWatch(self.system, spec.run_dir, hung_s, needed=lambda: bool(self.machine.beats.voters))
         self._pinger = Pinger(self.system, self._step)
         self.monitor: Monitor = Monitor(self, self.machine.state, self._lanes)
         self.repairs: Repairs = Repairs(self, self.monitor, self._step)
@@ -170,6 +174,7 @@ class NodeShell(Shell):
         self.repairs.close()
         self.monitor.close()
         self._sweeper.close()
+        self._disk.close()
         if not self._killed and not self.machine.state.processes:
             clean_shutdown.leave(self.data_dir, self.identity.directory_id, self.system.files)
 
@@ -314,6 +319,8 @@ class NodeShell(Shell):
         return lane if lane is not None and lane.peer is not None and lane.peer.incarnation == incarnation else None
 
     def _beat(self, effect: events.Beat) -> None:
+        if self._disk.hung:
+            return  # the Controller fences this node
         if effect.voter is None or self._detours is None:
             self._controller_lane.beat(effect)
         else:

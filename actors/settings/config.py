@@ -56,6 +56,8 @@ class NodeSection(Section, frozen=True, kw_only=True):
     spares: Annotated[int, Meta(ge=-1, le=64)] = -1
     # A Node or Supervisor that gives no sign of life for this long is killed (see tree/hang_detector.py); 0: never.
     hung_ms: Milliseconds = 2_000
+    # A node whose disk has not ended a small sync after this time lets other nodes lead (node/disk/watch.py); 0: never.
+    disk_hung_ms: Milliseconds = 4_000
 
 
 class StorageSection(Section, frozen=True, kw_only=True):

@@ -23,6 +23,7 @@ from tests.sim import test_group_world as group
 from tests.sim import test_groups_on_cluster as members
 from tests.sim import test_scenarios_disks as disks
 from tests.sim import test_scenarios_gateways as gateways
+from tests.sim import test_scenarios_hangs as silent
 from tests.sim import test_scenarios_isr as isr
 from tests.sim import test_scenarios_logs as logs
 from tests.sim import test_scenarios_queues as jobs
@@ -31,7 +32,7 @@ from tests.sim import test_scenarios_transactions as txn
 from tests.sim import test_unclean as unclean
 from tests.sim import test_voters as quorum
 from tests.sim.cluster_world import ClusterWorld, Crashed
-from tests.sim.plants import cluster, groups, queues, transactions, voters
+from tests.sim.plants import cluster, groups, hangs, queues, transactions, voters
 from tests.sim.transaction_world import TransactionWorld
 from tests.sim.world.engine import Stuck, Violated
 from tests.sim.world.process import Process
@@ -52,6 +53,7 @@ BAD_DISK = partial(live, first=6, step=cluster_world.BAD_DISK)
 UNCLEAN = partial(live, first=cluster_world.CLASS, step=cluster_world.UNCLEAN)
 HUNTED = partial(live, first=9, step=cluster_world.HUNTED)
 GROUPS = partial(live, first=11, step=cluster_world.GROUPS)
+HANGS = partial(live, first=12, step=cluster_world.HANGS)
 GATEWAYS = partial(live, first=15, step=cluster_world.GATEWAYS)
 
 
@@ -136,6 +138,12 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     ],
     disks.test_a_batch_that_a_crash_has_torn_is_cut_off: [
         Plant(cluster.torn_kept, "are no batch", BAD_DISK),
+    ],
+    silent.test_a_broker_without_a_vote_leaves_a_voter_that_hangs: [
+        Plant(hangs.silent_voter_kept, "silent peer: node 4 lacks", HANGS),
+    ],
+    silent.test_a_leader_whose_disk_hangs_is_replaced_and_returns_with_its_disk: [
+        Plant(hangs.silent_disk_ignored, "silent peer: .* takes no records", HANGS),
     ],
     raft.test_a_voter_remembers_its_vote_after_a_crash: [
         Plant(cluster.vote_not_persisted, "votes for . and .", RAFT),

@@ -462,6 +462,11 @@ def test_whom_to_follow_is_who_votes_then_who_did_then_anybody() -> None:
     assert voters.to_follow(2, {5: 0, 2: 0}, {1: 0, 2: 0, 5: 0}, {9: 0, 1: 0, 4: 0}) == [5, 1, 4, 9]
 
 
+def test_each_attempt_to_follow_asks_all_voters_and_only_a_few_of_many_brokers() -> None:
+    attempts = [voters.to_follow(4, (), (1, 2, 3), range(1, 13), attempt) for attempt in range(3)]
+    assert attempts == [[1, 2, 3, 5, 6, 7], [1, 2, 3, 8, 9, 10], [1, 2, 3, 11, 12, 5]]
+
+
 def test_a_small_cluster_makes_a_snapshot_long_before_the_configured_size() -> None:
     joined = Net().member(4)
     joined.join(Stored(0, None, Snapshot(0, 0, (1, 2, 3, 4))), RaftSettings(), 4, 0.0)

@@ -41,7 +41,12 @@ def config_of(on: Host) -> config.Config:
     settings = world.settings
     return config.Config(
         node=config.NodeSection(
-            id=on.number, data_dir=DATA, starts=4, workers=settings.workers, gateways=settings.gateways or 1
+            id=on.number,
+            data_dir=DATA,
+            starts=4,
+            workers=settings.workers,
+            gateways=settings.gateways or 1,
+            disk_hung_ms=settings.disk_hung_ms,
         ),
         groups=GROUPS,
         cluster=config.ClusterSection(

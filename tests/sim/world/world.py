@@ -9,6 +9,7 @@ import msgspec
 from logeion.actors import messages as m
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.actors.runtime.shell import ActorSpec
+from logeion.actors.settings.config import NodeSection
 from logeion.log.checkpoints import decode_topic_id
 from logeion.wire.errors import MalformedError
 from tests.sim.world.bad_disk_judge import BadDiskJudge
@@ -78,6 +79,7 @@ class Settings(msgspec.Struct, kw_only=True):
     bad_disk: bool = False
     # A host, a disk or a process hangs, and writing must go on meanwhile.
     hangs: bool = False
+    disk_hung_ms: int = NodeSection().disk_hung_ms
     # The quorum's voters come and go, and their disks fail.
     moves_voters: bool = False
     # All who may lead are lost, and others lead all the same: "on" from the beginning, "switched" on meanwhile, or

@@ -1,0 +1,69 @@
+"""Finds out that the disk hangs. Such a disk reports no error, and Node itself does not wait for it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+from ...lanes.kept_lane import raise_errors
+from ...runtime.system import System
+
+log: logging.Logger = logging.getLogger(__name__)
+
+NAME = "disk-probe"
+# The pause between two probes is this part of the limit.
+PAUSE = 0.25
+
+
+class DiskWatch:
+    """A thread overwrites and syncs one byte, again and again, while ``needed`` holds.
+
+    ``hung`` is true while such a probe has run for more than ``limit_s``. A limit of 0 turns the watch off.
+    """
+
+    def __init__(self, system: System, run_dir: Path, limit_s: float, needed: Callable[[], bool]) -> None:
+        self.hung: bool = False
+        self._system, self._path, self._limit_s, self._needed = system, run_dir / NAME, limit_s, needed
+        self._task = system.loop.create_task(self._watch())
+        self._task.add_done_callback(raise_errors)
+
+    def close(self) -> None:
+        """Begin no further probe."""
+        self._task.cancel()
+
+    async def _watch(self) -> None:
+        if not self._limit_s:
+            return
+        loop, thread = self._system.loop, self._system.threads(1, NAME)
+        while True:
+            await asyncio.sleep(PAUSE * self._limit_s)
+            if not self._needed():
+                continue
+            began, probe = loop.time(), loop.run_in_executor(thread, self._probe)
+            await asyncio.wait([probe], timeout=self._limit_s)
+            if not probe.done():
+                self.hung = True
+                log.error(
+                    "the disk of %s hangs: a sync has run for %.1f s (node.disk_hung_ms). This node sends no "
+                    "heartbeats until the sync ends, so that other nodes lead its partitions",
+                    self._path.parent.parent,
+                    self._limit_s,
+                )
+                await probe
+                self.hung = False
+                log.warning("the disk answers again, after %.1f s", loop.time() - began)
+
+    def _probe(self) -> None:
+        files = self._system.files
+        # An error is an answer, too. The logs deal with a disk that is full or broken.
+        with contextlib.suppress(OSError):
+            fd = files.open(str(self._path), os.O_WRONLY | os.O_CREAT)
+            try:
+                files.write_all(fd, [b"\n"], 0)
+                files.fdatasync(fd)
+            finally:
+                files.close(fd)
