@@ -14,7 +14,8 @@ SEED ?= 0
 SEEDS ?= 10000
 FRAMES ?= 1000000
 MINUTES ?= 10
-HOSTS ?= 3
+HOSTS ?= 0
+VOTERS ?= 0
 KILLS ?= 500
 EARLIER ?= a7d2373
 
@@ -96,8 +97,8 @@ fuzz: install ## damaged frames: FRAMES=1000000 into the decoders, 20,000 into a
 	$(PY) -m tests.soak.fuzz_live --frames 20000 --seed $(SEED)
 
 .PHONY: chaos
-chaos: install ## MINUTES=10 of faults of power, network, disks, clocks and processes, judged: HOSTS=3 SEED=0
-	$(PY) -m tests.hosts.chaos --minutes $(MINUTES) --hosts $(HOSTS) --seed $(SEED) --or-processes
+chaos: install ## MINUTES=10 of faults of power, network, disks, clocks and processes, judged: SEED=0 draws the shape, or HOSTS=4 VOTERS=3
+	$(PY) -m tests.hosts.chaos --minutes $(MINUTES) --hosts $(HOSTS) --voters $(VOTERS) --seed $(SEED) --or-processes
 
 .PHONY: process-chaos
 process-chaos: install ## MINUTES=10 of kill -9, SIGSTOP and restarts on three nodes, judged; needs no root: SEED=0

@@ -2,10 +2,13 @@
 
     python -m tests.hosts.chaos --minutes 60 --seed 7                     all faults on three hosts
     python -m tests.hosts.chaos --hosts 5 --faults split_ring --count 20  twenty of one (or of several, by commas)
+    python -m tests.hosts.chaos --hosts 4 --voters 3                      with a broker that has no vote
     python -m tests.hosts.results                                         all runs together
 
 A run has one cluster and several rounds. Each round loads topics of its own, and is judged and appended to
 bench/results/hosts.jsonl when it ends, also if it fails. Exits with 1 if anything was found or left behind.
+
+The seed chooses the host whose settings file differs, and the rounds whose topic has only two replicas.
 """
 
 from __future__ import annotations
@@ -36,12 +39,16 @@ from tests.harness.soak import soak
 from tests.harness.tools import ROOT
 from tests.hosts import results, sandbox
 from tests.hosts.cluster import HostCluster
-from tests.hosts.faults import CARDS, HostFaults
+from tests.hosts.faults import CARDS, LOSE_A_COPY, HostFaults
 from tests.hosts.host import Rack
 from tests.hosts.load import OPTIONS, HostRun
 
 DECK = dict.fromkeys(FAULTS, 1) | CARDS
 PARTITIONS = 3
+# Hosts and voters, for the seed to choose from.
+SHAPES = ((4, 3), (3, 3), (5, 5), (5, 3))
+# One round of so many has two replicas.
+TWO_REPLICAS = 4
 ROUND_S, SAMPLE_S = 300.0, 10.0
 # A false clock must neither delete records nor refuse them, as it would by Kafka's defaults.
 ANY_CLOCK = {"retention.ms": "-1", "message.timestamp.after.max.ms": str(2**63 - 1)}
@@ -55,7 +62,8 @@ class Round(Chaos):
     run: HostRun
     faults: HostFaults
 
-    def __init__(self, cluster: HostCluster, number: int, seed: int) -> None:
+    def __init__(self, cluster: HostCluster, number: int, seed: int, replicas: int) -> None:
+        self.replicas = replicas
         folder = cluster.folder / f"round-{number}"
         folder.mkdir()
         run = HostRun(cluster, folder, f"load{number}", PARTITIONS)
@@ -67,7 +75,8 @@ class Round(Chaos):
     def play(self, names: Iterator[str], seconds: float, per_second: float) -> None:
         """Inject these faults for at most so long, and judge. The result is ``outcome``."""
         try:
-            create_topic(self.cluster.bootstrap, self.run.topic, PARTITIONS, 3, TOPIC)
+            configs = TOPIC | ({"min.insync.replicas": "1"} if self.replicas == 2 else {})
+            create_topic(self.cluster.bootstrap, self.run.topic, PARTITIONS, self.replicas, configs)
             steps = [
                 partial(self.run.start_transactions, self.outcome.seed, ANY_CLOCK),
                 partial(self.cluster.wait_healthy, HEAL_S),
@@ -96,6 +105,8 @@ class Round(Chaos):
     def _inject(self, names: Iterator[str], seconds: float) -> None:
         began = time.monotonic()
         for name in names:
+            if self.replicas == 2 and name in LOSE_A_COPY:
+                continue
             self.cluster.note(name)
             self.inject_one(name)
             # The pause is the longest of all partitions, also of those that the victim only followed.
@@ -143,24 +154,44 @@ def drawn(chosen: list[str], seed: int) -> Iterator[str]:
         yield from chance.sample(list(DECK), sum(DECK.values()), counts=DECK.values())
 
 
+def replicas_in(number: int, wanted: argparse.Namespace) -> int:
+    """The replicas of this round's topic. A run of chosen or counted faults draws none."""
+    draws = not wanted.faults and not wanted.count
+    return wanted.replicas or (2 if draws and (wanted.seed + number) % TWO_REPLICAS == 2 else 3)
+
+
 def play(wanted: argparse.Namespace) -> bool:
     """All rounds, inside the sandbox. Returns whether all were clean."""
+    commit, odd = results.origin()["commit"], random.Random(wanted.seed).randint(1, wanted.hosts)
     rack = Rack(sandbox.prepare(), wanted.hosts, wanted.seed)
     for host in rack.hosts.values():
         host.source = wanted.source
-    cluster = HostCluster(rack, plain=wanted.plain)
+    cluster = HostCluster(rack, voters=wanted.voters, odd=odd, plain=wanted.plain)
     cluster.start()
     names = itertools.islice(drawn(wanted.faults, wanted.seed), wanted.count or None)
     end, clean = time.monotonic() + wanted.minutes * 60, True
     for number in itertools.count(1):
-        chaos_round = Round(cluster, number, wanted.seed)
+        chaos_round = Round(cluster, number, wanted.seed, replicas_in(number, wanted))
         seconds = float("inf") if wanted.count else min(wanted.round_seconds, end - time.monotonic())
         chaos_round.play(names, seconds, wanted.per_second)
         entry = results.Round(
-            rack.folder.name, wanted.hosts, chaos_round.outcome, +chaos_round.faults.effects, chaos_round.samples
+            rack.folder.name,
+            wanted.hosts,
+            chaos_round.outcome,
+            +chaos_round.faults.effects,
+            chaos_round.samples,
+            voters=wanted.voters,
+            replicas=chaos_round.replicas,
+            odd=odd,
+            hangs=chaos_round.faults.hangs,
+            commit=commit,
         )
         results.append(wanted.results, entry)
-        print(f"round {number}: {results.headline([entry])}", *chaos_round.outcome.notes, sep="\n")
+        print(
+            f"round {number}, {entry.replicas} replicas: {results.headline([entry])}",
+            *chaos_round.outcome.notes,
+            sep="\n",
+        )
         clean &= chaos_round.outcome.valid is True
         if wanted.count or chaos_round.interrupted or time.monotonic() > end:
             break
@@ -176,7 +207,9 @@ def options(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--count", type=int, default=0, help="so many faults in one round, instead of minutes")
     parser.add_argument("--faults", type=lambda text: text.split(","), default=[], help=f"of {', '.join(DECK)}")
     parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--hosts", type=int, choices=(3, 5), default=3)
+    parser.add_argument("--hosts", type=int, choices=(0, *results.HOSTS), default=3, help="0: the seed chooses")
+    parser.add_argument("--voters", type=int, choices=(0, 3, 5), default=0, help="0: as many as the hosts allow")
+    parser.add_argument("--replicas", type=int, choices=(2, 3), help="in all rounds")
     parser.add_argument("--per-second", type=float, default=700.0, help="records (default 700)")
     parser.add_argument("--plain", action="store_true", help="no TLS between the hosts, only their secret")
     parser.add_argument("--source", type=Path, default=ROOT, help="the checkout that the hosts run")
@@ -186,12 +219,21 @@ def options(arguments: list[str]) -> argparse.Namespace:
     wanted = parser.parse_args(arguments)
     if unknown := set(wanted.faults) - DECK.keys():
         parser.error(f"no such fault: {', '.join(sorted(unknown))}")
+    if wanted.replicas == 2 and (harmful := set(wanted.faults) & set(LOSE_A_COPY)):
+        parser.error(f"these faults need three replicas: {', '.join(sorted(harmful))}")
+    if not wanted.hosts:
+        shapes = [shape for shape in SHAPES if wanted.voters in (0, shape[1])]
+        wanted.hosts, wanted.voters = shapes[wanted.seed % len(shapes)]
+    wanted.voters = wanted.voters or (5 if wanted.hosts == 5 else 3)
+    if wanted.voters > wanted.hosts:
+        parser.error(f"{wanted.voters} voters need as many hosts")
     return wanted
 
 
 def run(folder: Path, *arguments: str) -> tuple[list[results.Round], results.End]:
     """One run in a sandbox with this folder: its rounds, and how it ended."""
     file, began = options(list(arguments)).results, time.monotonic()
+    results.origin()
     code = sandbox.enter(folder, "tests.hosts.chaos", *arguments)
     end = results.End(folder.name, round(time.monotonic() - began), code, sandbox.left_behind(folder))
     results.append(file, end)

@@ -21,16 +21,19 @@ from tests.hosts.host import Rack, proc_number
 
 # All time-outs are the defaults. The scrubber comes every few seconds instead of every day.
 CONFIG = """
-node = {{ id = {host.number}, data_dir = "{host.disk.path}/data" }}
+node = {{ id = {host.number}, data_dir = "{host.disk.path}/data"{node} }}
 listeners = {{ bind = ["{host.address}"], more = [{{ protocol = "SSL", bind = ["{host.address}"], port = 9093 }}] }}
 tls = {{ cert_file = "{mine.cert_file}", key_file = "{mine.key_file}" }}
 http = {{ bind = ["{host.address}"] }}
 cluster = {{ voters = {voters}, bind = "{host.address}", secret_file = "{secret}"{between} }}
-topics = {{ auto_create = false, configs = {{ "min.insync.replicas" = "2" }} }}
+topics = {{ auto_create = false{topics} }}
 storage = {{ flush = "ack" }}
 scrub = {{ interval_ms = 4_000, bytes_per_s = 200_000_000 }}
 chaos = {{ enabled = true }}
 """
+# What most files have, and what the odd one has in its place.
+USUAL = {"node": "", "topics": ', configs = { "min.insync.replicas" = "2" }'}
+ODD = {"node": ", workers = 1", "topics": ""}
 
 
 def _certificates(rack: Rack, name: str) -> tuple[str, dict[int, certificates.Issued]]:
@@ -42,13 +45,17 @@ def _certificates(rack: Rack, name: str) -> tuple[str, dict[int, certificates.Is
 
 
 class HostCluster(Cluster):
-    """Every node is a voter, and has a second listener with TLS. ``plain``: the hosts use no TLS among themselves."""
+    """The first ``voters`` nodes vote. Each node has a second listener with TLS.
 
-    def __init__(self, rack: Rack, *, plain: bool) -> None:
+    The host ``odd`` has another settings file than the rest. ``plain``: the hosts use no TLS among themselves.
+    """
+
+    def __init__(self, rack: Rack, *, voters: int, odd: int, plain: bool) -> None:
         super().__init__(rack.folder, len(rack.hosts))
         self.rack = rack
         secret = new_secret(rack.folder / "secret")
-        voters = json.dumps([f"{number}@{host.address}:9645" for number, host in rack.hosts.items()])
+        self.voters = list(rack.hosts)[:voters]
+        listed = json.dumps([f"{number}@{rack.hosts[number].address}:9645" for number in self.voters])
         self.ca_file, for_clients = _certificates(rack, "clients")
         hosts_ca, for_hosts = _certificates(rack, "hosts")
         self.tls_bootstrap = ",".join(f"{host.address}:9093" for host in rack.hosts.values())
@@ -56,8 +63,9 @@ class HostCluster(Cluster):
             files = {} if plain else for_hosts[number]._asdict() | {"ca_file": hosts_ca}
             between = "".join(f', {key} = "{file}"' for key, file in files.items())
             config = host.folder / "node.toml"
+            own = ODD if number == odd else USUAL
             config.write_text(
-                CONFIG.format(host=host, voters=voters, secret=secret, mine=for_clients[number], between=between)
+                CONFIG.format(host=host, voters=listed, secret=secret, mine=for_clients[number], between=between, **own)
             )
             host.service = [*PROGRAM, "serve", "--config", str(config)]
             self.details[number] = {"listeners": [f"{host.address}:9092"], "admin": [f"{host.address}:9644"]}

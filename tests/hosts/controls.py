@@ -162,6 +162,18 @@ class Controls:
         assert time.monotonic() - began >= 0.3
         self._disk.slow(0.0)
 
+    def a_hung_disk_holds_up_a_sync_and_nothing_else(self) -> None:
+        with self._disk.hung():
+            assert ask("identity")
+            with pytest.raises(TimeoutError):
+                probe.ask(address(1), "append", str(self._disk.path / "file"), 1, True, seconds=1.0)
+        assert self._append() == "done"
+
+    def a_hung_host_is_silent(self) -> None:
+        with self._host.hung():
+            self._silent()
+        assert ask("identity")
+
     def a_read_only_disk_refuses_a_write(self) -> None:
         assert self._broken(self._disk.make_read_only, sync=False) == "EROFS"
 

@@ -5,11 +5,13 @@ So the product meets a real page cache, journal and ``syncfs``, and faults come 
 
 from __future__ import annotations
 
+import contextlib
 import os
 import random
 import subprocess
 import sys
 import threading
+from collections.abc import Iterator
 from pathlib import Path
 
 from tests.harness.polling import until
@@ -60,6 +62,15 @@ class Disk:
     def slow(self, seconds: float) -> None:
         """Each flush of the drive takes so long."""
         self._order(f"slow {seconds}")
+
+    @contextlib.contextmanager
+    def hung(self) -> Iterator[None]:
+        """The drive answers no request, and reports no error. The caller must not touch the disk meanwhile."""
+        self._order("hang")
+        try:
+            yield
+        finally:
+            self._order("resume")
 
     def fail(self, operation: str) -> None:
         """The drive fails at each ``write`` or ``sync``, until its power is cut."""

@@ -38,6 +38,8 @@ class Drive:
         self._failing = ""
         self._flush_s = 0.0
         self._lock = threading.Lock()
+        self.answers = threading.Event()
+        self.answers.set()
 
     def write(self, at: int, data: memoryview) -> None:
         self._check("write")
@@ -59,7 +61,7 @@ class Drive:
             raise OSError(errno.EIO, operation)
 
     def obey(self, order: str, value: str = "") -> None:
-        """``slow SECONDS``, ``fail write``, ``fail sync``, ``off`` or ``on``.
+        """``slow SECONDS``, ``fail write``, ``fail sync``, ``hang``, ``resume``, ``off`` or ``on``.
 
         A drive that is off still answers, so that the kernel can unmount it. ``on`` takes all that back.
         """
@@ -68,6 +70,10 @@ class Drive:
                 self._flush_s = float(value)
             elif order == "fail":
                 self._failing = value
+            elif order == "hang":
+                self.answers.clear()
+            elif order == "resume":
+                self.answers.set()
             elif order == "off":
                 self._cached, self._flush_s, self._failing = len(self._replaced), 0.0, ""
             else:
@@ -117,6 +123,7 @@ def serve(drive: Drive, fuse: int) -> None:
             length, operation, number = REQUEST.unpack_from(buffer)
             if operation in (FORGET, INTERRUPT):
                 continue
+            drive.answers.wait()
             try:
                 code, body = 0, answer(drive, operation, buffer[REQUEST.size : length])
             except OSError as error:

@@ -36,6 +36,12 @@ FIRST = (*HOST_IS_LOST, "split_halves", "split_bridge", "split_one_way", "packet
 SECOND = ("power_one", "unplug", "split_halves", "disk_full", "disk_slow", "no_files", "process_kill")
 # How much later a late host returns: the others have time to elect leaders without it.
 LATE_S = (3.0, 6.0)
+# Writing must go on so soon after a host or its disk has begun to hang.
+HANG_S = 10.0
+HANGS = ("voter_hangs", "voter_disk_hangs", "broker_hangs", "broker_disk_hangs")
+BAD_COPIES = tuple(f"power_all_{harm}" for harm in ("cut_short", "flipped", "emptied", "rolled_back"))
+# The faults that need three replicas. With two and min.insync.replicas=1, a lost copy may be the only one in sync.
+LOSE_A_COPY = (*BAD_COPIES, "damage", "two_at_once", "disk_read_only", "disk_write_error", "disk_sync_error")
 
 
 def halves(order: Sequence[int]) -> set[Link]:
@@ -75,6 +81,10 @@ class HostFaults(Faults):
         self.run = run
         self.effects: Counter[str] = Counter()
         self.broken: Counter[str] = Counter()
+        # For each kind of hang, the seconds until every partition had acknowledged a new record.
+        self.hangs: dict[str, list[float]] = {}
+        # In turn, so that a hang soon meets the quorum's leader, and the voter that a broker follows.
+        self._voters = itertools.cycle(chance.sample(cluster.voters, len(cluster.voters)))
         # The two faults that come at once, and whether the second has begun.
         self._pair: tuple[str, str] | None = None
         self._second = False
@@ -174,6 +184,54 @@ class HostFaults(Faults):
     def _power_on(self, *numbers: int) -> None:
         self.effects["torn writes"] += self.rack.power_on(*numbers)
 
+    # Hangs: the connections stay open, and the hang lasts until the others have gone on
+
+    def voter_hangs(self) -> Injected:
+        return self._hang("voter_hangs", next(self._voters), disk=False)
+
+    def voter_disk_hangs(self) -> Injected:
+        return self._hang("voter_disk_hangs", next(self._voters), disk=True)
+
+    def broker_hangs(self) -> Injected:
+        return self._hang("broker_hangs", self._broker(), disk=False)
+
+    def broker_disk_hangs(self) -> Injected:
+        return self._hang("broker_disk_hangs", self._broker(), disk=True)
+
+    def process_hangs(self) -> Injected:
+        """One process of any host. Its own host must replace it, if clients need it."""
+        victim = self._any(self.chance.choice(("supervisor", "node", "controller", "gateway", "worker")))
+        began = time.monotonic()
+        self.cluster.pause(victim)
+        self._lasts()
+        self._taken_over("process_hangs")
+        self.cluster.resume_all()
+        return Injected(began, note=str(victim))
+
+    def _broker(self) -> int:
+        """A host without a vote. If all hosts vote, one that leads a partition."""
+        return min(self._shuffled(), key=lambda node: node in self.cluster.voters)
+
+    def _hang(self, name: str, number: int, *, disk: bool) -> Injected:
+        host = self.rack.hosts[number]
+        self.cluster.note(f"{name}: host {number}")
+        began = time.monotonic()
+        with host.disk.hung() if disk else host.hung():
+            self.run.goes_on(2 * HANG_S)
+            took = time.monotonic() - began
+            self.hangs.setdefault(name, []).append(round(took, 2))
+            self.broken[f"no writes within {HANG_S:.0f} s of {name}"] += took > HANG_S
+            # A node that gets no metadata may happen to lead nothing under load.
+            until(lambda: self._all_miss(number), TAKEN_OVER_S, f"all other nodes know that node {number} is fenced")
+            self._taken_over(name)
+        return Injected(began, note=f"host {number}")
+
+    def _all_miss(self, number: int) -> bool:
+        try:
+            return all(number not in self.cluster.view(node).brokers for node in self.cluster.nodes if node != number)
+        except OSError:
+            return False
+
     # Network
 
     def unplug(self) -> Injected:
@@ -208,7 +266,7 @@ class HostFaults(Faults):
         order, began = self._shuffled(), time.monotonic()
         self.network.cut(shape(order))
         self._lasts()
-        # Of five hosts, the smaller side may have two replicas of a partition. In a ring of three, no two can talk.
+        # Of more hosts, the smaller side may have two replicas of a partition. In a ring of three, no two can talk.
         if len(order) == 3 and shape is not ring and self._pair is None:
             self._taken_over(shape.__name__)
         self.effects["splits that changed an ISR"] += self._pair is None and not self.cluster.healthy()
@@ -357,7 +415,9 @@ CARDS = {
     "power_one": 24,
     "power_all": 12,
     "two_at_once": 24,
-    **{f"power_all_{harm}": 4 for harm in ("cut_short", "flipped", "emptied", "rolled_back")},
+    **dict.fromkeys(BAD_COPIES, 4),
+    **dict.fromkeys(("voter_hangs", "voter_disk_hangs"), 9),
+    **dict.fromkeys(("broker_hangs", "broker_disk_hangs", "process_hangs"), 4),
     **dict.fromkeys(("split_halves", "split_bridge", "split_ring", "split_one_way", "split_flapping"), 6),
     "clock_jump": 8,
     "damage": 4,

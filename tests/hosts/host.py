@@ -86,13 +86,19 @@ class Host:
     def snapshot(self, folder: Path) -> Path:
         """Copy this folder of its disk, while its processes stand still. Returns the copy."""
         copy = self.folder / "snapshot"
-        signals.freeze(self.init)
-        try:
+        with self.hung():
             shutil.rmtree(copy, ignore_errors=True)
             run("cp", "-a", folder, copy)
+        return copy
+
+    @contextlib.contextmanager
+    def hung(self) -> Iterator[None]:
+        """All its processes stand still, while its kernel keeps their connections open."""
+        signals.freeze(self.init)
+        try:
+            yield
         finally:
             signals.send([self.init, *self.pids()][::-1], signal.SIGCONT)
-        return copy
 
     @contextlib.contextmanager
     def slowed(self, times: int) -> Iterator[None]:

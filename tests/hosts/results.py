@@ -10,6 +10,7 @@ import math
 import statistics
 import sys
 from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -19,9 +20,11 @@ from bench.harness.report import commit, machine, table
 from tests.checker.gaps import percentiles
 from tests.harness.chaos import Outcome
 from tests.harness.tools import ROOT
+from tests.hosts.faults import HANG_S, HANGS
 
 FILE = ROOT / "bench/results/hosts.jsonl"
 WARM_UP_S, SAMPLES_MIN = 600, 20
+HOSTS = (3, 4, 5)
 MIB = 1 << 20
 # A round's seed is its run's seed times this, plus the round's number.
 ROUNDS_MAX = 1000
@@ -49,6 +52,13 @@ class Round(msgspec.Struct, tag="round"):
     outcome: Outcome
     effects: dict[str, int]
     samples: list[Sample]
+    # 0: all hosts vote.
+    voters: int = 0
+    replicas: int = 3
+    # The host whose settings file differs; 0: none.
+    odd: int = 0
+    hangs: dict[str, list[float]] = {}
+    commit: str = ""
 
 
 class End(msgspec.Struct, tag="end"):
@@ -62,14 +72,15 @@ Run = tuple[list[Round], End | None]
 
 
 @functools.cache
-def _origin() -> dict[str, Any]:
+def origin() -> dict[str, Any]:
+    """What runs, as of the first call. A run calls this at its start, because the checkout may change meanwhile."""
     return {"commit": commit(), "arguments": " ".join(sys.argv[1:]), "machine": machine()}
 
 
 def append(path: Path, entry: msgspec.Struct) -> None:
     date = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
     with path.open("ab") as file:
-        file.write(msgspec.json.encode({"date": date} | _origin() | msgspec.to_builtins(entry)) + b"\n")
+        file.write(msgspec.json.encode({"date": date} | origin() | msgspec.to_builtins(entry)) + b"\n")
 
 
 def read(path: Path) -> dict[str, Run]:
@@ -121,13 +132,31 @@ def _row(name: str, rounds: list[Round]) -> list[object]:
         )
         gaps += chaos_round.outcome.gaps.get(fault, ())
     pauses = percentiles([gap / 1000 for gap in gaps])
-    return [name, counts[3], counts[5], counts[None], *(round(pauses.get(p, 0)) for p in ("p50", "p99", "p100"))]
+    return [
+        name,
+        *(counts[hosts] for hosts in (*HOSTS, None)),
+        *(round(pauses.get(p, 0)) for p in ("p50", "p99", "p100")),
+    ]
+
+
+def shape(chaos_round: Round) -> str:
+    odd = f", another file on host {chaos_round.odd}" if chaos_round.odd else ""
+    return f"commit {chaos_round.commit}, {chaos_round.hosts} hosts, {chaos_round.voters or 'all'} voters{odd}"
+
+
+def _hangs(rounds: list[Round]) -> Iterator[str]:
+    for name in HANGS:
+        if times := [seconds for chaos_round in rounds for seconds in chaos_round.hangs.get(name, ())]:
+            yield (
+                f"{name}: writes went on within {HANG_S:.0f} s in {sum(seconds <= HANG_S for seconds in times)} of "
+                f"{len(times)} cases; median {statistics.median(times):.1f} s, at most {max(times):.1f} s"
+            )
 
 
 def shown(runs: list[Run]) -> str:
     lines = []
     for rounds, end in runs:
-        lines.append(f"{rounds[0].hosts} hosts: {headline(rounds)}" if rounds else "a run without a round")
+        lines.append(f"{shape(rounds[0])}: {headline(rounds)}" if rounds else "a run without a round")
         lines += [f"  {note.splitlines()[0]}" for chaos_round in rounds for note in chaos_round.outcome.notes]
         lines.append(
             f"  memory of a node: {growth([sample for chaos_round in rounds for sample in chaos_round.samples])}"
@@ -136,7 +165,7 @@ def shown(runs: list[Run]) -> str:
     every = [chaos_round for rounds, _ in runs for chaos_round in rounds]
     names = sorted({name for chaos_round in every for name in chaos_round.outcome.counts})
     names += [loss for loss, faults in LOSSES.items() if set(faults) & set(names)]
-    head = ("fault", "clean, 3 hosts", "clean, 5 hosts", "in other rounds", "pause p50 ms", "p99", "most")
+    head = ("fault", *(f"clean, {hosts} hosts" for hosts in HOSTS), "in other rounds", "pause p50 ms", "p99", "most")
     effects = sum(
         (Counter(chaos_round.effects) for chaos_round in every if chaos_round.outcome.valid is True), Counter()
     )
@@ -144,7 +173,7 @@ def shown(runs: list[Run]) -> str:
     clean = [chaos_round.outcome for chaos_round in every if chaos_round.outcome.valid is True]
     dated, acked = sum(chaos_round.dated for chaos_round in clean), sum(chaos_round.acked for chaos_round in clean)
     lines.append(f"checked for a deposed leader: {dated} of their {acked} acknowledgements")
-    return "\n".join([*lines, f"together: {headline(every)}"])
+    return "\n".join([*lines, *_hangs(every), f"together: {headline(every)}"])
 
 
 if __name__ == "__main__":

@@ -22,7 +22,24 @@ def test_only_the_faults_of_clean_rounds_count_as_passed() -> None:
         results.Round("run", hosts, Outcome(seed=1, seconds=1.0, counts={"unplug": count}, valid=valid), {}, [])
         for hosts, count, valid in ((3, 1, True), (3, 2, True), (5, 4, True), (3, 8, "unknown"), (5, 16, False))
     ]
-    assert "|unplug|3|4|24|" in results.shown([(rounds, None)]).replace(" ", "")
+    assert "|unplug|3|0|4|24|" in results.shown([(rounds, None)]).replace(" ", "")
+
+
+def test_the_report_names_its_commit_and_counts_the_hangs_that_took_too_long() -> None:
+    hangs = {"voter_hangs": [1.5, 2.0, 10.5]}
+    entry = results.Round("run", 4, Outcome(seed=1, seconds=1.0), {}, [], voters=3, hangs=hangs, commit="abc")
+    shown = results.shown([([entry], None)])
+    assert "commit abc, 4 hosts, 3 voters" in shown
+    assert "voter_hangs: writes went on within 10 s in 2 of 3 cases; median 2.0 s, at most 10.5 s" in shown
+
+
+def test_the_seed_draws_hosts_voters_and_replicas() -> None:
+    runs = [chaos.options(["--hosts=0", f"--seed={seed}"]) for seed in range(4)]
+    assert {(wanted.hosts, wanted.voters) for wanted in runs} == {(3, 3), (4, 3), (5, 3), (5, 5)}
+    assert all({chaos.replicas_in(number, wanted) for number in range(1, 5)} == {2, 3} for wanted in runs)
+    for wrong in (["--hosts=4", "--voters=5"], ["--replicas=2", "--faults=damage"]):
+        with pytest.raises(SystemExit):
+            chaos.options(wrong)
 
 
 def test_the_growth_of_memory_leaves_out_the_warm_up() -> None:
