@@ -27,7 +27,6 @@ SYSTEMS = {
 # By benchmark: the plot's title, and the figures that it shows.
 COMPARISONS = {
     "compare": ("One node", ["produce MB/s", "consume MB/s", "ack p50 ms", "first ack s"]),
-    "replicated": ("Three nodes", ["produce MB/s", "produce CPU-s/GB", "ack p50 ms", "PSS MiB"]),
     "small": ("Small requests", ["p50 ms", "p99 ms", "CPU µs a request"]),
     "partitions": ("{partitions:,} partitions", ["created s", "PSS MiB", "kill -9: first s", "kill -9: all s"]),
 }
