@@ -7,7 +7,8 @@ only if the whole committed output is right.
 memory: the peak of our job's process while it counts one million keys, and ten million. Then the job starts with an
 empty folder, restores its table, and must give the right count for a sample of the keys.
 
-The run fails below twice the rate of quixstreams, and at 200 MiB.
+The run fails below twice the rate of quixstreams, and at 200 MiB. With `--earlier COMMIT` our jobs also run on that
+commit's library, and the run fails below 0.85 of its rate.
 """
 
 from __future__ import annotations
@@ -36,21 +37,22 @@ from bench.harness.systems import SYSTEMS
 from bench.loads import stream_jobs
 from bench.loads.stream_jobs import ENGINES, WINDOW_MS
 from tests.harness import peers
+from tests.harness.served import check_out
 from tests.harness.tools import TOOLS
 
 PARTS, KINDS = ("rates", "memory"), ("count", "window")
 PARTITIONS, KEYS = 4, 1000
-RATIO_MIN, MEMORY_MAX_MIB = 2.0, 200
+RATIOS_MIN, MEMORY_MAX_MIB = {"quixstreams": 2.0, "earlier": 0.85}, 200
 PATIENCE_S = 1800.0
 # How often each pair of a key and a count is in a job's output.
 Results = Counter[tuple[bytes, int]]
 
 
 class Bench:
-    """A broker, and the jobs that run against it."""
+    """A broker, and the jobs that run against it. ``earlier`` has the files of the engine "earlier"."""
 
-    def __init__(self, client: logeion.Client, bootstrap: str) -> None:
-        self.client, self.bootstrap = client, bootstrap
+    def __init__(self, client: logeion.Client, bootstrap: str, earlier: Path | None = None) -> None:
+        self.client, self.bootstrap, self.earlier = client, bootstrap, earlier
 
     def new_topic(self, prefix: str) -> str:
         name = f"{prefix}-{uuid.uuid4().hex[:8]}"
@@ -60,9 +62,11 @@ class Bench:
     @contextlib.contextmanager
     def job(self, engine: str, kind: str, source: str, name: str) -> Iterator[subprocess.Popen[bytes]]:
         """A job's process with an empty state folder."""
-        python = sys.executable if engine == "logeion" else TOOLS / engine / "bin/python"
+        python = [sys.executable if engine == "logeion" else TOOLS / engine / "bin/python"]
+        if engine == "earlier":
+            engine, python = "logeion", ["env", f"PYTHONPATH={self.earlier}", sys.executable]
         with tempfile.TemporaryDirectory(prefix="logeion-bench-") as folder:
-            command = [python, "-P", stream_jobs.__file__, engine, kind, self.bootstrap, source, name, folder]
+            command = [*python, "-P", stream_jobs.__file__, engine, kind, self.bootstrap, source, name, folder]
             with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
                 try:
                     yield process
@@ -142,8 +146,9 @@ def ratio_to(rival: str, rates: dict[str, list[float]]) -> float | None:
 
 def misses(result: dict[str, Any]) -> Iterator[str]:
     for kind, rates in result["rates"].items():
-        if (found := ratio_to("quixstreams", rates)) is not None and found < RATIO_MIN:
-            yield f"{kind}: {found:.2f} times the rate of quixstreams"
+        for rival, least in RATIOS_MIN.items():
+            if (found := ratio_to(rival, rates)) is not None and found < least:
+                yield f"{kind}: {found:.2f} times the rate of {rival}"
     for keys, figures in result["memory"].items():
         for name, figure in figures.items():
             if name.endswith("MiB") and figure >= MEMORY_MAX_MIB:
@@ -154,6 +159,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
     parser.add_argument("--engines", nargs="+", choices=ENGINES, default=list(ENGINES))
+    parser.add_argument("--earlier", metavar="COMMIT", help="compare the rates with those of this commit, too")
     parser.add_argument("--records", type=int, default=300_000, help="for the rates")
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--keys", nargs="+", type=int, default=[10**6, 10**7], help="for the memory")
@@ -161,24 +167,30 @@ def main() -> None:
     rivals = [engine for engine in options.engines if engine != "logeion" and "rates" in options.parts]
     for rival in rivals:
         peers.fetch_environment(rival)
+    earlier = ["earlier"] if options.earlier else []
     result: dict[str, Any] = {part: {} for part in PARTS}
     with (
         tempfile.TemporaryDirectory(prefix="logeion-bench-") as folder,
         SYSTEMS["logeion-ack"].start(Path(folder)) as peer,
         logeion.connect(peer.bootstrap) as client,
     ):
-        bench = Bench(client, peer.bootstrap)
+        bench = Bench(client, peer.bootstrap, options.earlier and check_out(options.earlier, Path(folder, "earlier")))
         if "rates" in options.parts:
-            result["rates"] = bench.rates(options.engines, options.records, options.rounds)
+            result["rates"] = bench.rates(options.engines + earlier, options.records, options.rounds)
         if "memory" in options.parts:
             result["memory"] = {keys: bench.memory(keys) for keys in options.keys}
     report.append("streams", vars(options) | {rival: peers.ENVIRONMENTS[rival] for rival in rivals}, result)
     print(report.heading("Streams"))
     if rows := [
-        [kind, *map(report.median, rates.values()), *(ratio_to(rival, rates) for rival in rivals)]
+        [kind, *map(report.median, rates.values()), *(ratio_to(rival, rates) for rival in rivals + earlier)]
         for kind, rates in result["rates"].items()
     ]:
-        head = ["records a CPU second", *options.engines, *(f"logeion / {rival}" for rival in rivals)]
+        head = [
+            "records a CPU second",
+            *options.engines,
+            *earlier,
+            *(f"logeion / {rival}" for rival in rivals + earlier),
+        ]
         print(report.table(head, rows), end="\n\n")
     if rows := [[keys, *figures.values()] for keys, figures in result["memory"].items()]:
         print(report.table(["keys", *result["memory"][options.keys[0]]], rows))
