@@ -225,6 +225,7 @@ def failure_headers(where: TopicPartition, raw: RawRecord, error: str) -> list[t
         ("logeion.dead-letter.topic", where.topic.encode()),
         ("logeion.dead-letter.partition", b"%d" % where.partition),
         ("logeion.dead-letter.offset", b"%d" % raw.offset),
+        ("logeion.dead-letter.timestamp", b"%d" % raw.timestamp),
         ("logeion.dead-letter.error", error.encode(errors="backslashreplace")),
     ]
 

@@ -419,13 +419,8 @@ class Subscriber(Generic[K, V]):
         if self._dead_letters is None:
             self._dead_letters = await Producer(self._cluster, linger_ms=0).__aenter__()
         raw = error.raw
-        await self._dead_letters.send(
-            topic.dead_letters,
-            raw.value,
-            raw.key,
-            headers=dead_letter_headers(error),
-            timestamp_ms=raw.timestamp if raw.timestamp >= 0 else None,
-        )
+        # With the record's own timestamp, retention might delete the letter at once.
+        await self._dead_letters.send(topic.dead_letters, raw.value, raw.key, headers=dead_letter_headers(error))
         self._dead = None
         if self._chunks and self._chunks[0][1] and self._chunks[0][1][0] is raw:
             position, records = self._chunks[0]

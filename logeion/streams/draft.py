@@ -58,6 +58,7 @@ class Draft:
         self.time: StreamTime = time
         self.outputs: list[Output] = []
         self.late: int = 0
+        self.late_by_idle: bool = False
         self.size: int = 0  # of the rows and outputs in memory, at most
         self.soonest_ms: int = -1  # no row is due before
         self.wall_ms: int = 0
@@ -116,7 +117,7 @@ class Draft:
         """Notes that all is committed, and written to the store."""
         for rows in self.rows.values():
             rows.saved()
-        self.outputs, self.late, self.size = [], 0, 0
+        self.outputs, self.late, self.late_by_idle, self.size = [], 0, False, 0
 
 
 def _too_large(what: str, size: int) -> ValueError:

@@ -17,6 +17,7 @@ from .draft import EVERY_PARTITION, Output
 from .errors import ProcessingError
 from .inputs import Fetched
 from .machine import Counts, Machine
+from .notices import Notices
 from .processor import Processor
 from .rows import NEVER
 from .store import Store
@@ -41,6 +42,7 @@ class Driver:
         self.now_ms: int = now_ms
         self.counts: Counts = Counts()
         self._partitions = partitions
+        self._notices = Notices()
         self._logs: defaultdict[TopicPartition, list[RawRecord]] = defaultdict(list)
         self._outputs: defaultdict[str, list[tuple[TopicPartition, RawRecord]]] = defaultdict(list)
         self._stores: list[Store] = []  # by task, and then that of the ``everywhere`` tables
@@ -141,6 +143,7 @@ class Driver:
                 if output.partition != EVERY_PARTITION:  # marks are for another processor
                     self._append(output)
             self._stores[machine.partition].write(machine.changed_rows, {})
+            self._notices.committed(self.processor, machine, self.counts, self.now_ms / 1000)
             machine.saved(self.counts)
             self.counts.commits += 1
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -81,8 +82,16 @@ class Machine:
         self._rested = False
         self._mark: Mark | None = None
         self._marked_ms = 0
+        self._empty: frozenset[int] = frozenset()
         # The result of a window is as old as the window's end, so the time that others are told stays behind.
         self._delay_ms = max((state.delay_ms for state in processor.states if isinstance(state, Windows)), default=0)
+
+    def runs_to(self, ends: Mapping[TopicPartition, int]) -> None:
+        """Says that this is a run to the end. ``ends`` has the partitions of all tasks that hold any record."""
+        sources = self._processor.sources
+        self._empty = frozenset(range(self._partitions)) - {
+            tp.partition for tp in ends if not sources[tp.topic].is_table
+        }
 
     def arrived(self, topic: str, fetched: Fetched) -> None:
         """Takes news of an input. Raises StreamsError."""
@@ -174,7 +183,6 @@ class Machine:
         draft.begin(source.time_ms)
         draft.raw = source.records[0]
         if isinstance(record, Exception):
-            draft.time_ms = draft.raw.timestamp  # for the dead letter
             topic = source.source.topic
             own_policy = isinstance(record, DecodeError) and topic.policy != "raise"
             self._failed(source.where, draft.raw, record, (topic.policy, topic.dead_letters) if own_policy else None)
@@ -222,10 +230,12 @@ class Machine:
         if action == "stop":
             raise ProcessingError(*where, raw.offset, text) from error
         if dead_letters:
+            # With the record's own timestamp, retention might delete the letter at once.
+            send = partial(self._draft.send, dead_letters, timestamp_ms=self._draft.wall_ms)
             try:
-                self._draft.send(dead_letters, raw.value, raw.key, failure_headers(where, raw, text))
+                send(raw.value, raw.key, failure_headers(where, raw, text))
             except ValueError:  # too large: the letter only names the record's place
-                self._draft.send(dead_letters, None, None, failure_headers(where, RawRecord(raw.offset), text))
+                send(None, None, failure_headers(where, RawRecord(raw.offset, raw.timestamp), text))
         self._draft.size += len(text)
         self.failures.append(text)
 
@@ -233,7 +243,7 @@ class Machine:
         if not self._processor.fed:
             return
         draft, before = self._draft, self._mark
-        mark = Mark(self._processor.name, self.partition, self._partitions, self._mark_ms, idle)
+        mark = Mark(self._processor.name, self.partition, self._partitions, self._mark_ms, idle, self._empty)
         if idle and before is not None and before.idle:
             is_news = draft.wall_ms >= self._marked_ms + MARK_AGAIN_MS
         else:
@@ -265,6 +275,11 @@ class Machine:
         draft, checkpoint = self._draft, self._checkpoint
         has_run_on = draft.soonest_ms < NEVER and self._time.now_ms >= checkpoint.times.stream_ms + RUN_ON_MS
         return bool(draft.size) or has_run_on or not self.offsets.items() <= checkpoint.offsets.items()
+
+    @property
+    def late(self) -> tuple[int, bool]:
+        """(the number of uncommitted late records, whether ``idle`` has made one of them late)."""
+        return self._draft.late, self._draft.late_by_idle
 
     @property
     def outputs(self) -> list[Output]:

@@ -15,7 +15,17 @@ from logeion.wire.errors import ConfigError
 
 from .draft import Record, Task
 from .tables import Everywhere, Lookup, State, Table, TableOf, Timer
-from .windows import Aggregation, FixedWindows, Hopping, Session, SessionWindows, Tumbling, Window, check_span
+from .windows import (
+    Aggregation,
+    DailyWindows,
+    FixedWindows,
+    Hopping,
+    Session,
+    SessionWindows,
+    Tumbling,
+    Window,
+    check_span,
+)
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -144,7 +154,7 @@ class Processor:
             windows = (
                 SessionWindows(name, changelog, kind, aggregation)
                 if isinstance(kind, Session)
-                else FixedWindows(name, changelog, kind, aggregation)
+                else (DailyWindows if kind.zone else FixedWindows)(name, changelog, kind, aggregation)
             )
             self._source(topic, time, is_table=False).handlers.append(windows.take)
             self.states.append(windows)

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine
-from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -33,6 +32,7 @@ from .errors import DamagedError, ProcessingError, StreamsError
 from .group import Group
 from .inputs import Fetched
 from .machine import Counts, Machine
+from .notices import Notices
 from .processor import Processor
 from .reader import Reader, Span
 from .store import Store
@@ -48,7 +48,6 @@ HELD_RECORDS = 30_000
 # How long a turn waits for a record, and how long while it may be the end of a restore that it waits for.
 WAIT_S, STARTING_WAIT_S = 0.1, 0.02
 ABORTS_MAX = 8
-LATE_WARNING_S = 60.0
 # The refusals of a member whose session has ended. It has fenced itself if it has joined again meanwhile.
 EXPELLED = (errors.IllegalGenerationError, errors.UnknownMemberIdError, errors.FencedInstanceIdError)
 # A commit that is refused for one of these would be refused again.
@@ -88,8 +87,7 @@ class Runtime:
         self._ends: dict[TopicPartition, int] = {}  # of a run to the end
         self._busy = False
         self._aborts = 0  # since the last commit
-        self._laggards: set[str] = set()  # those that the log has named
-        self._next_late_warning = clock.now()
+        self._notices = Notices()
         self._committing: list[tuple[OwnedTask, Machine]] = []
         self._last_changes: dict[TopicPartition, Delivery] = {}
 
@@ -225,6 +223,9 @@ class Runtime:
                 for tp, offset in task.start(self._partitions, self._everywhere.store, self._reads).items():
                     stop_at = self._ends.get(tp, 0) if self._settings.to_end else None
                     self._on_loop(self._reader.place, tp, offset, task.inputs[tp], stop_at)
+                assert task.machine is not None
+                if self._settings.to_end:
+                    task.machine.runs_to(self._ends)
 
     def _forget(self, number: int) -> None:
         task = self._tasks.pop(number)
@@ -386,21 +387,6 @@ class Runtime:
         ends = {tp: last.result().offset + 1 for tp, last in self._last_changes.items()}
         self.counts.commits += 1
         for task, machine in self._committing:
-            for failure in machine.failures:
-                log.warning("%r goes on after %s", self._processor, failure)
-            if (laggard := machine.laggard) is not None and laggard not in self._laggards:
-                self._laggards.add(laggard)
-                log.warning("the time of %r waits for %s", self._processor, laggard)
+            self._notices.committed(self._processor, machine, self.counts, clock.now())
             task.copy.committed(machine.changed_rows, ends)
-            late_before = self.counts.late
             machine.saved(self.counts)
-            if self.counts.late > late_before and clock.now() >= self._next_late_warning:
-                self._next_late_warning = clock.now() + LATE_WARNING_S
-                log.warning(
-                    "%r leaves late records out of its windows, %d since its start: task %d is at the stream time %s; "
-                    "a longer grace= takes such records in, and late= keeps them",
-                    self._processor,
-                    self.counts.late,
-                    machine.partition,
-                    datetime.fromtimestamp(machine.stream_ms / 1000, UTC).isoformat(timespec="milliseconds"),
-                )

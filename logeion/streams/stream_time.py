@@ -14,16 +14,22 @@ MARK_HEADER = "logeion.stream-time"
 FAR_MS = 3_600_000
 # An event time that is further ahead of the wall clock is wrong, unless all event times have been so for DOUBT_MS.
 AHEAD_MS, DOUBT_MS = 5000, 60_000
+# The time of an upstream task without any record. That of an idle task is NEVER.
+EMPTY = NEVER - 1
 
 
-class Mark(msgspec.Struct, frozen=True):
-    """The time of one of the ``tasks`` that feed a topic. Nobody need wait for a task that is ``idle``."""
+class Mark(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The time of one of the ``tasks`` that feed a topic. Nobody need wait for a task that is ``idle``.
+
+    In a run to the end, nobody need wait for the ``empty`` tasks either. The first mark of the next run ends that.
+    """
 
     processor: Annotated[str, msgspec.Meta(pattern=r"^\S+$")]
     task: Annotated[int, msgspec.Meta(ge=0)]
     tasks: Annotated[int, msgspec.Meta(gt=0, le=100_000)]
     time_ms: int
     idle: bool
+    empty: frozenset[int] = frozenset()
 
     def __post_init__(self) -> None:
         if self.task >= self.tasks:
@@ -36,6 +42,7 @@ class Times(msgspec.Struct):
     stream_ms: int = -1
     highest_ms: int = -1
     upstream: dict[str, list[int]] = {}
+    run_on_ms: int = -1  # the last stream time that was reached because an input was silent
 
 
 class StreamTime:
@@ -44,6 +51,7 @@ class StreamTime:
     def __init__(self, times: Times, idle_s: float | None, inputs: Container[str]) -> None:
         self.now_ms: int = times.stream_ms
         self._highest_ms = times.highest_ms
+        self._run_on_ms = times.run_on_ms
         self._upstream = {
             source: upstream for source, upstream in times.upstream.items() if source.split()[0] in inputs
         }
@@ -58,7 +66,12 @@ class StreamTime:
     @property
     def times(self) -> Times:
         """The state to be kept."""
-        return Times(self.now_ms, self._highest_ms, self._others | self._upstream)
+        return Times(self.now_ms, self._highest_ms, self._others | self._upstream, self._run_on_ms)
+
+    @property
+    def has_run_on(self) -> bool:
+        """Whether stream time is where it is because of ``idle``, here or upstream."""
+        return self.now_ms == self._run_on_ms
 
     @property
     def idle(self) -> bool:
@@ -88,6 +101,9 @@ class StreamTime:
 
     def marked(self, topic: str, mark: Mark, wall_ms: int) -> None:
         """Notes the time of a task that feeds ``topic``."""
+        known = self._upstream.get(f"{topic} {mark.processor}", [])
+        if not mark.idle and known[mark.task : mark.task + 1] == [NEVER]:
+            self._run_on_ms = self.now_ms
         self._upstream = self._upstream_with(topic, mark)
         self._limit_ms = self._slowest()
         self._reach(mark.time_ms, wall_ms)
@@ -103,6 +119,9 @@ class StreamTime:
         known = self._upstream.get(source, [])
         times = known.copy() if len(known) == mark.tasks else [-1] * mark.tasks
         times[mark.task] = NEVER if mark.idle else mark.time_ms
+        for task, time_ms in enumerate(times):
+            if time_ms in (-1, EMPTY):
+                times[task] = EMPTY if task in mark.empty else -1
         return self._upstream | {source: times}
 
     def waited(self, wall_ms: int, *, confirmed: bool) -> bool:
@@ -116,6 +135,8 @@ class StreamTime:
             self._reach(self._highest_ms + min(wall_ms - since_ms, self._quiet_ms - self._idle_ms), wall_ms)
         elif self._quiet_ms > self._idle_ms and self._ahead_since_ms < NEVER:
             self._reach(wall_ms, wall_ms)  # no record has given a time from which to run on
+        if self.now_ms > before_ms:
+            self._run_on_ms = self.now_ms
         return self.now_ms > before_ms
 
     def _reach(self, time_ms: int, wall_ms: int) -> None:

@@ -12,6 +12,7 @@ import msgspec
 from logeion.client.topics import Topic
 from logeion.wire.errors import ConfigError
 
+from .days import DAY_MS, Days
 from .draft import Draft, Record, Task, current
 from .rows import Rows
 from .tables import Due, State
@@ -19,6 +20,7 @@ from .tables import Due, State
 K = TypeVar("K")
 A = TypeVar("A")
 START_HEADER, END_HEADER = "logeion.window.start", "logeion.window.end"
+LATE_HEADER = "logeion.late.timestamp"
 
 
 def check_span(name: str, span_ms: object, least_ms: int = 1) -> None:
@@ -29,28 +31,42 @@ def check_span(name: str, span_ms: object, least_ms: int = 1) -> None:
         )
 
 
+def _check_zone(zone: str | None, *spans_ms: int) -> None:
+    if zone is not None:
+        Days(zone)
+        if any(span_ms % DAY_MS for span_ms in spans_ms):
+            raise ConfigError(f"zone={zone!r} needs windows of whole days, such as Tumbling(streams.DAY, zone=…)")
+
+
 class Tumbling(msgspec.Struct, frozen=True):
-    """Windows of ``size`` ms, one after the other from 1970 on. Each stays open for ``grace`` ms after its end."""
+    """Windows of ``size`` ms, one after the other from 1970 on. Each stays open for ``grace`` ms after its end.
+
+    With a ``zone``, such as "Europe/Berlin", windows of whole days go from midnight to midnight there.
+    """
 
     size: int
     grace: int = 0
+    zone: str | None = None
 
     def __post_init__(self) -> None:
         check_span("size", self.size)
         check_span("grace", self.grace, 0)
+        _check_zone(self.zone, self.size)
 
 
 class Hopping(msgspec.Struct, frozen=True):
-    """Windows of ``size`` ms that overlap: one begins ``every`` ms."""
+    """Windows of ``size`` ms that overlap: one begins ``every`` ms. ``grace`` and ``zone`` are as in Tumbling."""
 
     size: int
     every: int
     grace: int = 0
+    zone: str | None = None
 
     def __post_init__(self) -> None:
         check_span("every", self.every)
         check_span("size", self.size, self.every)
         check_span("grace", self.grace, 0)
+        _check_zone(self.zone, self.size, self.every)
 
 
 class Session(msgspec.Struct, frozen=True):
@@ -109,8 +125,11 @@ class Windows(State[Any, Any], abc.ABC):
             raise ValueError(f"the record has no timestamp: give {self!r} a function time=")
         if not self._add(draft, rows, self.encoded_key(record.key), record.value):
             draft.late += 1
+            draft.late_by_idle |= draft.time.has_run_on
             if (late := self._aggregation.late) is not None:
-                draft.send(late.name, draft.raw.value, draft.raw.key, list(draft.raw.headers))
+                raw = draft.raw  # with its own timestamp, retention might delete the copy at once
+                headers = [*raw.headers, (LATE_HEADER, b"%d" % raw.timestamp)]
+                draft.send(late.name, raw.value, raw.key, headers, timestamp_ms=draft.wall_ms)
 
     @abc.abstractmethod
     def _add(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
@@ -137,7 +156,8 @@ class FixedWindows(Windows):
     """Tumbling and hopping windows. A row's key is the window's start in eight bytes, and then the record's key."""
 
     def __init__(self, name: str, topic: Topic[Any, Any], kind: Tumbling | Hopping, aggregation: Aggregation) -> None:
-        super().__init__(name, topic, repr(kind), kind.grace, aggregation)
+        # Checkpoints keep this text, and those of earlier versions name no zone.
+        super().__init__(name, topic, repr(kind).replace(", zone=None", ""), kind.grace, aggregation)
         self._size_ms = kind.size
         self._every_ms = kind.every if isinstance(kind, Hopping) else kind.size
 
@@ -153,10 +173,35 @@ class FixedWindows(Windows):
 
     def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due:
         """Deletes a window. Returns the call that emits it."""
-        start_ms = int.from_bytes(key[:8])
-        emit = self._closed(key[8:], start_ms, start_ms + self._size_ms, rows.get(key)[0])
+        emit = self._closed(key[8:], *self._span(int.from_bytes(key[:8], signed=True)), rows.get(key)[0])
         draft.put(rows, key, None)
         return emit
+
+    def _span(self, start: int) -> tuple[int, int]:
+        return start, start + self._size_ms
+
+
+class DailyWindows(FixedWindows):
+    """Windows of a zone's calendar days. A row's key begins with the number of the first day."""
+
+    def __init__(self, name: str, topic: Topic[Any, Any], kind: Tumbling | Hopping, aggregation: Aggregation) -> None:
+        super().__init__(name, topic, kind, aggregation)
+        assert kind.zone is not None
+        self._days = Days(kind.zone)
+        self._size, self._every = self._size_ms // DAY_MS, self._every_ms // DAY_MS
+
+    def _add(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
+        day = self._days.of(draft.time_ms)
+        first = newest = day - day % self._every
+        while first + self._size > day and (due_ms := self._span(first)[1] + self.delay_ms) > draft.time.now_ms:
+            row_key = first.to_bytes(8, signed=True) + key
+            total = self._aggregation.add(self._total(rows.get(row_key)[0]), value)
+            draft.put(rows, row_key, self.encoded_value(total), due_ms)
+            first -= self._every
+        return first != newest
+
+    def _span(self, start: int) -> tuple[int, int]:
+        return self._days.start_ms(start), self._days.start_ms(start + self._size)
 
 
 # A key's open sessions in order: (start, end, encoded total).

@@ -264,7 +264,8 @@ def test_what_cannot_be_decoded_stops_is_skipped_or_goes_elsewhere(bootstrap: st
                 assert next(iter(consumer)).value == Order(2)
         with client.consume(dead, auto_offset_reset="earliest") as letters:
             (letter,) = next(letters.batches())
-            assert letter.value == b'{"id":"one"}' and letter.timestamp_ms == 1_600_000_000_000
+            assert letter.value == b'{"id":"one"}' and letter.timestamp_ms > (time.time() - 3600) * 1000
+            assert dict(letter.headers)["logeion.dead-letter.timestamp"] == b"1600000000000"
             assert dict(letter.headers)["logeion.dead-letter.offset"] == b"0"
 
 

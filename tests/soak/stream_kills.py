@@ -293,7 +293,8 @@ def topics_of(cluster: Cluster, name: str) -> Contents:
             assert time.monotonic() < deadline, f"not read to the end: {left}"
             for record in consumer.consume(10_000, 0.1):
                 if record.error() is None:
-                    row = record.key(), record.value(), record.headers(), record.timestamp()[1]
+                    by_clock = record.topic().endswith(("-late", "-dead"))  # a header has their own timestamp
+                    row = record.key(), record.value(), record.headers(), None if by_clock else record.timestamp()[1]
                     found[record.topic(), record.partition()].append(row)
                 elif record.error().code() == confluent_kafka.KafkaError._PARTITION_EOF:
                     left.discard((record.topic(), record.partition()))

@@ -496,14 +496,14 @@ def test_a_replay_through_a_new_key_makes_no_record_late(scene: Scene) -> None:
     upstream.feeds(by_key)
     upstream.on(source)(lambda record, task: task.send(by_key, 1, "all"))
     downstream.window("w", by_key, streams.Tumbling(10), start=0, to=totals)(lambda total, amount: total + amount)
-    for partitions in ((0, 1), (2,)):
+    for partitions, times, closed in (((0, 1), range(31), [20] * 3), ((0, 1, 2), range(31, 51), [20] * 3 + [29, 30])):
         with scene.client.producer() as producer:
-            for at_ms in range(31):
+            for at_ms in times:
                 for partition in partitions:
                     producer.send(source, 1, partition=partition, timestamp_ms=at_ms)
         scene.run(upstream)
         assert scene.run(downstream).late == 0
-    assert scene.values(totals, 3) == [30, 30, 30]
+        assert scene.values(totals, len(closed)) == closed
 
 
 # Stops
@@ -631,7 +631,8 @@ def test_the_processor_of_the_readme_has_fifteen_lines_and_runs(scene: Scene) ->
     (program,) = [block for block in blocks if "streams.run" in block]
     assert len(program.splitlines()) == 15
     orders, sales = (Topic(f"{scene.name}-{name}", key=str, value=float) for name in ("orders", "sales"))
-    scene.create(orders, sales)
+    for name in re.findall(r"`logeion topic create (\w+)`", (ROOT / "README.md").read_text()):
+        scene.create(Topic(f"{scene.name}-{name}"))
     scene.send(orders, ["ada", "ada"], 1.5, timestamp_ms=0)
     scene.send(orders, ["bob"], 1.0, timestamp_ms=2 * streams.MINUTE)
     program = re.sub(r'"(orders|sales|shop)"', rf'"{scene.name}-\1"', program).replace(

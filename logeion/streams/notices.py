@@ -1,0 +1,44 @@
+"""The warnings about committed work, in a run and in a Driver."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from .copies import log
+from .machine import Counts, Machine
+from .processor import Processor
+
+LATE_WARNING_S = 60.0
+ADVICE = "a longer grace= takes such records in, and late= keeps them"
+IDLE_ADVICE = (
+    "idle= had let the time run on while an input was silent, which closed their windows. Give the Processor, and "
+    "one that feeds it, an idle= above your producers' longest pause, or idle=None; late= keeps such records"
+)
+
+
+class Notices:
+    """Logs each failed call, each task that holds the time back once, and each cause of late records once a minute."""
+
+    def __init__(self) -> None:
+        self._laggards: set[str] = set()
+        self._next_s: dict[str, float] = {}  # by advice
+
+    def committed(self, processor: Processor, machine: Machine, counts: Counts, now_s: float) -> None:
+        """Call it before ``Machine.saved``."""
+        for failure in machine.failures:
+            log.warning("%r goes on after %s", processor, failure)
+        if (laggard := machine.laggard) is not None and laggard not in self._laggards:
+            self._laggards.add(laggard)
+            log.warning("the time of %r waits for %s", processor, laggard)
+        late, by_idle = machine.late
+        advice = IDLE_ADVICE if by_idle else ADVICE
+        if late and now_s >= self._next_s.get(advice, now_s):
+            self._next_s[advice] = now_s + LATE_WARNING_S
+            log.warning(
+                "%r leaves late records out of its windows, %d since its start: task %d is at the stream time %s; %s",
+                processor,
+                counts.late + late,
+                machine.partition,
+                datetime.fromtimestamp(machine.stream_ms / 1000, UTC).isoformat(timespec="milliseconds"),
+                advice,
+            )
