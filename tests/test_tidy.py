@@ -25,7 +25,7 @@ MAY_CATCH_ALL = re.compile(
     r"actors/(runtime/(shell|actor_loop|shared_threads)|tree/supervisor)\.py|logeion/cli/(main|node/up)\.py"
     r"|logeion/runner/process\.py"
     r"|actors/gateway/port/throttle\.py"  # passes every error on to the handler that it times
-    r"|logeion/streams/machine\.py"  # on_error decides about what a handler raises
+    r"|logeion/streams/(machine|tails)\.py"  # on_error decides about what a handler or a class raises
     r"|logeion/cli/kit/user_code\.py"  # imports a module of the user's program
     r"|client/(net/authentication|producer/(deliveries|sender)|blocking/producer)\.py"
 )

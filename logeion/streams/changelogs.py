@@ -16,6 +16,7 @@ from logeion.wire.records import Record as RawRecord
 
 from .errors import StreamsError
 from .processor import Processor
+from .routes import Progress
 from .store import Row, Store
 from .stream_time import Times
 
@@ -36,11 +37,13 @@ class Checkpoint(msgspec.Struct):
     times: Times = msgspec.field(default_factory=Times)
     written: dict[str, int] = {}
     shapes: dict[str, str] = {}
+    repartitioned: dict[str, Progress] = {}
 
 
 def start_anew(processor: Processor) -> str:
     """The hint for a processor whose state is of no use any more."""
-    return f"give the processor a new name, or delete its topics {', '.join(processor.changelogs)}; it then begins anew"
+    topics = [*processor.changelogs, processor.exchange] if processor.routes else processor.changelogs
+    return f"give the processor a new name, or delete its topics {', '.join(topics)}; it then begins anew"
 
 
 def checkpoint_of(processor: Processor, store: Store) -> Checkpoint:

@@ -16,6 +16,7 @@ from .changelogs import checkpoint_of, looked_up_rows, rows_of
 from .draft import EVERY_PARTITION, Output
 from .errors import ProcessingError
 from .inputs import Fetched
+from .keys import KeyCheck
 from .machine import Counts, Machine
 from .notices import Notices
 from .processor import Processor
@@ -70,7 +71,11 @@ class Driver:
         timestamp_ms: int | None = None,
     ) -> None:
         """Adds a record to an input. Its timestamp is ``now_ms`` by default."""
-        if topic.name not in (*self.processor.sources, *(lookup.topic.name for lookup in self.processor.everywhere)):
+        if topic.name not in (
+            *self.processor.sources,
+            *self.processor.routes,
+            *(lookup.topic.name for lookup in self.processor.everywhere),
+        ):
             raise ConfigError(f"{self.processor!r} does not read {topic!r}")
         stamp = self.now_ms if timestamp_ms is None else checked_timestamp(timestamp_ms)
         self._append(Output(topic, *topic.encode(value, key), checked_headers(headers), partition, stamp))
@@ -99,6 +104,7 @@ class Driver:
         self._stores = [Store(":memory:", processor.changelogs) for _ in tasks]
         self._stores.append(Store(":memory:", [lookup.topic.name for lookup in processor.everywhere]))
         self._machines, self._read = [], {}
+        keys = KeyCheck(processor, self._partitions) if processor.check_keys and processor.states else None
         for task in tasks:
             store = self._stores[task]
             logs = {topic: self._logs[TopicPartition(topic, task)] for topic in processor.changelogs}
@@ -111,6 +117,7 @@ class Driver:
             self._read |= {TopicPartition(name, task): offset for name, (offset, _) in starts.items()}
             stores = store, self._stores[-1]
             self._machines.append(Machine(processor, task, self._partitions, stores, checkpoint, starts))
+            self._machines[-1].keys = keys
         self._settle()
 
     def _settle(self) -> None:
@@ -123,6 +130,8 @@ class Driver:
                     rows = looked_up_rows(lookup.topic, lookup.topic.read, where, self._fetch(where).records)
                     self._stores[-1].write({where.topic: rows}, {})
             for machine in self._machines:
+                if self.processor.routes:
+                    machine.saw_ends({where: len(log) for where, log in self._logs.items()}, self.now_ms)
                 for topic in self.processor.sources:
                     machine.arrived(topic, self._fetch(TopicPartition(topic, machine.partition)))
                 try:

@@ -9,17 +9,14 @@ from typing import Any, NamedTuple
 import msgspec
 
 from logeion.client.positions import TopicPartition
-from logeion.client.producer.placement import PARTITIONERS
 from logeion.client.producer.record_bytes import checked_timestamp
 from logeion.client.registry.readers import Read, SchemaNeededError
 from logeion.wire.records import Record as RawRecord
 
-from .errors import StreamsError
+from .keys import FIRST_CALLS
 from .processor import Source
 from .stream_time import AHEAD_MS, MARK_HEADER, Mark, StreamTime
 
-# With two partitions, ten keys of two inputs fit the wrong partitioners once in half a million times.
-SAMPLE_KEYS = 10
 # So many records behind one from a fast clock are searched for a true time.
 LOOK_AHEAD = 100
 
@@ -48,14 +45,25 @@ class Input:
         self.turn_ms: int = -1  # the head's place among the heads of all inputs
         self.lags: bool = True
         self.fresh: bool = False
-        self.sample: set[bytes] = set()
-        self._read = read
+        self.arrived_ms: int = 0  # when the head arrived, in a processor with a repartitioned input
+        self.calls: int = -FIRST_CALLS  # since the last one whose keys were sampled
+        self.read: Read = read
         self._fetched_offset = offset
 
     @property
     def offset(self) -> int:
         """Where to go on after a restart."""
         return self.records[0].offset if self.records else self._fetched_offset
+
+    @property
+    def hungry(self) -> bool:
+        """Whether more records are needed."""
+        return not self.records
+
+    @property
+    def at_end(self) -> bool:
+        """Whether all is processed up to the known end."""
+        return not self.records and not self.lags
 
     def arrived(self, fetched: Fetched) -> None:
         """Queues fetched records."""
@@ -72,9 +80,11 @@ class Input:
                 # Not the mark's own time: the older records of a slower task may stand behind the mark.
                 self.turn_ms = stream_time.released_by(self.where.topic, self.head)
                 return
-            self.head = self._read(self.where, raw)
+            self.head = self.read(self.where, raw)
             self.time_ms = self.turn_ms = raw.timestamp if time is None else checked_timestamp(time(self.head))
-            if self.time_ms > wall_ms + AHEAD_MS and time is None and not self.source.is_table:
+            if self.source.read_ahead:
+                self.turn_ms = -1
+            elif self.time_ms > wall_ms + AHEAD_MS and time is None and not self.source.is_table:
                 # Else the other inputs would move the time past the backlog behind this record.
                 self.turn_ms = min([later.timestamp for later in islice(self.records, LOOK_AHEAD)])
         except Exception as error:
@@ -98,28 +108,3 @@ def oldest(inputs: list[Input], stream_time: StreamTime, wall_ms: int) -> Input 
         elif source.lags:
             return None
     return found
-
-
-def sample_keys(inputs: list[Input], source: Input, records: list[RawRecord], partitions: int) -> None:
-    """Notes the first keys of ``source``. Raises StreamsError if two inputs have keys by different partitioners."""
-    if len(source.sample) == SAMPLE_KEYS:
-        return
-    for raw in records:
-        if raw.key and len(source.sample) < SAMPLE_KEYS:
-            source.sample.add(raw.key)
-    placed: dict[str, str] = {}
-    for sampled in (other for other in inputs if len(other.sample) == SAMPLE_KEYS):
-        topic, partition = sampled.where
-        fitting = [
-            name
-            for name, place in PARTITIONERS.items()
-            if all(place(key, partitions) == partition for key in sampled.sample)
-        ]
-        if len(fitting) == 1:
-            placed[fitting[0]] = topic
-    if len(placed) > 1:
-        raise StreamsError(
-            f"the keys of {placed['murmur2']} are placed by murmur2, and those of {placed['crc32']} by CRC32, so equal "
-            "keys do not meet in one task",
-            "write both topics by one rule; librdkafka takes partitioner=murmur2_random",
-        )

@@ -23,6 +23,8 @@ from .processor import Processor
 
 # Only closed segments are compacted, and a start without a file reads all the rest.
 CHANGELOG_CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(32 * 1024 * 1024), "segment.ms": "3600000"}
+# The tasks delete what they have processed. Retention would delete the rest while the processor is stopped.
+EXCHANGE_CONFIGS = CHANGELOG_CONFIGS | {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
 TOMBSTONES_KEPT_MS = 86_400_000
 # How long a new topic may take to become known, and how often the topics are looked at.
 APPEAR_S, WATCH_S = 2.0, 2.0
@@ -49,23 +51,36 @@ async def prepare(cluster: Cluster, processor: Processor) -> dict[str, TopicInfo
     await cluster.retrying(
         lambda: cluster.refresh([*processor.sources, *everywhere, *processor.changelogs]), what="metadata"
     )
-    topics = {name: await existing(cluster, name) for name in (*processor.sources, *everywhere)}
+    inputs = [name for name in processor.sources if not processor.routes or name != processor.exchange]
+    topics = {name: await existing(cluster, name) for name in (*inputs, *everywhere)}
     first = topics[processor.first_input].partitions
-    if any(len(topics[name].partitions) != len(first) for name in processor.sources):
-        counts = ", ".join(f"{name} has {len(topics[name].partitions)}" for name in processor.sources)
+    if any(len(topics[name].partitions) != len(first) for name in inputs):
+        counts = ", ".join(f"{name} has {len(topics[name].partitions)}" for name in inputs)
         raise StreamsError(
             f"the inputs of {processor!r} need equal numbers of partitions, but {counts}",
             "copy one to a topic of the right size, or look a small topic up with table_of(…, everywhere=True)",
         )
 
-    async def changelog(name: str) -> None:
-        if isinstance(cluster.metadata.failed.get(name), UnknownTopicOrPartitionError):
+    def is_missing(name: str) -> bool:
+        return isinstance(cluster.metadata.failed.get(name), UnknownTopicOrPartitionError)
+
+    if processor.routes and is_missing(processor.checkpoints) and processor.exchange in cluster.metadata.topics:
+        raise StreamsError(
+            f"{processor!r} begins anew, but {processor.exchange} is left from its earlier state",
+            f"logeion topic delete {processor.exchange}",
+        )
+
+    async def changelog(name: str, configs: dict[str, str] = CHANGELOG_CONFIGS) -> None:
+        if is_missing(name):
             replicas = min(len(partition.replicas) for partition in first)
             with contextlib.suppress(TopicAlreadyExistsError):
                 await Admin(cluster).create_topic(
-                    name, partitions=len(first), replication_factor=replicas, configs=CHANGELOG_CONFIGS
+                    name, partitions=len(first), replication_factor=replicas, configs=configs
                 )
-        elif (policy := await _setting(cluster, name, "cleanup.policy")) not in ("compact", None):
+        elif name != processor.exchange and (policy := await _setting(cluster, name, "cleanup.policy")) not in (
+            "compact",
+            None,
+        ):
             raise StreamsError(
                 f"the changelog {name} has cleanup.policy={policy}, so retention would delete state",
                 f"logeion topic config {name} --set cleanup.policy=compact",
@@ -77,6 +92,8 @@ async def prepare(cluster: Cluster, processor: Processor) -> dict[str, TopicInfo
     # The checkpoints tell first whether the inputs have grown: no changelog is created with the wrong size then.
     await changelog(processor.checkpoints)
     await asyncio.gather(*map(changelog, processor.changelogs[:-1]))
+    if processor.routes:
+        await changelog(processor.exchange, EXCHANGE_CONFIGS)
     return topics
 
 

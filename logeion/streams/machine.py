@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
@@ -10,19 +11,21 @@ import msgspec
 
 from logeion.client.errors import said
 from logeion.client.positions import TopicPartition
-from logeion.client.registry.readers import Read
+from logeion.client.registry.readers import Read, SchemaNeededError
 from logeion.client.topics import DecodeError, failure_headers
 from logeion.wire.records import Record as RawRecord
 
 from .changelogs import CHECKPOINT_KEY, Checkpoint, headers_of
 from .draft import CURRENT, EVERY_PARTITION, Draft, Output, Task
 from .errors import ProcessingError, StoreError, StreamsError
-from .inputs import Fetched, Input, oldest, sample_keys
+from .exchange import AHEAD_BYTES, Arrival, Exchange, Receiver
+from .inputs import Fetched, Input, oldest
+from .keys import EVERY_CALLS, FIRST_CALLS, KeyCheck, Seen
 from .processor import Processor
 from .rows import NEVER, Rows
 from .store import Row, Store
 from .stream_time import MARK_HEADER, Mark, StreamTime
-from .tables import State
+from .tables import USED_KEYS, State
 from .windows import Windows
 
 # An idle task repeats its mark, because retention deletes the earlier ones.
@@ -61,6 +64,7 @@ class Machine:
         """``stores`` are the task's own and that of the ``everywhere`` tables. ``starts`` has each input's offset."""
         self.partition: int = partition
         self.failures: list[str] = []  # of the uncommitted calls that were skipped or dead-lettered
+        self.keys: KeyCheck | None = None  # the tasks of a process share one
         self._processor = processor
         self._partitions = partitions
         self._checkpoint = checkpoint
@@ -76,6 +80,13 @@ class Machine:
             for name, source in sorted(processor.sources.items(), key=lambda item: not item[1].is_table)
         ]
         self._by_topic = {source.where.topic: source for source in self._inputs}
+        self._exchange: Exchange | None = None
+        self._origins = [source for source in self._inputs if source.source.routes]
+        if processor.routes:
+            self._exchange = Exchange(processor, self._by_topic, partitions, self._draft, checkpoint)
+            self._inputs, self._by_topic[processor.exchange] = self._exchange.inputs, self._exchange
+        self._to_end = False
+        self._fired = 0
         self._by_stream_time = [state for state in processor.states if not state.by_wall_clock]
         self._by_wall_clock = [state for state in processor.states if state.by_wall_clock]
         self._records = 0
@@ -88,26 +99,34 @@ class Machine:
 
     def runs_to(self, ends: Mapping[TopicPartition, int]) -> None:
         """Says that this is a run to the end. ``ends`` has the partitions of all tasks that hold any record."""
-        sources = self._processor.sources
-        self._empty = frozenset(range(self._partitions)) - {
-            tp.partition for tp in ends if not sources[tp.topic].is_table
-        }
+        self._to_end = True
+        if self._exchange is None:
+            streams = {tp.partition for tp in ends if not self._processor.sources[tp.topic].is_table}
+            self._empty = frozenset(range(self._partitions)) - streams
+        self.saw_ends(ends, 0)
+
+    def saw_ends(self, ends: Mapping[TopicPartition, int], wall_ms: int) -> None:
+        """Takes the ends of all partitions of the repartitioned inputs, as seen between a fetch and ``arrived``."""
+        if self._exchange is not None:
+            self._exchange.saw_ends(ends, wall_ms)
 
     def arrived(self, topic: str, fetched: Fetched) -> None:
         """Takes news of an input. Raises StreamsError."""
         source = self._by_topic[topic]
-        if fetched.records and len(self._inputs) > 1 and self._processor.states:
-            sample_keys(self._inputs, source, fetched.records, self._partitions)
+        if fetched.records and self._exchange is not None:
+            source.arrived_ms = self._exchange.ends_ms
         source.arrived(fetched)
 
     @property
     def held(self) -> int:
         """The number of records that have arrived and are not processed."""
-        return sum(len(source.records) for source in self._inputs)
+        return sum(len(source.records) for source in self._inputs + self._origins)
 
     @property
     def waits(self) -> bool:
         """Whether nothing can be processed before a record of an input that lags has arrived."""
+        if self._exchange is not None and self._exchange.hungry:
+            return True
         return any(source.lags and not source.records for source in self._inputs)
 
     @property
@@ -123,12 +142,12 @@ class Machine:
     @property
     def hungry(self) -> list[TopicPartition]:
         """The inputs without a record."""
-        return [source.where for source in self._inputs if not source.records]
+        return [source.where for source in self._by_topic.values() if source.hungry]
 
     @property
     def at_end(self) -> bool:
         """Whether all inputs are processed up to their ends, and nothing is due."""
-        return self._rested and not any(source.records or source.lags for source in self._inputs)
+        return self._rested and all(source.at_end for source in self._by_topic.values())
 
     def work(self, wall_ms: int, room_bytes: int, enough: Callable[[], bool]) -> bool:
         """Processes records and timers, until it has filled ``room_bytes`` or has had ``enough``: then returns True.
@@ -151,6 +170,11 @@ class Machine:
             self._send_mark(idle=self._time.idle)
         finally:
             CURRENT.reset(token)
+            if self._exchange is not None:
+                for sender in self._exchange.senders.values():
+                    sender.flush(to_end=self._to_end)
+            if self.keys is not None:
+                self.keys.judge()  # also after a failed call, whose cause may be a missed look-up
         return not self._rested
 
     def _step(self) -> bool:
@@ -161,11 +185,18 @@ class Machine:
             return True
         if self._by_wall_clock and self._fire(self._by_wall_clock, draft.wall_ms) < 0:
             return True
+        exchange = self._exchange
+        if exchange is not None and self._repartition(exchange):
+            return True
         source = oldest(self._inputs, time, draft.wall_ms)
-        if source is None:
+        if (exchange is not None and exchange.holds_back(source)) or source is None:
             confirmed = all(each.fresh and not each.lags for each in self._inputs)
+            confirmed = confirmed and (exchange is None or exchange.is_silent(draft.wall_ms))
             return time.waited(draft.wall_ms, confirmed=confirmed)
-        if type(source.head) is Mark:
+        if (kind := type(source.head)) is Arrival:
+            assert isinstance(source, Receiver)
+            source.end_batch()
+        elif kind is Mark:
             time.marked(source.where.topic, source.head, draft.wall_ms)
         elif source.source.is_table:
             self._handle(source)  # moves no time: one changed row would make all records of a backfill late
@@ -178,21 +209,64 @@ class Machine:
         source.head = None
         return True
 
+    def _repartition(self, exchange: Exchange) -> bool:
+        """Sends one record to the task of its key, and returns whether there was one."""
+        for sender in exchange.senders.values():
+            origin = sender.origin
+            if origin.records and sender.ahead < AHEAD_BYTES:
+                self._draft.begin(-1)
+                try:
+                    sender.send_next()
+                except SchemaNeededError:
+                    raise
+                except Exception as error:
+                    self._unreadable(origin, error)
+                self._records += type(origin.head) is not Mark
+                origin.records.popleft()
+                return True
+        return False
+
     def _handle(self, source: Input) -> None:
         draft, record = self._draft, source.head
         draft.begin(source.time_ms)
         draft.raw = source.records[0]
+        source.calls += 1
         if isinstance(record, Exception):
-            topic = source.source.topic
-            own_policy = isinstance(record, DecodeError) and topic.policy != "raise"
-            self._failed(source.where, draft.raw, record, (topic.policy, topic.dead_letters) if own_policy else None)
+            self._unreadable(source, record)
         else:
             try:
-                for handler in source.source.handlers:
-                    handler(record, self._task)
+                if 0 < source.calls < EVERY_CALLS or self.keys is None:
+                    for handler in source.source.handlers:
+                        handler(record, self._task)
+                else:
+                    self._handle_sampled(source)
             except Exception as error:
                 self._failed(source.where, draft.raw, error)
-        self._records += 1
+        if type(source) is Input:  # a repartitioned record was counted when it was sent
+            self._records += 1
+
+    def _handle_sampled(self, source: Input) -> None:
+        source.calls, name = min(source.calls, 0), source.source.topic.name
+        encoded = self._draft.raw.key if name == source.where.topic else None
+        with self._sampling(name, source.head.key, encoded or b""):
+            for handler in source.source.handlers:
+                handler(source.head, self._task)
+
+    @contextlib.contextmanager
+    def _sampling(self, name: str = "", key: object = None, encoded: bytes = b"") -> Iterator[None]:
+        used: list[tuple[object, object]] = []
+        token = USED_KEYS.set(used)
+        try:
+            yield
+        finally:
+            USED_KEYS.reset(token)
+            if self.keys is not None:
+                self.keys.called(name, Seen(key, self.partition, encoded), used, self._draft.rows)
+
+    def _unreadable(self, source: Input, error: Exception) -> None:
+        topic = source.source.topic
+        own_policy = isinstance(error, DecodeError) and topic.policy != "raise"
+        self._failed(source.where, source.records[0], error, (topic.policy, topic.dead_letters) if own_policy else None)
 
     def _fire(self, states: list[State[Any, Any]], now_ms: int) -> int:
         """Expires the row that is due first and returns -1, or returns that row's time if it is later than now."""
@@ -207,8 +281,13 @@ class Machine:
         if due is not None:
             if self._processor.policy != "stop":
                 draft.begin(due_ms)  # a failed call is not repeated, so its row stays removed
+            self._fired += 1
             try:
-                due.call(self._task)
+                if self._fired > FIRST_CALLS and self._fired % EVERY_CALLS:
+                    due.call(self._task)
+                else:
+                    with self._sampling():
+                        due.call(self._task)
             except Exception as error:
                 raw = RawRecord(-1, due_ms, due.key, due.value)
                 self._failed(TopicPartition(first.topic.name, self.partition), raw, error)
@@ -258,6 +337,8 @@ class Machine:
     def _mark_ms(self) -> int:
         """The time for a mark: rows that are due and not fired yet hold it back."""
         now_ms = self._time.now_ms
+        if self._exchange is not None and self._time.times.highest_ms < 0:
+            now_ms = self._exchange.turn_ms_reached  # no key has come to this task
         if self._draft.soonest_ms <= now_ms:
             now_ms = min([now_ms, *(self._draft.rows[state].next_due()[0] - 1 for state in self._by_stream_time)])
         return max(now_ms - self._delay_ms, -1)
@@ -289,7 +370,7 @@ class Machine:
     @property
     def offsets(self) -> dict[str, int]:
         """By input, the offset behind the processed records."""
-        return {source.where.topic: source.offset for source in self._inputs}
+        return {topic: source.offset for topic, source in self._by_topic.items()}
 
     @property
     def changed_rows(self) -> dict[str, dict[bytes, Row]]:
@@ -303,6 +384,8 @@ class Machine:
         checkpoint = self._checkpoint
         checkpoint.offsets |= self.offsets  # another version of the processor may have more inputs
         checkpoint.times = self._time.times
+        if self._exchange is not None:
+            self._exchange.note_progress()
         for topic, rows in self.changed_rows.items():
             checkpoint.written[topic] = checkpoint.written.get(topic, 0) + len(rows)
         self._checkpoint_rows = {CHECKPOINT_KEY: (msgspec.json.encode(checkpoint), None)}

@@ -27,6 +27,8 @@ class Notices:
         """Call it before ``Machine.saved``."""
         for failure in machine.failures:
             log.warning("%r goes on after %s", processor, failure)
+        while machine.keys is not None and machine.keys.warnings:
+            log.warning("%s", machine.keys.warnings.pop())
         if (laggard := machine.laggard) is not None and laggard not in self._laggards:
             self._laggards.add(laggard)
             log.warning("the time of %r waits for %s", processor, laggard)

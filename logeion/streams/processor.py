@@ -6,7 +6,7 @@ import contextlib
 import inspect
 import re
 from collections.abc import Callable
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal, TypeVar, overload
 
 import msgspec
 
@@ -14,6 +14,7 @@ from logeion.client.topics import Topic
 from logeion.wire.errors import ConfigError
 
 from .draft import Record, Task
+from .routes import Repartitioned
 from .tables import Everywhere, Lookup, State, Table, TableOf, Timer
 from .windows import (
     Aggregation,
@@ -35,12 +36,17 @@ EventTime = Callable[[Record[K, V]], int]
 
 
 class Source(msgspec.Struct):
-    """An input, with its handlers in the order of their definition."""
+    """An input, with its handlers in the order of their definition.
+
+    ``routes`` are the repartitioned inputs that are made of it. With ``read_ahead`` its records come before all others.
+    """
 
     topic: Topic[Any, Any]
     is_table: bool
     time: EventTime[Any, Any] | None = None
     handlers: list[Handler[Any, Any]] = []
+    routes: dict[str, Source] = {}
+    read_ahead: bool = False
 
 
 class Processor:
@@ -48,10 +54,14 @@ class Processor:
 
     ``on_error`` says what follows a handler's exception or a record that cannot be decoded: "stop", "skip" or
     "dead-letter:<topic>". After ``idle`` seconds at the end of all inputs, stream time runs on by the clock; None: it
-    never does. All methods raise ConfigError.
+    never does. With ``check_keys`` it stops when a sample shows equal keys that do not meet.
+
+    All methods raise ConfigError.
     """
 
-    def __init__(self, name: str, *, on_error: str = "stop", idle: float | None = 10.0) -> None:
+    def __init__(
+        self, name: str, *, on_error: str = "stop", idle: float | None = 10.0, check_keys: bool = True
+    ) -> None:
         _check_name(name)
         policy, _, dead_letters = on_error.partition(":")
         if policy not in ("stop", "skip", "dead-letter") or (policy == "dead-letter") != bool(dead_letters):
@@ -62,7 +72,11 @@ class Processor:
         self.policy: str = policy
         self.dead_letters: str = dead_letters
         self.idle_s: float | None = idle
-        self.sources: dict[str, Source] = {}
+        self.check_keys: bool = check_keys
+        self.sources: dict[str, Source] = {}  # the topics of which each task reads one partition
+        self.routes: dict[str, Source] = {}  # the repartitioned inputs
+        self.exchange: str = f"{name}-repartition"  # one of the sources, if there are routes
+        self._repartitioned: dict[str, Repartitioned[Any, Any]] = {}
         self.states: list[State[Any, Any]] = []  # those with a changelog
         self.everywhere: list[Lookup[Any, Any]] = []
         self.fed: list[str] = []
@@ -95,6 +109,8 @@ class Processor:
         name = f"of-{_typed(topic).name}"
         changelog = self._changelog(name)
         if everywhere:
+            if isinstance(topic, Repartitioned):
+                raise ConfigError(f"everywhere=True takes the topic itself, {topic.origin!r}, without repartition(…)")
             self._check_unused(topic.name)
             self.everywhere.append(Everywhere(name, topic.with_tombstones(), "a table"))
             return self.everywhere[-1]
@@ -162,6 +178,36 @@ class Processor:
 
         return add
 
+    @overload
+    def repartition(
+        self, topic: Topic[K, V], *, by: Callable[[Record[K, V]], K | None] | None = None, name: str | None = None
+    ) -> Topic[K, V]: ...
+
+    @overload
+    def repartition(
+        self, topic: Topic[K, V], *, by: Callable[[Record[K, V]], A | None], key: type[A], name: str | None = None
+    ) -> Topic[A, V]: ...
+
+    def repartition(
+        self, topic: Topic[Any, V], *, by: Callable[[Any], Any] | None = None, key: Any = None, name: str | None = None
+    ) -> Topic[Any, V]:
+        """An input for ``on``, ``window`` and ``table_of``, in which equal keys meet wherever they lie in ``topic``.
+
+        ``by`` gives each record a new key, of the type ``key``; default: that of the topic. A second repartition of
+        one topic needs a ``name``.
+        """
+        if isinstance(_typed(topic), Repartitioned):
+            raise ConfigError(f"{topic.name} is repartitioned already: give repartition(…) the topic itself")
+        if key is not None and by is None:
+            raise ConfigError("repartition(…, key=) is the type of the new keys: give their function as by=")
+        name = f"{topic.name.lstrip('._-')}-repartitioned" if name is None else name
+        _check_name(name)
+        new = Repartitioned(name, topic, key or topic.types[0], None if by is None else _plain(by, "record"))
+        known = self._repartitioned.setdefault(name, new)
+        if (known.origin.name, known.types, known.by) != (topic.name, new.types, by):
+            raise ConfigError(f"processor {self.name!r} has another repartition named {name!r}: give this one a name=")
+        return known
+
     def feeds(self, topic: Topic[Any, Any]) -> None:
         """Says that the handlers send to ``topic`` under new keys, for another processor.
 
@@ -179,6 +225,11 @@ class Processor:
         raise ConfigError(f"processor {self.name!r} reads nothing: give it a handler with on(…) or window(…)")
 
     @property
+    def handled(self) -> dict[str, Source]:
+        """The inputs with handlers, repartitioned or not."""
+        return {name: source for name, source in self.sources.items() if source.handlers} | self.routes
+
+    @property
     def changelogs(self) -> list[str]:
         """The topics that hold the state, that of the checkpoints included."""
         return [*(state.topic.name for state in self.states), self.checkpoints]
@@ -190,17 +241,24 @@ class Processor:
         return f"{self.name}-{name}-changelog"
 
     def _source(self, topic: Topic[Any, Any], time: EventTime[Any, Any] | None, *, is_table: bool) -> Source:
-        source = self.sources.get(_typed(topic).name)
-        if source is None or source.is_table or is_table:
+        home = self.sources
+        if isinstance(topic, Repartitioned):
+            origin = topic.origin.with_tombstones() if is_table else topic.origin
+            home = self._source(origin, None, is_table=is_table).routes
+            self.sources.setdefault(self.exchange, Source(Topic(self.exchange), is_table=True))
+        source = home.get(_typed(topic).name)
+        if source is None or source.is_table != is_table:
             self._check_unused(topic.name)
-            source = self.sources[topic.name] = Source(topic, is_table)
+            source = home[topic.name] = Source(topic, is_table)
+            if home is not self.sources:
+                self.routes[topic.name] = source
         if source.topic.types != topic.types or (time and source.time and time is not source.time):
             raise ConfigError(f"all handlers of topic {topic.name!r} need the same types, and at most one time=")
         source.time = source.time or (time and _plain(time, "record"))
         return source
 
     def _check_unused(self, topic: str) -> None:
-        if topic in (*self.sources, *self.fed, *(lookup.topic.name for lookup in self.everywhere)):
+        if topic in (*self.sources, *self.routes, *self.fed, *(lookup.topic.name for lookup in self.everywhere)):
             raise ConfigError(
                 f"processor {self.name!r} uses topic {topic!r} already: a topic has handlers, or is a table, or is fed"
             )

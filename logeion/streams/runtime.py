@@ -31,11 +31,14 @@ from .copies import Copy, log, wall_ms
 from .errors import DamagedError, ProcessingError, StreamsError
 from .group import Group
 from .inputs import Fetched
+from .keys import KeyCheck
 from .machine import Counts, Machine
 from .notices import Notices
 from .processor import Processor
 from .reader import Reader, Span
+from .repartitioning import Repartitioning
 from .store import Store
+from .tails import Tails
 from .tasks import OWN_OFFSET, OwnedTask
 from .writer import Writer
 
@@ -88,6 +91,9 @@ class Runtime:
         self._busy = False
         self._aborts = 0  # since the last commit
         self._notices = Notices()
+        self._keys: KeyCheck | None = None
+        self._tails: Tails | None = None
+        self._exchange_ends: dict[TopicPartition, int] | None = None
         self._committing: list[tuple[OwnedTask, Machine]] = []
         self._last_changes: dict[TopicPartition, Delivery] = {}
 
@@ -103,6 +109,7 @@ class Runtime:
                     # The start of a task rebuilds its file, or says why it cannot go on.
                     log.warning("%r takes its tasks up again: %s", self._processor, error)
                     self._forget_all()
+            self._delete_taken(at_once=True)
         finally:
             try:
                 self._wait(self._closing.aclose())
@@ -134,6 +141,14 @@ class Runtime:
         self._reader = Reader(cluster)
         closing.push_async_callback(self._reader.close)
         closing.callback(asyncio.create_task(self._watch_topics()).cancel)
+        self._repartitioning = Repartitioning(cluster, processor, self._partitions)
+        closing.push_async_callback(self._repartitioning.close)
+        if processor.check_keys and processor.states:
+            self._keys = KeyCheck(processor, self._partitions)
+            if self._partitions > 1:
+                self._tails = Tails(cluster, self._schemas, processor, self._partitions)
+                await self._tails.sample()
+                closing.callback(asyncio.create_task(self._tails.follow()).cancel)
         self._group = Group(cluster, processor, settings.instance_id, settings.session_timeout_ms, self._reader.fail)
         closing.push_async_callback(self._group.close)
         if settings.leaves:
@@ -145,7 +160,9 @@ class Runtime:
         if settings.to_end:
             inputs = [TopicPartition(name, task) for name in processor.sources for task in range(self._partitions)]
             spans = await self._reader.spans(inputs)
-            self._ends = {tp: span.end for tp, span in spans.items() if span.end > span.start}
+            self._ends = {
+                tp: span.end for tp, span in spans.items() if span.end > span.start and tp.topic != processor.exchange
+            }
 
     async def _watch_topics(self) -> None:
         self._reader.fail(await layout.changed(self._cluster, self._processor, self._topics))
@@ -166,6 +183,7 @@ class Runtime:
         if not self._commit():
             return False
         self._trim_caches()
+        self._delete_taken()
         if self._tasks:
             first = next(iter(self._tasks))
             self._tasks[first] = self._tasks.pop(first)
@@ -221,9 +239,14 @@ class Runtime:
             if task.machine is None and not task.copy.behind:
                 self._on_loop(self._reader.drop, task.copy.spans)
                 for tp, offset in task.start(self._partitions, self._everywhere.store, self._reads).items():
-                    stop_at = self._ends.get(tp, 0) if self._settings.to_end else None
+                    stop_at = (
+                        self._ends.get(tp, 0)
+                        if self._settings.to_end and tp.topic != self._processor.exchange
+                        else None
+                    )
                     self._on_loop(self._reader.place, tp, offset, task.inputs[tp], stop_at)
                 assert task.machine is not None
+                task.machine.keys = self._keys
                 if self._settings.to_end:
                     task.machine.runs_to(self._ends)
 
@@ -255,6 +278,8 @@ class Runtime:
             elif task.machine.held or not full:
                 wanted.append(task.machine.hungry)
         news = self._wait(self._reader.poll(wanted, wait_s))
+        self._pass_on_ends(news)
+        self._pass_on_keys()
         for tp, fetched in news.items():
             if tp in everywhere.spans:
                 self._copy_everywhere(everywhere, tp, fetched)
@@ -267,6 +292,25 @@ class Runtime:
         if arrived := any(fetched.records for fetched in news.values()):
             self._schemas.forget_unknown()
         return arrived
+
+    def _pass_on_ends(self, news: dict[TopicPartition, Fetched]) -> None:
+        if self._processor.routes and not self._settings.to_end:
+            needed = any(fetched.records for tp, fetched in news.items() if tp.topic in self._processor.sources)
+            if ends := self._wait(self._repartitioning.origin_ends(needed=needed)):
+                for machine in self._machines():
+                    machine.saw_ends(ends, wall_ms())
+
+    def _pass_on_keys(self) -> None:
+        while self._keys is not None and self._tails is not None and self._tails.found:
+            tp, keys = self._tails.found.popitem()
+            for seen in keys:
+                self._keys.saw(tp.topic, seen)
+
+    def _delete_taken(self, *, at_once: bool = False) -> None:
+        """Call it only while all is committed."""
+        if self._processor.routes:
+            offsets = {machine.partition: machine.offsets[self._processor.exchange] for machine in self._machines()}
+            self._wait(self._repartitioning.delete_before(offsets, at_once=at_once))
 
     def _copy_everywhere(self, copy: Copy, tp: TopicPartition, fetched: Fetched) -> None:
         topic = next(lookup.topic for lookup in self._processor.everywhere if lookup.topic.name == tp.topic)
@@ -300,9 +344,17 @@ class Runtime:
         """Whether the whole group has reached the ends. Till then this process may still have to take over a task."""
         if not all(task.machine is not None and task.machine.at_end for task in self._tasks.values()):
             return False
-        others = [tp for tp in self._ends if tp.partition not in self._tasks]
-        committed = self._wait(self._offsets.committed(self._processor.name, others)) if others else {}
-        return all(tp in committed and committed[tp].offset >= self._ends[tp] for tp in others)
+        if not self._has_committed({tp: end for tp, end in self._ends.items() if tp.partition not in self._tasks}):
+            return False
+        if not self._processor.routes:
+            return True
+        if self._exchange_ends is None:  # only now does that topic have all records
+            self._exchange_ends = self._wait(self._repartitioning.ends(self._processor.exchange))
+        return self._has_committed(self._exchange_ends)
+
+    def _has_committed(self, ends: dict[TopicPartition, int]) -> bool:
+        committed = self._wait(self._offsets.committed(self._processor.name, list(ends))) if ends else {}
+        return all(tp in committed and committed[tp].offset >= end for tp, end in ends.items())
 
     # A commit
 

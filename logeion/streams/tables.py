@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterable, Iterator
+from contextvars import ContextVar
 from typing import Any, Generic, NamedTuple, TypeVar, overload
 
 from logeion.client.producer.record_bytes import checked_timestamp
@@ -17,6 +18,8 @@ K = TypeVar("K")
 V = TypeVar("V")
 D = TypeVar("D")
 _REQUIRED: Any = object()
+# During a call whose keys are sampled: each state that the call has used, with the key.
+USED_KEYS: ContextVar[list[tuple[object, object]] | None] = ContextVar("used keys", default=None)
 
 
 class Due(NamedTuple):
@@ -49,6 +52,8 @@ class State(Generic[K, V]):
         """The key as it is stored. Raises TypeError."""
         if key is None:
             raise TypeError(f"{self!r} needs a key, not None")
+        if (used := USED_KEYS.get()) is not None and len(used) < 100:
+            used.append((self, key))
         return self._encode_key(key)
 
     def encoded_value(self, value: V) -> bytes:

@@ -599,7 +599,7 @@ def test_a_changelog_that_is_not_compacted_is_refused(scene: Scene) -> None:
 
 
 def test_a_view_refuses_to_give_a_wrong_answer(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
-    counter = scene.counter(partitions=2)
+    counter = scene.counter(partitions=2, check_keys=False)
     with pytest.raises(streams.StreamsError, match="start the table's processor"):
         streams.view(scene.client, counter.counts)
     scene.send(counter.source, "ab", partition=0)

@@ -12,7 +12,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from logeion import ConfigError, Topic, streams
-from logeion.client.partitioner import by_crc32
 from logeion.streams import MINUTE, SECOND, Driver, Processor, Record, Task, Tumbling, rows, store
 from logeion.streams.changelogs import checkpoint_of
 from logeion.streams.inputs import Fetched
@@ -113,7 +112,7 @@ def test_a_value_that_could_not_be_read_again_fails_its_own_call(kind: type, val
 
 
 def test_a_key_that_two_tasks_have_is_not_shown_as_one() -> None:
-    counter = Counter()
+    counter = Counter(check_keys=False)
     driver = Driver(counter.processor, partitions=2)
     for partition in (0, 1):
         driver.send(counter.source, "", "all", partition=partition)
@@ -204,15 +203,6 @@ def test_a_task_takes_the_oldest_record_and_waits_for_an_input_that_lags() -> No
     assert seen == [(1, None), (2, None)]
     arrive("out", 5)
     assert seen[2:] == [(4, 4), (5, 4), (6, 4)]
-
-
-def test_inputs_whose_keys_are_placed_by_different_rules_are_refused() -> None:
-    shop = Shop()
-    driver = Driver(shop.processor, partitions=2)
-    with pytest.raises(streams.StreamsError, match="shop-orders are placed by murmur2, and those of shop-payments"):
-        for key in map(str, range(40)):
-            driver.send(shop.orders, Order(1), key)
-            driver.send(shop.payments, 1.0, key, partition=by_crc32(key.encode(), 2))
 
 
 # Errors

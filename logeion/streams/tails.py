@@ -1,0 +1,93 @@
+"""Fetches the keys of the newest records in all partitions, because a process may own only one of them."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import Counter
+
+from logeion.client import clock
+from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
+from logeion.client.net.cluster import Cluster
+from logeion.client.positions import TopicPartition
+from logeion.client.registry.readers import Readers, SchemaNeededError
+from logeion.client.topics import Topic
+from logeion.wire.errors import LogeionError
+from logeion.wire.records import Record as RawRecord
+
+from .copies import log
+from .keys import KEYS_MAX, Seen
+from .processor import Processor
+from .reader import FETCH_BYTES, FETCH_WAIT_MS
+
+RECORDS = 500
+FIRST_PAUSE_S, PAUSE_S, TIMEOUT_S = 2.0, 60.0, 10.0
+
+
+class Tails:
+    """Runs on the client's loop. Another thread may pop from ``found``, which has the last sample of each partition."""
+
+    def __init__(self, cluster: Cluster, schemas: Readers, processor: Processor, partitions: int) -> None:
+        self.found: dict[TopicPartition, list[Seen]] = {}
+        self._cluster = cluster
+        self._schemas = schemas
+        self._partitions = range(partitions)
+        self._records = min(RECORDS, KEYS_MAX // partitions + 1)
+        self._reads = {
+            name: schemas.of(Topic(name, key=source.topic.types[0], codec=source.topic.types[2]))
+            for name, source in processor.sources.items()
+            if source.handlers
+        }
+        self._ends: dict[TopicPartition, int] = {}
+
+    async def follow(self) -> None:
+        """Samples again and again. The pauses grow once records have come."""
+        pause_s = FIRST_PAUSE_S
+        while True:
+            await clock.sleep(pause_s)
+            await self.sample()
+            if self._ends:
+                pause_s = min(2 * pause_s, PAUSE_S)
+
+    async def sample(self) -> None:
+        """Samples the partitions that have grown. The tasks meet any trouble too, and report it."""
+        with contextlib.suppress(LogeionError, TimeoutError):
+            async with (
+                Consumer(
+                    self._cluster,
+                    isolation_level="read_committed",
+                    fetch_max_wait_ms=FETCH_WAIT_MS,
+                    fetch_max_bytes=4 * FETCH_BYTES,
+                    max_partition_fetch_bytes=FETCH_BYTES,
+                    buffer_bytes=4 * FETCH_BYTES,
+                ) as consumer,
+                clock.timeout(TIMEOUT_S),
+            ):
+                await self._fetch(consumer)
+
+    async def _fetch(self, consumer: Consumer) -> None:
+        for name in self._reads:
+            starts = await consumer.offsets(name, self._partitions, EARLIEST)
+            for index, end in (await consumer.offsets(name, self._partitions, LATEST)).items():
+                tp = TopicPartition(name, index)
+                if (first := max(starts[index], end - self._records, self._ends.get(tp, 0))) < end:
+                    consumer.place(tp, first, end)
+        sizes = Counter[TopicPartition]()
+        found: dict[TopicPartition, list[Seen]] = {}
+        while consumer.assignment and (fetched := await consumer.getmany()):
+            for tp, records in fetched.items():
+                distinct = {raw.key: raw for raw in records if raw.key}.values()
+                self.found[tp] = found[tp] = found.get(tp, []) + [await self._seen(tp, raw) for raw in distinct]
+                self._ends[tp] = records[-1].offset + 1
+                sizes[tp] += sum(len(raw.key or b"") + len(raw.value or b"") for raw in records)
+                if sizes[tp] >= 4 * FETCH_BYTES:
+                    consumer.drop(tp)
+
+    async def _seen(self, tp: TopicPartition, raw: RawRecord) -> Seen:
+        while True:
+            try:
+                return Seen(self._reads[tp.topic](tp, raw).key, tp.partition, raw.key or b"")
+            except SchemaNeededError as needed:
+                await self._schemas.fetch(needed)
+            except Exception as error:  # a key's class may raise anything; on_error decides when a task gets there
+                log.debug("the sample of keys leaves out a record: %s", error)
+                return Seen(None, tp.partition, b"")
