@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable
-from typing import Any, Generic, Literal, TypeVar, get_args, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, get_args, overload
 
 import msgspec
 
@@ -23,8 +23,14 @@ from logeion.wire.errors import ConfigError
 from logeion.wire.records import Record as RawRecord
 
 from .codecs import SchemaCodec, schema_codec
+from .codecs.exact import Coding, exact
+from .codecs.hints import branches, has_model
+from .codecs.models import model_coding
 from .errors import ClientError
 from .positions import TopicPartition
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeForm
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -102,6 +108,22 @@ class Topic(Generic[K, V]):
         self, name: str, *, key: type[K], value: type[V], codec: Codec = ..., on_decode_error: str = ...
     ) -> None: ...
 
+    # The same for types that are no classes, such as ``Order | None``. Older type checkers know only those above.
+    @overload
+    def __init__(
+        self: Topic[K, bytes], name: str, *, key: TypeForm[K], codec: Codec = ..., on_decode_error: str = ...
+    ) -> None: ...
+
+    @overload
+    def __init__(
+        self: Topic[bytes, V], name: str, *, value: TypeForm[V], codec: Codec = ..., on_decode_error: str = ...
+    ) -> None: ...
+
+    @overload
+    def __init__(
+        self, name: str, *, key: TypeForm[K], value: TypeForm[V], codec: Codec = ..., on_decode_error: str = ...
+    ) -> None: ...
+
     def __init__(
         self,
         name: str,
@@ -139,6 +161,11 @@ class Topic(Generic[K, V]):
         """The functions that encode a key, encode a value and decode a value, for loops that never pass them None."""
         return self._encode_key, self._encode_value, self._decode_value
 
+    @property
+    def state_coders(self) -> tuple[Callable[[K], bytes], Callable[[V], bytes], Callable[[bytes], V]]:
+        """``coders`` that also refuse a change in an untyped place, such as a tuple that would come back as a list."""
+        return self._coders_of("key", converts=False)[0], *self._coders_of("value", converts=False)
+
     def with_tombstones(self) -> Topic[K, V | None]:
         """This topic, but a record without a value is read with the value None, whatever the type."""
         topic: Topic[Any, Any] = copy.copy(self)
@@ -152,8 +179,13 @@ class Topic(Generic[K, V]):
             for part, kind in (("key", key), ("value", value))
             if codec not in ("json", "msgpack") and kind is not bytes and kind is not str
         }
-        self._encode_key, self.decode_key = _coding(key, codec, self.schemas.get("key"))
-        self._encode_value, self._decode_value = _coding(value, codec, self.schemas.get("value"))
+        self._encode_key, self.decode_key = self._coders_of("key", converts=True)
+        self._encode_value, self._decode_value = self._coders_of("value", converts=True)
+
+    def _coders_of(self, part: str, *, converts: bool) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
+        key, value, codec = self._types
+        is_key = part == "key"
+        return _coders(key if is_key else value, codec, self.schemas.get(part), is_key=is_key, converts=converts)
 
     def __getstate__(self) -> dict[str, Any]:
         # The coding functions cannot be pickled: the other process makes its own.
@@ -165,10 +197,9 @@ class Topic(Generic[K, V]):
         self._make_coders()
 
     def encode(self, value: V | None, key: K | None) -> tuple[bytes | None, bytes | None]:
-        """(value, key) as bytes. Raises TypeError for a wrong type, and what the codec raises.
+        """(value, key) as bytes. Raises TypeError for what would not come back equal, and what the codec raises.
 
-        If the topic's type is a class, only the object's type is checked, not its fields; msgspec does the same.
-        The codecs with a schema check the fields, too. Their bytes lack the schema's id, which a producer adds.
+        The bytes of a codec with a schema lack the schema's id, which a producer adds.
         """
         return (
             None if value is None else self._encode_value(value),
@@ -230,67 +261,33 @@ def failure_headers(where: TopicPartition, raw: RawRecord, error: str) -> list[t
     ]
 
 
-def _coding(
-    kind: Any, codec: Codec, by_schema: SchemaCodec | None
+def _coders(
+    kind: Any, codec: Codec, by_schema: SchemaCodec | None, *, is_key: bool, converts: bool
 ) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
-    if by_schema is not None:
-        return by_schema.encode, by_schema.decode
     if kind is bytes:
         return _checked_bytes, bytes
     if kind is str:
         return _encode_text, _decode_text
-    if hasattr(kind, "model_validate_json"):
-        if codec != "json":
-            raise ConfigError(f"{kind.__name__} is a pydantic model, which can only be JSON or Avro, not {codec}")
-        return _of_class(kind, lambda value: value.model_dump_json().encode()), kind.model_validate_json
-    encode: Callable[[Any], bytes]
-    decode: Callable[[bytes], Any]
+    if by_schema is None:
+        coding = _coding(kind, codec, is_key)
+    elif by_schema.writer is None:
+        return by_schema.encode, by_schema.decode
+    else:
+        coding = Coding(by_schema.encode, by_schema.decode, by_schema.writer)
+    return exact(kind, coding, converts=converts), coding.read
+
+
+def _coding(kind: Any, codec: Codec, is_key: bool) -> Coding:
+    if codec != "json" and hasattr(kind, "model_validate_json"):
+        raise ConfigError(f"{kind.__name__} is a pydantic model, which can only be JSON or Avro, not {codec}")
     try:
-        if codec == "json":
-            encode, decode = msgspec.json.Encoder().encode, msgspec.json.Decoder(kind).decode
-        else:
-            encode, decode = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(kind).decode
-    except TypeError as cause:
+        if codec == "msgpack":
+            return Coding(msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(kind).decode, "msgpack")
+        if has_model(kind):
+            return model_coding(kind, is_key=is_key)
+        return Coding(msgspec.json.Encoder().encode, msgspec.json.Decoder(kind).decode, "json")
+    except (TypeError, RuntimeError) as cause:
         raise ConfigError(f"{kind!r} cannot be encoded as {codec}: {cause}") from cause
-    if kind in (Any, object):
-        return encode, decode
-    try:
-        plain = isinstance(kind, type) and not isinstance(None, kind)
-    except TypeError:  # a TypedDict is a class, but ``isinstance`` refuses it
-        plain = False
-    return (_of_class(kind, encode) if plain else _of_shape(kind, encode, decode)), decode
-
-
-def _of_class(kind: Any, encode: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
-    # As in type checkers, an int is accepted as a float. A bool is not accepted as a number: its JSON is not one.
-    also = int if kind is float else kind
-
-    def encode_checked(value: Any) -> bytes:
-        if type(value) is kind:
-            return encode(value)
-        if not isinstance(value, (kind, also)) or (isinstance(value, bool) and kind in (int, float)):
-            raise TypeError(f"the topic's type is {_named(kind)}, not {type(value).__name__}")
-        return encode(value)
-
-    return encode_checked
-
-
-def _of_shape(kind: Any, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any]) -> Callable[[Any], bytes]:
-    """An encoder for types that ``isinstance`` cannot check: a value fits if its bytes decode as the type."""
-
-    def encode_checked(value: Any) -> bytes:
-        data = encode(value)
-        try:
-            decode(data)
-        except msgspec.ValidationError as cause:
-            raise TypeError(f"the topic's type is {_named(kind)}, not {type(value).__name__}: {cause}") from None
-        return data
-
-    return encode_checked
-
-
-def _named(kind: Any) -> str:
-    return kind.__name__ if isinstance(kind, type) and not hasattr(kind, "__args__") else str(kind)
 
 
 def _checked_bytes(value: Any) -> bytes:
@@ -314,8 +311,8 @@ def _decode_text(data: bytes) -> str:
 
 
 def _allows_none(kind: Any) -> bool:
-    if hasattr(kind, "model_validate_json") or kind is str:
-        return False
+    if has_model(kind) or kind is str:
+        return type(None) in branches(kind)
     try:
         msgspec.convert(None, kind)
     except (msgspec.ValidationError, TypeError):

@@ -1,4 +1,4 @@
-"""The codecs whose schemas are in a registry. A codec's module is loaded when the first topic uses it. Pure."""
+"""The codecs of typed topics. One whose schemas are in a registry is loaded when the first topic uses it. Pure."""
 
 from __future__ import annotations
 
@@ -14,6 +14,8 @@ from logeion.wire.errors import ConfigError
 
 if TYPE_CHECKING:
     from logeion.schemas import Schema
+
+    from .plain import Writer
 
 _CLASSES = {
     "avro": (".avro", "AvroCodec"),
@@ -34,11 +36,13 @@ class SchemaCodec(ABC):
     """Converts between the objects of one type and payloads. ``source`` is the type's own schema.
 
     ``indexes`` is the path to a Protobuf message in its file. ``resolves``: reading needs the writer's schema.
+    ``writer`` tells a topic how to check that a value comes back; it is None if ``encode`` ensures that.
     """
 
     source: Source
     encode: Callable[[Any], bytes]
     indexes: Sequence[int] | None = None
+    writer: Writer | None = None
     resolves: bool = True
     allows_none: bool = False
 

@@ -20,6 +20,8 @@ from .shapes import shape_of
 class AvroCodec(SchemaCodec):
     """Writes by the type's own schema, and reads by Avro's rules of resolution."""
 
+    writer = "avro"
+
     def __init__(self, kind: Any) -> None:
         """Raises ConfigError."""
         self._shape = shape_of(kind)

@@ -241,7 +241,7 @@ def _scalar(written: Type, shape: Scalar) -> Read | None:
         return value
 
     read = _converted(_plain(written), _PROMOTIONS.get((base, shape.avro)))
-    return _converted(read, chosen if shape.choices else None)
+    return _converted(read, chosen if shape.choices else shape.kind if shape.is_text else None)
 
 
 def _enum(written: Type, shape: Enum) -> Read:

@@ -132,6 +132,8 @@ def _scalar(shape: Scalar) -> Write:
             raise ValueError(f"{value!r} is not one of {', '.join(map(repr, shape.choices))}")
         plain(out, value)
 
+    if shape.is_text:
+        return lambda out, value: plain(out, str(value) if isinstance(value, kind) else value)
     if not shape.logical:
         return write_choice if shape.choices else plain
     convert = to_plain(shape)

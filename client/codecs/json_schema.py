@@ -5,16 +5,17 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from functools import partial
-from typing import Any, get_args
+from typing import Any
 
 import msgspec
 
 from logeion.wire.errors import ConfigError
 
 from . import SchemaCodec, Source
+from .hints import has_model
+from .plain import Writer
 
 DIALECT = "https://json-schema.org/draft/2020-12/schema"
-_MARKS_OF_CLASSES = ("__struct_fields__", "__dataclass_fields__", "model_validate_json")
 
 
 class JsonSchemaCodec(SchemaCodec):
@@ -27,7 +28,7 @@ class JsonSchemaCodec(SchemaCodec):
         self._decode: Callable[[bytes], Any]
         dump: Callable[[Any], bytes]
         try:
-            if has_model := _has_model(kind):
+            if has_model(kind):
                 import pydantic
 
                 adapter = pydantic.TypeAdapter(kind)
@@ -40,27 +41,8 @@ class JsonSchemaCodec(SchemaCodec):
         except (TypeError, NameError, RuntimeError) as cause:
             raise ConfigError(f"{kind!r} has no JSON Schema: {cause}") from cause
         self.source: Source = Source("JSON", json.dumps(_for_registry(schema), separators=(",", ":")))
-
-        is_class = isinstance(kind, type) and any(hasattr(kind, mark) for mark in _MARKS_OF_CLASSES)
-
-        def encode(value: Any) -> bytes:
-            if is_class and not isinstance(value, kind):
-                raise TypeError(f"the topic's type is {kind.__name__}, not {type(value).__name__}")
-            payload = dump(value)
-            try:
-                decoded = self._decode(payload)  # neither library checks an object's fields when it writes them
-            except (ValueError, msgspec.DecodeError) as cause:
-                raise TypeError(f"the {type(value).__name__} does not fit the topic's type: {cause}") from None
-            # msgspec also writes the fields of a subclass, which the schema does not have.
-            # Only the names are compared, because decoding has run ``__post_init__`` again.
-            if not has_model and decoded != value and (extra := _fields(payload) - _fields(dump(decoded))):
-                raise TypeError(
-                    f"the {type(value).__name__} has the field {min(extra)}, which the topic's type lacks; "
-                    "send the declared class, not a subclass"
-                )
-            return payload
-
-        self.encode: Callable[[Any], bytes] = encode
+        self.encode: Callable[[Any], bytes] = dump
+        self.writer: Writer | None = "pydantic" if has_model(kind) else "json"
 
     def decode(self, payload: bytes) -> Any:
         try:
@@ -70,25 +52,6 @@ class JsonSchemaCodec(SchemaCodec):
 
     def decoder(self, writer: Source) -> Callable[[bytes], Any]:
         return self.decode
-
-
-def _fields(payload: bytes) -> set[str]:
-    """The paths of the JSON's keys, at any depth. All items of an array have one path."""
-    found: set[str] = set()
-    waiting = [("$", json.loads(payload))]
-    while waiting:
-        path, value = waiting.pop()
-        if isinstance(value, dict):
-            fields = {f"{path}.{key}": inner for key, inner in value.items()}
-            found.update(fields)
-            waiting += fields.items()
-        elif isinstance(value, list):
-            waiting += [(f"{path}[]", inner) for inner in value]
-    return found
-
-
-def _has_model(kind: Any) -> bool:
-    return hasattr(kind, "model_validate_json") or any(map(_has_model, get_args(kind)))
 
 
 def _check_aliases(written: dict[str, Any], read: dict[str, Any]) -> None:

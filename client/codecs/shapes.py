@@ -54,6 +54,11 @@ class Scalar:
     scale: int = 0
     choices: tuple[Any, ...] = ()
 
+    @property
+    def is_text(self) -> bool:
+        """Whether the class is written as its ``str``, and made from that again, as a URL is."""
+        return self.avro == "string" and not self.logical and self.kind is not str
+
 
 @dataclasses.dataclass(eq=False)
 class Enum:
@@ -179,6 +184,8 @@ class _Shapes:
         if (scalar := scalar_of(kind, notes, where)) is not None:
             return scalar
         if origin is None and isinstance(kind, type):
+            if (text := _text(kind)) is not None:
+                return text
             if kind in self._named:
                 return self._named[kind]
             if issubclass(kind, enum.Enum) and not issubclass(kind, enum.Flag):
@@ -310,6 +317,14 @@ def scalar_of(kind: Any, notes: tuple[Any, ...], where: str) -> Scalar | None:
         return Scalar(Decimal, "bytes", "decimal", precision, scale)
     kind = datetime if of_pydantic == "AwareDatetime" else NoneType if kind is None else kind
     return Scalar(kind, *_SCALARS[kind]) if isinstance(kind, type) and kind in _SCALARS else None
+
+
+def _text(kind: type) -> Scalar | None:
+    """The shape of an e-mail address, a URL or an IP address."""
+    if (kind.__module__, kind.__name__) == ("pydantic.networks", "EmailStr"):
+        return Scalar(str, "string")
+    is_url = hasattr(kind, "unicode_string") and any(base.__module__.startswith("pydantic") for base in kind.__mro__)
+    return Scalar(kind, "string") if is_url or kind.__module__ == "ipaddress" else None
 
 
 def _literal(choices: tuple[Any, ...], where: str) -> Scalar:

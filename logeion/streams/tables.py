@@ -38,7 +38,7 @@ class State(Generic[K, V]):
         self.topic: Topic[K, V] = topic
         self.shape: str = f"{kind} with keys of {_described(topic.types[0])}"
         self.by_wall_clock: bool = False
-        self._encode_key, self._encode_value, self._decode_value = topic.coders
+        self._encode_key, self._encode_value, self._decode_value = topic.state_coders
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.name!r})"
@@ -57,13 +57,11 @@ class State(Generic[K, V]):
         return self._encode_key(key)
 
     def encoded_value(self, value: V) -> bytes:
-        """The value as it is stored. Raises TypeError, also for a value that could not be read again."""
+        """The value as it is stored. Raises TypeError, also for a value that would not come back equal."""
         try:
-            encoded = self._encode_value(value)
-            self._decode_value(encoded)
+            return self._encode_value(value)
         except (TypeError, ValueError) as cause:
             raise TypeError(self._misfit(value, cause)) from cause
-        return encoded
 
     def _misfit(self, value: object, cause: Exception) -> str:
         return f"{self!r} cannot hold {value!r:.80}: {cause}"

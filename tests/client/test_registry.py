@@ -115,9 +115,9 @@ def test_json_schema_lets_a_class_gain_a_field(client: logeion.Client, name: str
 def test_json_schema_writes_only_what_its_schema_has() -> None:
     topic = Topic("t", value=Order, codec="json-schema")
     more = msgspec.defstruct("More", [("secret", str)], bases=(Order,))(1, "s")
-    with pytest.raises(TypeError, match=r"has the field \$\.secret"):
+    with pytest.raises(TypeError, match="not a subclass"):
         topic.encode(more, None)
-    with pytest.raises(TypeError, match=r"has the field \$\.a\[\]\.secret"):
+    with pytest.raises(TypeError, match=r"\['a'\]\[1\]: More.*not a subclass"):
         Topic("t", value=dict[str, list[Order]], codec="json-schema").encode({"a": [Order(2), more]}, None)
     with pytest.raises(TypeError, match="does not fit"):
         topic.encode(Order("1"), None)  # type: ignore[arg-type]
@@ -128,14 +128,15 @@ def test_json_schema_writes_only_what_its_schema_has() -> None:
         Topic("t", value=list[lossy], codec="json-schema")
 
 
-def test_the_json_of_a_class_that_changes_itself_has_the_values_that_were_sent() -> None:
+def test_a_class_that_changes_itself_at_each_read_is_refused() -> None:
     class Price(msgspec.Struct):
         cents: int
 
         def __post_init__(self) -> None:
             self.cents *= 100
 
-    assert Topic("t", value=Price, codec="json-schema").encode(Price(1), None)[0] == b'{"cents":100}'
+    with pytest.raises(TypeError, match="cents: 100 would come back as 10000"):
+        Topic("t", value=Price, codec="json-schema").encode(Price(1), None)
 
 
 def test_protobuf_registers_its_imports_and_tells_messages_apart(client: logeion.Client, name: str) -> None:

@@ -40,7 +40,6 @@ GOOD: list[tuple[Any, Any]] = [
     (float, 2),
     (bool, True),
     (Order, Order(1)),
-    (Order, Special(1)),
     (Point, Point(1)),
     (Colour, Colour.RED),
     (Row, {"id": 1}),
@@ -62,6 +61,7 @@ BAD: list[tuple[Any, Any]] = [
     (float, True),
     (bool, 1),
     (Order, {"id": 1}),
+    (Order, Special(1)),
     (Point, Order(1)),
     (Colour, "red"),
     (Row, {"id": "x"}),
@@ -81,8 +81,7 @@ def test_what_is_of_the_type_can_be_sent_and_read(kind: Any, value: Any, codec: 
     topic: Topic[Any, Any] = Topic("t", key=kind, value=kind, codec=codec)
     data, key = topic.encode(value, value)
     assert data is not None and key is not None
-    if not isinstance(value, Special):
-        assert topic.decode_value(data) == topic.decode_key(key) == value
+    assert topic.decode_value(data) == topic.decode_key(key) == value
 
 
 @pytest.mark.parametrize("codec", ["json", "msgpack"])

@@ -1,0 +1,135 @@
+"""Finds where a decoded value differs from the value that was encoded. Pure."""
+
+from __future__ import annotations
+
+import reprlib
+from collections import deque
+from collections.abc import Iterable, Mapping
+from datetime import datetime, timedelta
+from decimal import Decimal
+from typing import Any, NamedTuple, get_args, get_origin
+
+from .hints import branches, fields_of
+
+_ABSENT = type("Absent", (), {"__repr__": lambda self: "nothing"})()
+# A step of the path, what was written there, what was read, and the hints that may apply.
+Part = tuple[str, Any, Any, list[Any]]
+
+
+class Difference(NamedTuple):
+    """The innermost place at which two values differ."""
+
+    path: str
+    written: Any
+    read: Any
+
+    def described(self, root: str) -> str:
+        """The place, both values and the repair."""
+        short = reprlib.Repr()
+        short.maxother = short.maxstring = 100
+        written, read = short.repr(self.written), short.repr(self.read)
+        return f"{root}{self.path}: {written} would come back as {read}; {self._repair()}"
+
+    def _repair(self) -> str:
+        ours, theirs = type(self.written), type(self.read)
+        if isinstance(self.written, float) and self.read is None:
+            return NOT_FINITE
+        if hasattr(ours, "get_secret_value"):
+            return "pydantic hides a secret: exclude the field, or give it a serializer that reveals it"
+        if ours is theirs:
+            return "the codec, a validator, a serializer or __post_init__ changes it: use a value that they keep"
+        if issubclass(ours, theirs):
+            return "send the declared class, not a subclass, or declare a tagged union"
+        return f"declare a type that reads only as {ours.__name__} there, or convert the value"
+
+
+NOT_FINITE = "JSON has no NaN or infinity: use None with `float | None`, or a topic with codec='msgpack' or 'avro'"
+
+
+def difference(written: Any, read: Any, hints: list[Any]) -> Difference | None:
+    """None if the values are equal. They may differ where ``hints`` state no type; without hints, nowhere.
+
+    Beyond ``==``: NaN equals NaN, times with a zone are compared as instants, and objects by the fields they write.
+    """
+    try:
+        if (written == read) is True:
+            return None
+    except (ValueError, TypeError, ArithmeticError, AttributeError):
+        pass  # as for an array, a signalling NaN or an unset field; the parts decide
+    hints = [branch for hint in hints for branch in branches(hint)]
+    if (Any in hints and read is not _ABSENT) or _same_scalar(written, read):
+        return None
+    parts = _parts(written, read, [hint for hint in hints if _describes(hint, read)])
+    if parts is None:
+        return Difference("", written, read)
+    for step, ours, theirs, inner in parts:
+        if (found := difference(ours, theirs, inner)) is not None:
+            return found._replace(path=step + found.path)
+    return None
+
+
+def _same_scalar(written: Any, read: Any) -> bool:
+    if isinstance(written, datetime) and isinstance(read, datetime):
+        # In the hour that a zone repeats, ``==`` is false for the same instant in any other zone.
+        return bool(written.tzinfo and read.tzinfo) and written - read == timedelta(0)
+    return isinstance(read, float | Decimal) and isinstance(written, type(read)) and str(written) == str(read)
+
+
+def _describes(hint: Any, value: Any) -> bool:
+    kind = get_origin(hint) or hint
+    return isinstance(kind, type) and isinstance(value, dict if hasattr(kind, "__required_keys__") else kind)
+
+
+def _parts(written: Any, read: Any, hints: list[Any]) -> Iterable[Part] | None:
+    """The pairs of parts; None if the values have no parts that belong together."""
+    if isinstance(written, Mapping) and isinstance(read, Mapping):
+        return _entries(written, read, hints)
+    if _class_of(written) is not _class_of(read):
+        return None
+    if (fields := fields_of(type(read))) is not None:
+        return _fields(written, read, fields, hints)
+    if not isinstance(read, list | tuple | deque | set | frozenset) or len(written) != len(read):
+        return None
+    if isinstance(read, set | frozenset):
+        written, read = sorted(written - read, key=repr), sorted(read - written, key=repr)
+    return (
+        (f"[{index}]", ours, theirs, [_argument(hint, index) for hint in hints])
+        for index, (ours, theirs) in enumerate(zip(written, read, strict=True))
+    )
+
+
+def _class_of(value: Any) -> Any:
+    """pydantic makes a class for ``Page[int]``, whose objects equal those of ``Page``."""
+    return getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or type(value)
+
+
+def _argument(hint: Any, index: int) -> Any:
+    arguments = [argument for argument in get_args(hint) if argument is not ...] or [Any]
+    return arguments[min(index, len(arguments) - 1)]
+
+
+def _fields(written: Any, read: Any, names: Iterable[str], hints: list[Any]) -> Iterable[Part]:
+    declared = [fields_of(hint) or {} for hint in hints]
+    described = getattr(type(read), "__pydantic_fields__", {})
+    for name in names:
+        ours, excluded = getattr(written, name, _ABSENT), getattr(described.get(name), "exclude_if", None)
+        if not (excluded and excluded(ours)):
+            yield f".{name}", ours, getattr(read, name, _ABSENT), [each[name] for each in declared if name in each]
+    extra, extra_read = (getattr(value, "__pydantic_extra__", None) or {} for value in (written, read))
+    for name in extra | extra_read:
+        untyped = [Any] if hints and name in extra else []
+        yield f".{name}", extra.get(name, _ABSENT), extra_read.get(name, _ABSENT), untyped
+
+
+def _entries(written: Mapping[Any, Any], read: Mapping[Any, Any], hints: list[Any]) -> Iterable[Part] | None:
+    typed_dicts = [fields for hint in hints if (fields := fields_of(hint)) is not None]
+    keys, items = ([_argument(hint, index) for hint in hints if fields_of(hint) is None] for index in (0, 1))
+    if len(written) != len(read):
+        return () if Any in keys else None
+    parts: list[Part] = []
+    changed = (key for key in read if key not in written)
+    for key, item in written.items():
+        key_read = key if key in read else next(changed)
+        inner = items + [fields[key] for fields in typed_dicts if key in fields]
+        parts += [(" (a key)", key, key_read, keys), (f"[{key!r}]", item, read[key_read], inner)]
+    return parts

@@ -1,0 +1,65 @@
+"""Encoders that refuse a value unless it comes back equal. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import msgspec
+
+from .difference import NOT_FINITE, difference
+from .hints import named
+from .plain import Encode, Writer, plain_or
+
+
+class Coding(NamedTuple):
+    """The unchecked functions of a codec for one type. ``writer`` is None for the user's own codec.
+
+    ``second`` writes another form, for a value that does not come back from the first.
+    """
+
+    write: Encode
+    read: Callable[[bytes], Any]
+    writer: Writer | None
+    second: Encode | None = None
+
+
+def exact(kind: Any, coding: Coding, *, converts: bool) -> Encode:
+    """An encoder that raises TypeError for a value that would change. ``converts`` allows that in untyped places."""
+    write, read, writer, second = coding
+    hints, name = [kind] if converts else [], named(kind)
+
+    def fault(value: Any, data: bytes) -> str | None:
+        try:
+            back = read(data)
+            found = difference(value, back, hints) if writer else None
+        except RecursionError:
+            return f"the {type(value).__name__} is nested too deeply to be read again"
+        except (ValueError, TypeError, msgspec.DecodeError) as cause:
+            is_null = "`float`, got `null`" in str(cause) or "float_type, input_value=None" in str(cause)
+            advice = f"; {NOT_FINITE}" if is_null and writer in ("json", "pydantic") else ""
+            return f"the {type(value).__name__} does not fit the topic's type {name}: {cause}{advice}"
+        return None if found is None else found.described(name)
+
+    # Avro's writer checks classes itself, and takes NumPy's numbers.
+    expected = object if writer == "avro" else _class_of(kind)
+
+    def compared(value: Any) -> bytes:
+        if type(value) is not kind and not isinstance(value, expected):
+            raise TypeError(f"the topic's type is {name}, not {type(value).__name__}")
+        data = write(value)
+        reason = fault(value, data) if writer or not converts else None
+        if reason is None or (second is not None and fault(value, data := second(value)) is None):
+            return data
+        raise TypeError(reason)
+
+    return plain_or(compared, write, kind, writer, converts=converts) if writer else compared
+
+
+def _class_of(kind: Any) -> Any:
+    """What ``isinstance`` can check of a type. As in type checkers, an int is accepted as a float."""
+    try:
+        isinstance(None, kind)
+    except TypeError:  # as for Any, a TypedDict or list[int]
+        return object
+    return (int, float) if kind is float else kind if isinstance(kind, type) else object

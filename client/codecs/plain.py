@@ -1,0 +1,228 @@
+"""Compiles, once for each type, a test for the values that are sure to come back equal. Pure.
+
+The test is Python source, as in ``dataclasses``: a call for each field would cost more than encoding does. For a class
+with an int and a list it is ``type(value) is _0 and type(value.id) is int and _1(value.tags)``. The test may be false
+for any value, which is then decoded and compared. It must never be true for a value that would change.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import functools
+import keyword
+from collections import abc
+from collections.abc import Callable
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from types import CodeType, MemberDescriptorType, NoneType
+from typing import Any, Literal, get_args, get_origin
+from uuid import UUID
+
+import msgspec
+
+from .hints import branches, fields_of, is_model
+
+Encode = Callable[[Any], bytes]
+# What writes the bytes: msgspec in one of its two formats, pydantic's JSON, or our own Avro.
+Writer = Literal["json", "msgpack", "pydantic", "avro"]
+
+_ENCODER = """
+def encode(value):
+    try:
+        if {test}:
+            return write(value)
+    except AttributeError:
+        pass
+    return otherwise(value)
+"""
+_LOOP = """
+def {name}(items):
+    for {variables} in {items}:
+        if not ({test}):
+            return False
+    return True
+"""
+_SCALARS: dict[Any, str] = {
+    NoneType: "{0} is None",
+    **{kind: f"type({{0}}) is {kind.__name__}" for kind in (bool, int, str, bytes, date, UUID)},
+    float: "(type(x := {0}) is float and x - x == 0.0 or type(x) is int and -2**53 <= x <= 2**53)",
+    Decimal: "type({0}) is Decimal and {0}.is_finite()",
+    time: "type({0}) is time and {0}.tzinfo is None",
+    timedelta: "type({0}) is timedelta and -99999 < {0}.days < 99999",
+    datetime: "type(x := {0}) is datetime and (x.tzinfo is UTC or _has_usual_zone(x))",
+}
+_OF_JSON = (NoneType, bool, int, float, str)
+_COLLECTIONS = {list: list, abc.Sequence: list, set: set, frozenset: frozenset, tuple: tuple}
+_CONSTRAINTS = ("gt", "ge", "lt", "le", "multiple_of", "pattern", "min_length", "max_length", "tz")
+_HARMLESS_CONFIG = {
+    *("title", "frozen", "extra", "from_attributes", "json_schema_extra", "validate_assignment", "alias_generator"),
+    *("populate_by_name", "validate_by_name", "validate_by_alias", "serialize_by_alias", "protected_namespaces"),
+}
+_DEPTH_MAX = 16
+
+
+def plain_or(otherwise: Encode, write: Encode, hint: Any, writer: Writer, *, converts: bool) -> Encode:
+    """An encoder that calls ``write`` for plain values. ``converts``: any value is plain where no type is stated."""
+    tests = _Tests(writer, converts)
+    source = _ENCODER.format(test=tests.of(hint, "value"))
+    names = tests.names | {"write": write, "otherwise": otherwise}
+    exec(_compiled("\n".join([*tests.functions, source])), names)
+    encode: Encode = names["encode"]
+    return encode
+
+
+@functools.lru_cache(256)
+def _compiled(source: str) -> CodeType:
+    return compile(source, "<logeion: test for plain values>", "exec")
+
+
+def _has_usual_zone(moment: datetime) -> bool:
+    """JSON holds only whole minutes of an offset. In the first and the last year, UTC may be out of range."""
+    offset = moment.utcoffset()
+    return offset is None or (not offset.seconds % 60 and not offset.microseconds and 1 < moment.year < 9999)
+
+
+class _Tests:
+    """Makes expressions, and collects the functions and objects that they name."""
+
+    def __init__(self, writer: Writer, converts: bool) -> None:
+        self.names: dict[str, Any] = {kind.__name__: kind for kind in (*_SCALARS, _has_usual_zone)} | {"UTC": UTC}
+        self.functions: list[str] = []
+        self._writer = writer
+        self._converts = converts
+        self._open: list[Any] = []
+        self._left = 2000  # parts; classes that refer to each other can have very many paths
+
+    def _name(self, thing: object) -> str:
+        self.names[name := f"_{len(self.names)}"] = thing
+        return name
+
+    def of(self, hint: Any, value: str) -> str:
+        """The test of the expression ``value``, whose type is ``hint``."""
+        notes: list[Any] = []
+        kinds = sorted(branches(hint, notes), key=lambda kind: kind is not NoneType)
+        self._left -= 1
+        if self._left < 0 or len(self._open) > _DEPTH_MAX or not all(map(self._is_harmless, notes)):
+            return "False"
+        if self._writer == "avro" and all(kind in (NoneType, bool, int, str) for kind in kinds):
+            return "True"  # this writer refuses all else
+        if not self._are_distinct([kind for kind in kinds if kind is not NoneType]):
+            return f"{value} is None" if NoneType in kinds else "False"
+        tests = []
+        for kind in kinds:
+            is_recursive = kind in self._open
+            self._open.append(kind)
+            tests.append("False" if is_recursive else self._branch(kind, value))
+            self._open.pop()
+        return tests[0] if len(tests) == 1 else f"({' or '.join(tests)})"
+
+    def _is_harmless(self, note: Any) -> bool:
+        if isinstance(note, msgspec.Meta):
+            return self._writer == "avro" or all(getattr(note, name) is None for name in _CONSTRAINTS)
+        return isinstance(note, str)
+
+    def _are_distinct(self, kinds: list[Any]) -> bool:
+        """Whether a reader is sure to choose the writer's branch. msgspec demands tags of Structs in a union."""
+        return (
+            len(kinds) < 2
+            or all(kind in _OF_JSON for kind in kinds)
+            or (self._writer != "pydantic" and all(hasattr(kind, "__struct_fields__") for kind in kinds))
+            or (self._writer == "avro" and all(fields_of(kind) for kind in kinds))
+        )
+
+    def _branch(self, hint: Any, value: str) -> str:
+        kind, arguments = get_origin(hint) or hint, get_args(hint)
+        if kind is Any:
+            return "True" if self._converts else self.of(str | int | float | bool | None, value)
+        if kind is Literal:
+            first = type(arguments[0])
+            choices = self._name({choice for choice in arguments if first in (str, int) and type(choice) is first})
+            return f"type({value}) is {self._name(first)} and {value} in {choices}"
+        if not isinstance(kind, type):
+            return "False"
+        if kind in _SCALARS:
+            return _SCALARS[kind].format(value)
+        if issubclass(kind, enum.Enum):
+            is_plain = not issubclass(kind, enum.Flag) and {type(member.value) for member in kind} in ({str}, {int})
+            parts = [str(is_plain and not hasattr(kind, "__get_pydantic_core_schema__"))]
+        elif kind in (dict, abc.Mapping):
+            kind, parts = dict, [self._entries(value, *(arguments or (Any, Any)))]
+        elif kind is tuple and hint is not tuple and ... not in arguments:
+            parts = [f"len({value}) == {len(arguments)}"]
+            parts += [self.of(item, f"{value}[{index}]") for index, item in enumerate(arguments)]
+        elif kind in _COLLECTIONS:
+            item = self.of(arguments[0] if arguments else Any, "item")
+            # An untyped item of a set may come back as a list, which no set holds.
+            is_unsure = kind in (set, frozenset) and "True" in item and self._writer != "avro"
+            kind, parts = _COLLECTIONS[kind], [self._loop(value, "item", "items", "False" if is_unsure else item)]
+        else:
+            parts = self._fields(hint, kind, value)
+        return " and ".join([f"type({value}) is {self._name(kind)}", *parts])
+
+    def _entries(self, value: str, key: Any, item: Any) -> str:
+        if key in (str, int, UUID, date) or (isinstance(key, enum.EnumType) and issubclass(key, str)):
+            of_key = self.of(key, "key")
+        else:
+            of_key = "False" if key is not Any else "True" if self._converts else "type(key) is str"
+        if self._writer == "pydantic" and of_key == "type(key) is str":
+            of_key += " and key.isprintable()"  # pydantic replaces a surrogate in a key
+        return self._loop(value, "key, item", "items.items()", f"{of_key} and {self.of(item, 'item')}")
+
+    def _loop(self, value: str, variables: str, items: str, test: str) -> str:
+        if test in ("True", "True and True"):
+            return "True"
+        name = self._name(None)
+        self.functions.append(_LOOP.format(name=name, variables=variables, items=items, test=test))
+        return f"{name}({value})"
+
+    def _fields(self, hint: Any, kind: Any, value: str) -> list[str]:
+        if is_model(kind):
+            if self._writer not in ("pydantic", "avro") or not _is_plain_model(kind):
+                return ["False"]
+        elif self._writer == "pydantic" or any(map(is_model, self._open)) or not _is_plain_class(kind):
+            return ["False"]
+        return [
+            self.of(inner, f"{value}.{name}") if name.isidentifier() and not keyword.iskeyword(name) else "False"
+            for name, inner in (fields_of(hint) or {}).items()
+        ]
+
+
+def _is_plain_class(kind: Any) -> bool:
+    """Whether no code of the user runs when an object is made from its fields."""
+    if hasattr(kind, "__post_init__") or hasattr(kind, "__pydantic_decorators__"):
+        return False
+    if not dataclasses.is_dataclass(kind):
+        return issubclass(kind, msgspec.Struct) or (kind.__bases__ == (tuple,) and hasattr(kind, "_fields"))
+    names = [field.name for field in dataclasses.fields(kind)]
+    init, setter = (getattr(getattr(kind, name), "__code__", None) for name in ("__init__", "__setattr__"))
+    attributes = [vars(base).get(name) for base in getattr(kind, "__mro__", ()) for name in names]
+    return (
+        init is not None
+        and all(code.co_qualname.startswith("__create_fn__") for code in (init, setter) if code)
+        and set(init.co_varnames[1 : init.co_argcount + init.co_kwonlyargcount]) == set(names)
+        and all(isinstance(each, MemberDescriptorType) or not hasattr(each, "__set__") for each in attributes)
+    )
+
+
+def _is_plain_model(kind: Any) -> bool:
+    """The same for a pydantic model. Each of its fields must also have names of its own."""
+    config, decorators, fields = kind.model_config, kind.__pydantic_decorators__, kind.model_fields
+    if not kind.__pydantic_complete__ or any(
+        field.validation_alias != field.serialization_alias
+        or (field.exclude and field.is_required())
+        or getattr(field, "exclude_if", None)
+        for field in fields.values()
+    ):
+        return False
+    names = [each for name, field in fields.items() for each in {name, field.serialization_alias or name}]
+    return (
+        len(names) == len(set(names))
+        and config.keys() <= _HARMLESS_CONFIG
+        and config.get("extra") != "allow"
+        and config.get("validate_by_alias", True)
+        and (len(names) == len(fields) or "by_name" in kind.model_validate_json.__kwdefaults__)  # pydantic 2.11
+        and not (kind.__pydantic_custom_init__ or kind.__pydantic_post_init__ or kind.__pydantic_root_model__)
+        and not any(getattr(decorators, field.name) for field in dataclasses.fields(decorators))
+        and kind.__get_pydantic_core_schema__.__module__.startswith("pydantic.")
+    )
