@@ -11,6 +11,7 @@ from logeion.wire.errors import InvalidRequestError
 
 from ..messages import AlterConfigs, ReplicasDown
 from ..metadata.image import LOSS, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged
+from ..metadata.leaps import is_before_recovery
 
 
 def _note(image: MetadataImage, subject: str, text: str) -> list[MetadataRecord]:
@@ -37,8 +38,10 @@ def of_followers(image: MetadataImage, request: ReplicasDown) -> list[MetadataRe
     for report in request.logs:
         if report.lost is not None and (topic := image.topic_by_id(report.topic_id)) is not None:
             name, (start, end) = f"{topic.name}-{report.partition}", report.lost
-            text = f"has lost the committed offsets {start} to {end - 1}: node {request.node} keeps them in {name}.cut"
-            found += _note(image, name, text)
+            lost = [f"the committed offsets {start} to {end - 1}"] if start < end else []
+            if end < report.log.end and is_before_recovery(report.log.epoch, report.leader_epoch):
+                lost.append(f"the offsets {end} to {report.log.end - 1}, which may have been acknowledged")
+            found += _note(image, name, f"has lost {' and '.join(lost)}: node {request.node} keeps them in {name}.cut")
     return found
 
 

@@ -12,20 +12,27 @@ from typing import NamedTuple
 
 import msgspec
 
+from logeion.log.epochs import EpochCache
 from logeion.wire.errors import ConfigError
 
-from ..metadata.image import ConfigChanged, Key, MetadataImage, PartitionChanged, ProducerIdsReserved, TopicCreated
-from . import brokers, voters
+from ..metadata.image import (
+    ConfigChanged,
+    Key,
+    LogEnd,
+    MetadataImage,
+    PartitionChanged,
+    ProducerIdsReserved,
+    TopicCreated,
+)
+from ..metadata.leaps import EPOCH_LEAP, ID_LEAP
+from . import brokers, comparison, voters
 from .elections import NOBODY
-
-# For terms and epochs, which have 31 bits; and for producer ids and offsets of the metadata log, which have 63.
-EPOCH_LEAP, ID_LEAP = 1_000_000, 1_000_000_000
 
 
 class Copy(msgspec.Struct, frozen=True):
     """A partition's log on a survivor's disk. ``epoch`` is the leader epoch of its last good batch, or -1.
 
-    A ``failed`` log does not open, because a sync has failed. A ``damaged`` one has unreadable bytes after ``end``.
+    A ``failed`` log does not open, because a sync has failed. For the later fields see ``log.at_rest.Extent``.
     """
 
     topic: str
@@ -36,6 +43,9 @@ class Copy(msgspec.Struct, frozen=True):
     epoch: int
     failed: bool = False
     damaged: bool = False
+    readable_end: int = 0
+    committed: int = 0
+    epochs: list[tuple[int, int]] = []
 
 
 class SurvivorReport(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -98,7 +108,7 @@ def rewrite(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Findings
             findings.out_of_sync.append(name)
         findings.damaged.extend(f"{name}@{node}" for node, copy in held.items() if copy.failed or copy.damaged)
         # A partition that was never used may have no directory. A lost replica may know better, so it is waited for.
-        eligible = _newest(held) if held else in_sync - survivors or in_sync
+        eligible = _best(state, held) if held else in_sync - survivors or in_sync
         image.apply(_without_leader(state, held, eligible))
     image.apply_all([brokers.status(image, node, fenced=True, shutting_down=False) for node in image.brokers])
     image.apply_all(voters.changes(image, [first_voter(reports)]))
@@ -106,11 +116,31 @@ def rewrite(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Findings
     return findings
 
 
-def _newest(held: dict[int, Copy]) -> set[int]:
-    """The nodes whose logs reach furthest in the newest epoch. A log that retention has emptied has no epoch."""
-    start = max(copy.start for copy in held.values())
-    ranks = {node: (not copy.failed, copy.end >= start, copy.epoch, copy.end) for node, copy in held.items()}
+def _best(state: PartitionChanged, held: dict[int, Copy]) -> set[int]:
+    """The nodes whose logs win the comparison of an election (docs/internals/replication.md, C8).
+
+    A copy outside ISR and ELR takes part, because it may have joined them after the last surviving metadata.
+    """
+    ends = [LogEnd(node, copy.epoch, copy.start, copy.end) for node, copy in held.items()]
+    compared = comparison.ranks(ends, state.epoch_gap)
+    ranks = {node: (not copy.failed, compared[node], not copy.damaged) for node, copy in held.items()}
+    members = [node for node in (*state.isr, *state.elr) if node in held and not held[node].failed]
+    if members:
+        member = held[max(members, key=ranks.__getitem__)]
+        ranks = {
+            node: rank
+            for node, rank in ranks.items()
+            if node in members or not _is_outdated(held[node], member, state.leader_epoch)
+        }
     return {node for node, rank in ranks.items() if rank == max(ranks.values())}
+
+
+def _is_outdated(copy: Copy, member: Copy, leader_epoch: int) -> bool:
+    """Whether the copy has uncommitted records of an earlier leader where a member of ISR or ELR has other records."""
+    if not 0 <= member.epoch < copy.epoch < leader_epoch:
+        return False
+    _, shared_end = EpochCache(copy.epochs).end_of(member.epoch, copy.end)
+    return copy.committed <= shared_end < member.end
 
 
 def _without_leader(state: PartitionChanged, held: dict[int, Copy], eligible: set[int]) -> PartitionChanged:
@@ -127,6 +157,7 @@ def _without_leader(state: PartitionChanged, held: dict[int, Copy], eligible: se
         partition_epoch=state.partition_epoch + EPOCH_LEAP,
         elr=elr,
         last_known=elr[:1] or state.last_known,
+        epoch_gap=state.epoch_gap,
     )
 
 

@@ -10,7 +10,6 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
-from logeion.log import names
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.log.store import is_full
@@ -355,7 +354,7 @@ class FollowerService:
             offset,
             self.log.end_offset,
         )
-        if offset < self.log.high_watermark:
+        if offset < self.machine.acknowledged_end:
             self._keep_committed(offset)
         try:
             self.log.reset(offset)
@@ -365,12 +364,10 @@ class FollowerService:
         self._was_cut()
 
     def _keep_committed(self, offset: int) -> None:
-        """The leader lacks committed records from this offset on. This may be their last copy."""
-        of, aside = self.log, self.log.store.directory + names.CUT
-        log.error("%s loses committed records: its watermark was %d; see %s", self.name, of.high_watermark, aside)
-        bases = of.segments.islice(max(of.segments.bisect_right(offset) - 1, 0))
+        """The leader lacks records from this offset on that may be committed. This may be their last copy."""
+        words = "%s loses committed records: its watermark was %d; see %s"
         try:
-            of.store.keep([names.stem(base) + names.LOG for base in bases], aside)
+            log.error(words, self.name, self.log.high_watermark, self.log.set_aside(offset))
         except StorageError as error:
             log.error("%s: %s", self.name, error)
 

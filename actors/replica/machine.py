@@ -24,6 +24,7 @@ from logeion.wire.errors import OffsetOutOfRangeError
 
 from ..messages import FetchLog, FetchStands, LogFetched, LogReport, Peer, Persisted, Slice, Watermark
 from ..metadata.image import LogEnd
+from ..metadata.leaps import is_before_recovery
 
 # The pause between two dials, and before a refused fetch is repeated. The pause is REDIAL_S for the first second, in
 # which a leader should come up on a live host. Then the pause doubles each time, up to REDIAL_MAX_S.
@@ -431,7 +432,7 @@ class ReplicaMachine:
             # where this log has other records.
             effects.append(Reset(answer.log_start))
             return
-        effects.append(Truncate(offset, offset < self.high_watermark))
+        effects.append(Truncate(offset, offset < self.acknowledged_end))
 
     def _out_of_range(self, effects: list[Effect], answer: LogFetched, now: float) -> None:
         if self.end < answer.log_start or self.end > answer.end:
@@ -439,11 +440,21 @@ class ReplicaMachine:
         else:
             self._give_up(effects, now)
 
+    @property
+    def acknowledged_end(self) -> int:
+        """A cut below this offset is a loss.
+
+        A leader that ``logeion recover`` has chosen may lack acknowledged records, and a power cut may have set this
+        log's high watermark back. So all records from before the recovery count.
+        """
+        recovered = is_before_recovery(self.epochs.epoch_at(self.end - 1), self.slice.leader_epoch)
+        return self.end if recovered else self.high_watermark
+
     def _hold_loss(self, effects: list[Effect], now: float) -> None:
-        """Replace a cut of committed records by a report, until the metadata log has the loss (F4)."""
+        """Replace a cut of acknowledged records by a report, until the metadata log has the loss (F4)."""
         match effects:
-            case [Truncate(offset) | Reset(offset)] if offset < self.high_watermark and self.slice.report_loss:
-                effects[0] = self._log_report(lost=(offset, self.high_watermark))
+            case [Truncate(offset) | Reset(offset)] if offset < self.acknowledged_end and self.slice.report_loss:
+                effects[0] = self._log_report(lost=(offset, max(offset, self.high_watermark)))
                 self._give_up(effects, now)
 
     def _log_report(self, lost: tuple[int, int] | None = None) -> LogReport:

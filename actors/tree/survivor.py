@@ -10,17 +10,18 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from logeion.log import names
-from logeion.log.files import Files
-from logeion.log.walk import Walk
+from logeion.log.at_rest import LogAtRest
+from logeion.log.redo import Journals
 
 from ..controller.entries import pack_snapshot, read_records, unpack_records
 from ..controller.raft.effects import SaveSnapshot, SaveVote
 from ..controller.raft.log import RaftLog
 from ..controller.raft.state import Stored
-from ..controller.recovery import EPOCH_LEAP, ID_LEAP, Copy, SurvivorReport
+from ..controller.recovery import Copy, SurvivorReport
 from ..controller.storage import DIRECTORY, VoterStorage
 from ..messages.quorum import Snapshot
 from ..metadata.image import MetadataImage
+from ..metadata.leaps import EPOCH_LEAP, ID_LEAP
 from ..node.disk.directories import Found, partitions
 from ..settings.config import Config
 from ..storage import identity
@@ -57,7 +58,8 @@ class Survivor:
             with self._opened() as (_, stored):
                 log = RaftLog(stored.snapshot, stored.entries)
                 metadata = (log.last_term, log.end) if log.end else None
-        copies = [_copy(partition) for partition in sorted(partitions(self._directory))]
+        journals = Journals()
+        copies = [_copy(partition, journals) for partition in sorted(partitions(self._directory))]
         return SurvivorReport(self._node, self._cluster_id, self.generation, metadata, copies)
 
     def image(self) -> MetadataImage:
@@ -103,18 +105,19 @@ def _now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-def _copy(found: Found) -> Copy:
-    """A log counts up to the first torn or damaged batch of its last segment. Its files are only read."""
-    parsed = (names.parse(path.name) for path in found.path.glob("*" + names.LOG))
-    bases = sorted(name.base for name in parsed if name is not None)
-    epoch, end, damaged = -1, max(bases, default=0), False
-    for base in reversed(bases):
-        with (found.path / (names.stem(base) + names.LOG)).open("rb") as file:
-            walk = Walk(Files(), file.fileno(), 0, file.seek(0, os.SEEK_END), next_offset=base, check_from=0)
-            for _, header in walk:
-                epoch, end = header.leader_epoch, header.next_offset
-        damaged |= bool(walk.fault)
-        if epoch >= 0:
-            break
-    topic, failed = found.path.name.rpartition("-")[0], (found.path / names.FAILED).exists()
-    return Copy(topic, found.topic_id, found.partition, min(bases, default=0), end, epoch, failed, damaged)
+def _copy(found: Found, journals: Journals) -> Copy:
+    log = LogAtRest(found.path, journals=journals)
+    extent = log.extent()
+    return Copy(
+        found.topic,
+        found.topic_id,
+        found.partition,
+        extent.start,
+        extent.end,
+        extent.epochs.latest if extent.end > extent.start else -1,
+        failed=names.FAILED in log.entries,
+        damaged=extent.damaged,
+        readable_end=extent.readable_end,
+        committed=extent.committed,
+        epochs=extent.epochs.entries,
+    )

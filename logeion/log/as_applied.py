@@ -1,4 +1,4 @@
-"""A log's files as they will be once the journal is applied, for the commands that change nothing."""
+"""A log's files as they will be once the journal is applied, for ``at_rest``."""
 
 from __future__ import annotations
 
@@ -11,24 +11,25 @@ from . import names
 from .files import Entry as Listed
 from .files import Files
 from .journal import Entry
-from .redo import Journals, links_of, stretches
+from .redo import Journals, links_of, read_or_zeros, stretches
 from .segment import Segment
-from .store import Store
+from .store import Store, failed
 
 
 class AsApplied(Files):
     """The files of one log, for reading only. Raises ``StorageError``.
 
     ``lacking`` is the number of entries that the segments do not have, ``damaged`` names the links with bad entries.
+    ``end`` is the offset after the last entry.
     """
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, journals: Journals) -> None:
+        self.end: int = 0
         self.lacking: int = 0
         self.damaged: list[str] = []
         self._files = store.files
         self._patches: defaultdict[str, list[tuple[int, bytearray]]] = defaultdict(list)
         self._paths: dict[int, str] = {}
-        journals = Journals()
         for link in links_of(store):
             try:
                 self._add(store, link, journals.entries(store, link))
@@ -42,7 +43,17 @@ class AsApplied(Files):
             self.damaged.append(link.name)
         name = names.stem(link.segment) + names.LOG
         segment = Segment(store, link.segment)
-        lacking = [entry for entry in found if entry and segment.read(entry.position, len(entry.data)) != entry.data]
+        entries = [entry for entry in found if entry]
+        with segment.reading() as fd:
+            try:
+                lacking = [
+                    entry
+                    for entry in entries
+                    if read_or_zeros(self._files, fd, len(entry.data), entry.position) != entry.data
+                ]
+            except OSError as error:
+                raise failed(error, "read", store.path(name)) from error
+        self.end = max([self.end, *(entry.end for entry in entries)])
         self.lacking += len(lacking)
         self._patches[store.path(name)] += stretches(lacking)
 
@@ -53,6 +64,15 @@ class AsApplied(Files):
 
     def close(self, fd: int) -> None:
         self._files.close(fd)
+
+    def exists(self, path: str) -> bool:
+        return self._files.exists(path)
+
+    def identity_at(self, path: str) -> tuple[int, int]:
+        return self._files.identity_at(path)
+
+    def boot_id(self) -> str:
+        return self._files.boot_id()
 
     def size(self, fd: int) -> int:
         return self._size(self._paths[fd], self._files.size(fd))

@@ -11,8 +11,8 @@ from logeion.wire.errors import CorruptMessageError, WireError
 from logeion.wire.records import batch_records
 
 from . import names
+from .at_rest import LogAtRest
 from .files import Files
-from .verify import OfflineLog
 
 _CODEC_NAMES = {number: name for name, number in CODECS.items()}
 # A batch that decompresses to more bytes than this is shown without its records.
@@ -25,7 +25,8 @@ def dump(directory: Path, *, records: bool = False, files: Files | None = None) 
     The walk of a segment ends where it is damaged; the last object then has ``error``. Raises ``StorageError`` if the
     directory cannot be read or holds no segment.
     """
-    log = OfflineLog(directory, files)
+    log = LogAtRest(directory, files)
+    log.check_is_log()
     for segment in log.segments:
         name = names.stem(segment.base) + names.LOG
         for position, header, _walk in log.walk(segment, check=False):

@@ -391,6 +391,10 @@ class Log:
         self.lock.check_usable()
         return self.retention.delete_before(offset)
 
+    def set_aside(self, offset: int) -> str:
+        """Keep the records from ``offset`` on through the next cut. Returns where. Raises ``StorageError``."""
+        return self._truncation.set_aside(offset)
+
     def truncate(self, offset: int) -> None:
         """Cut off everything from ``offset`` on, and the epochs that began there. Raises ``StorageError``."""
         with self._cutting():

@@ -29,8 +29,8 @@ PIECE_BYTES = 1024 * 1024
 BLOCK_BYTES = 4096
 
 
-def _read(files: Files, fd: int, size: int, at: int) -> bytes:
-    """Bytes of a journal, with zeros for the blocks that the disk cannot read: they count as damage."""
+def read_or_zeros(files: Files, fd: int, size: int, at: int) -> bytes:
+    """Bytes of a file, with zeros for the blocks that the disk cannot read: they count as damage."""
     try:
         return files.read_exactly(fd, size, at)
     except OSError as error:
@@ -39,7 +39,7 @@ def _read(files: Files, fd: int, size: int, at: int) -> bytes:
     if at % BLOCK_BYTES + size <= BLOCK_BYTES:
         return bytes(size)
     cuts = [at, *range(at - at % BLOCK_BYTES + BLOCK_BYTES, at + size, BLOCK_BYTES), at + size]
-    return b"".join(_read(files, fd, end - begin, begin) for begin, end in pairwise(cuts))
+    return b"".join(read_or_zeros(files, fd, end - begin, begin) for begin, end in pairwise(cuts))
 
 
 class _Index:
@@ -53,7 +53,7 @@ class _Index:
     def read_on(self, files: Files, fd: int, mark: bytes) -> None:
         expected, size = self._last, files.size(fd)
         for at in range(self._last, size, PIECE_BYTES):
-            data = _read(files, fd, min(PIECE_BYTES + journal.HEADER_BYTES + ENTRY_BYTES, size - at), at)
+            data = read_or_zeros(files, fd, min(PIECE_BYTES + journal.HEADER_BYTES + ENTRY_BYTES, size - at), at)
             for link, place, length in journal.places(mark, data):
                 if place >= PIECE_BYTES:
                     break
@@ -80,7 +80,7 @@ class Journals:
                     del self._indexes[next(iter(self._indexes))]
                 index.read_on(files, fd, link.mark)
                 places = sorted(index.places[link.number].items())
-            return [journal.decode(_read(files, fd, size, at)) for at, size in places]
+            return [journal.decode(read_or_zeros(files, fd, size, at)) for at, size in places]
         except OSError as error:
             raise failed(error, "read", store.path(link.name)) from error
         finally:

@@ -160,19 +160,29 @@ class Store:
         self.names_dirty = True
 
     def keep(self, names: Sequence[str], directory: str) -> None:
-        """Give these files second names in another directory, unless it has such names. No byte is copied.
+        """Give these files second names in another directory. No byte is copied.
 
+        If another file has such a name there, the new name ends in ``.1``, ``.2`` and so on.
         The topic's id goes along, so that the files are removed with their topic.
         """
         try:
             self.files.mkdir(directory)
             for name in (METADATA, *names):
-                if self.files.exists(self.path(name)) and not self.files.exists(f"{directory}/{name}"):
-                    self.files.link(self.path(name), f"{directory}/{name}")
+                if self.files.exists(self.path(name)):
+                    self._link_once(self.path(name), f"{directory}/{name}")
             self.files.sync_dir(directory)
             self.files.sync_dir(self.parent)
         except OSError as error:
             raise failed(error, "keep files in", directory) from error
+
+    def _link_once(self, source: str, first_choice: str) -> None:
+        files, target, number = self.files, first_choice, 0
+        while files.exists(target):
+            if files.identity_at(target) == files.identity_at(source):
+                return
+            number += 1
+            target = f"{first_choice}.{number}"
+        files.link(source, target)
 
     def unlink(self, name: str) -> None:
         """Remove a name; one that is gone already is fine."""

@@ -29,6 +29,16 @@ class Truncation:
     _producer_state: ProducerStateManager
     _watermark: Watermark
     _state: StateFiles
+    # Whether the next cut meets a file that has a second name, and so must not be cut in place.
+    _kept: bool = False
+
+    def set_aside(self, offset: int) -> str:
+        """See ``Log.set_aside``."""
+        by_base, store = self._segments.by_base, self._segments.store
+        bases = by_base.islice(max(by_base.bisect_right(offset) - 1, 0))
+        self._kept, directory = True, store.directory + names.CUT
+        store.keep([names.stem(base) + names.LOG for base in bases], directory)
+        return directory
 
     def truncate(self, offset: int, config: LogConfig, now_ms: int) -> None:
         """See ``Log.truncate``.
@@ -62,7 +72,7 @@ class Truncation:
         self._producer_state.snapshots.drop_above(end)
         while segments.active is not segment:
             self._drop_last()
-        if found is not None and end < self._watermark.offset:
+        if found is not None and (self._kept or end < self._watermark.offset):
             self._copy_head(segment, found[0])
         elif segment.index_fd < 0:
             segment.close()
@@ -106,6 +116,7 @@ class Truncation:
 
     def _end_at(self, start: int, end: int, epochs_end: int, now_ms: int) -> None:
         """Bring the memory and the small files in line with the segments that are left."""
+        self._kept = False
         self._segments.set_range(start, end)
         lower = self._watermark.cut()
         self._durability.cut(end)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 from bisect import bisect_left
-from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
 
@@ -16,17 +15,14 @@ import msgspec
 
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import CorruptMessageError, MalformedError, StorageError
-from logeion.wire.markers import Marker, read_marker
 
 from . import checkpoints, names, txn_index
 from . import index as indexes
-from .as_applied import AsApplied
+from .at_rest import LogAtRest, OfflineSegment
 from .epochs import EpochCache
-from .files import Entry, Files
+from .files import Files
 from .producers import ProducerStates
-from .store import Store, failed
 from .verify_aborts import AbortsCheck
-from .walk import Walk
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,75 +47,12 @@ class Report(msgspec.Struct, kw_only=True):
     notes: list[str] = []
 
 
-class OfflineSegment(msgspec.Struct, frozen=True):
-    """A segment's base offset and the sizes of its files when the directory was listed; -1 for a missing file."""
-
-    base: int
-    size: int
-    index_size: int
-    time_size: int
-
-
-class OfflineLog:
-    """A partition's directory as it is on disk, together with its entries in a journal.
-
-    Raises ``StorageError`` if it cannot be listed or holds no segment.
-    """
-
-    def __init__(self, directory: Path, files: Files | None = None) -> None:
-        self.files: AsApplied = AsApplied(Store(files or Files(), str(directory)))
-        self.store: Store = Store(self.files, str(directory))
-        self.entries: dict[str, Entry] = {entry.name: entry for entry in self.store.list()}
-        parsed = [(names.parse(name), entry) for name, entry in self.entries.items()]
-        bases = sorted(part.base for part, _entry in parsed if part and part.kind == names.LOG and not part.state)
-        if not bases:
-            raise StorageError(f"{directory} holds no segment (no 20-digit .log file)", directory)
-        self.segments: list[OfflineSegment] = [
-            OfflineSegment(base, *(self._size(names.stem(base) + suffix) for suffix in names.SEGMENT_FILES))
-            for base in bases
-        ]
-
-    def _size(self, name: str) -> int:
-        return self.entries[name].size if name in self.entries else -1
-
-    def walk(self, segment: OfflineSegment, *, check: bool) -> Iterator[tuple[int, BatchHeader, Walk]]:
-        """Position and header of each batch, and the walk, whose ``fault`` tells afterwards why it ended."""
-        fd = self.store.open_read(names.stem(segment.base) + names.LOG)
-        try:
-            walk = Walk(
-                self.files, fd, 0, segment.size, next_offset=segment.base, check_from=segment.base if check else None
-            )
-            for position, header in walk:
-                yield position, header, walk
-            self.last_walk = walk
-        except OSError as error:
-            raise failed(error, "read", self.store.path(names.stem(segment.base) + names.LOG)) from error
-        finally:
-            self.files.close(fd)
-
-    def read(self, segment: OfflineSegment, position: int, size: int) -> bytes:
-        """Bytes of a segment's log file. Raises ``StorageError``."""
-        name = names.stem(segment.base) + names.LOG
-        fd = self.store.open_read(name)
-        try:
-            return self.files.read_exactly(fd, size, position)
-        except OSError as error:
-            raise failed(error, "read", self.store.path(name)) from error
-        finally:
-            self.files.close(fd)
-
-    def marker(self, segment: OfflineSegment, position: int, header: BatchHeader) -> Marker | None:
-        """The marker at this position; None for any other batch. Raises ``CorruptMessageError``, ``StorageError``."""
-        if not header.is_control or not header.has_producer:
-            return None
-        return read_marker(self.read(segment, position, header.size), header)
-
-
 class Verifier:
     """Checks a directory file by file: CRC, order, indexes, epochs, and the small files."""
 
     def __init__(self, directory: Path, files: Files | None = None) -> None:
-        self._log = OfflineLog(directory, files)
+        self._log = LogAtRest(directory, files)
+        self._log.check_is_log()
         self._report = Report(directory=str(directory), segments=len(self._log.segments))
         self._epochs: list[tuple[int, int]] = []
         self._aborts = AbortsCheck()
@@ -206,7 +139,7 @@ class Verifier:
     def _entries(self, segment: OfflineSegment, suffix: str) -> list[tuple[int, int]]:
         name = names.stem(segment.base) + suffix
         entry = indexes.OFFSET_ENTRY if suffix == names.INDEX else indexes.TIME_ENTRY
-        size = self._log._size(name)
+        size = self._log.size(name)
         if size < 0:
             self._problem(name, -1, "the file is missing; the next start writes it again")
             return []
@@ -294,7 +227,7 @@ class Verifier:
                     self._problem(name, -1, str(error))
             elif parts is None and entry.regular and names.looks_like_segment(name) and not names.is_known(name):
                 self._problem(name, -1, "a foreign file: the name is similar to a segment's, but not valid")
-        if self._log._size(names.FAILED) >= 0:
+        if self._log.size(names.FAILED) >= 0:
             failure = checkpoints.decode_failure(self._log.store.read(names.FAILED, checkpoints.LIMIT) or b"")
             self._problem(names.FAILED, -1, f"a sync of this log has failed: {failure.cause}")
         synced_end = self._log.store.read(names.SYNCED_END, checkpoints.LIMIT)

@@ -9,6 +9,8 @@ from typing import Any, TypeVar
 
 from logeion.console.metrics import counter, gauge
 from logeion.console.view import Metric
+from logeion.log import names
+from logeion.log.at_rest import LogAtRest
 from logeion.log.scrub import sound_batches
 from logeion.log.survey import Survey
 from logeion.wire.errors import KafkaStorageError, StorageError
@@ -147,5 +149,8 @@ def _lend(copy: Copy, asked: m.ReadCopy) -> m.CopyRead:
     if not has_topic_id(copy):
         return m.CopyRead()
     survey = Survey(copy.store, copy.config)
+    if survey.crashed or names.FAILED in survey.sizes:
+        # Otherwise the page cache has all that the journal has.
+        survey = LogAtRest(copy.store.directory, copy.store.files).survey(copy.config)
     batches = sound_batches(survey, asked.offset, asked.end)
     return m.CopyRead(batches=batches, committed=survey.committed, compacted=survey.is_compacted(asked.offset))

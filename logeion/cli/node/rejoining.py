@@ -6,7 +6,8 @@ from functools import partial
 from typing import cast
 from uuid import UUID
 
-from logeion.actors.controller.recovery import EPOCH_LEAP, Copy, SurvivorReport
+from logeion.actors.controller.recovery import Copy, SurvivorReport
+from logeion.actors.metadata.leaps import EPOCH_LEAP
 from logeion.cli.kit.common import CliError
 from logeion.client.admin.operations import Operations, PartitionState
 from logeion.client.consumer.resets import OFFSET_FOR_LEADER_EPOCH
@@ -34,8 +35,8 @@ async def only_here(cluster: Cluster, report: SurvivorReport) -> list[str]:
     found = []
     for copy in report.copies:
         kept = await _kept_end(cluster, report.node, copy, by_id.get((UUID(copy.topic_id), copy.partition)))
-        if kept < copy.end:
-            found.append(f"{copy.topic}-{copy.partition}: offsets {kept} to {copy.end - 1}")
+        if kept < (end := max(copy.end, copy.readable_end)):
+            found.append(f"{copy.topic}-{copy.partition}: offsets {kept} to {end - 1}")
     return found
 
 
