@@ -15,6 +15,7 @@ from logeion.client.topics import DecodeError, Topic
 from logeion.wire.records import Record as RawRecord
 
 from .errors import StreamsError
+from .input_changes import follow_inputs
 from .processor import Processor
 from .routes import Progress
 from .store import Row, Store
@@ -38,6 +39,8 @@ class Checkpoint(msgspec.Struct):
     written: dict[str, int] = {}
     shapes: dict[str, str] = {}
     repartitioned: dict[str, Progress] = {}
+    routes: list[str] = []  # the names of the repartitioned inputs
+    horizons: dict[str, int] = {}  # by changelog of a history, the oldest time that it can tell
 
 
 def start_anew(processor: Processor) -> str:
@@ -61,6 +64,7 @@ def checkpoint_of(processor: Processor, store: Store) -> Checkpoint:
             f"the first input of {processor!r} was {found.first_input}, and is now {processor.first_input}",
             f"define a handler of {found.first_input} before the others, or {start_anew(processor)}",
         )
+    follow_inputs(processor, found, start_anew(processor))
     for state in processor.states:
         if (before := found.shapes.setdefault(state.name, state.shape)) != state.shape:
             raise StreamsError(

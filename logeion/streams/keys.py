@@ -22,7 +22,7 @@ from .errors import StreamsError
 from .processor import Processor
 from .routes import Repartitioned, placed_keys
 from .rows import Rows
-from .tables import State, TableOf
+from .tables import TableOf
 
 T = TypeVar("T")
 # A task samples the first calls for each input, and then one of so many. A prime falls in step with few inputs.
@@ -112,9 +112,8 @@ class KeyCheck:
         self._samples = {name: Sample(source.topic, partitions) for name, source in processor.handled.items()}
         self._uses = {state: Use() for state in processor.states}
         for name, source in processor.handled.items():
-            for handler in source.handlers:
-                if isinstance(state := getattr(handler, "__self__", None), State):  # a window, or a table_of
-                    self._uses[state].inputs.add(name)
+            for state in source.states:
+                self._uses[state].inputs.add(name)
         self._apart: dict[tuple[str, str], tuple[Seen, Seen]] = {}  # by two inputs, or one twice
         self._warned: set[object] = set()
         self._error: StreamsError | None = None

@@ -19,6 +19,7 @@ from .changelogs import CHECKPOINT_KEY, Checkpoint, headers_of
 from .draft import CURRENT, EVERY_PARTITION, Draft, Output, Task
 from .errors import ProcessingError, StoreError, StreamsError
 from .exchange import AHEAD_BYTES, Arrival, Exchange, Receiver
+from .history import VersionRows, Versions
 from .inputs import Fetched, Input, oldest
 from .keys import EVERY_CALLS, FIRST_CALLS, KeyCheck, Seen
 from .processor import Processor
@@ -73,6 +74,9 @@ class Machine:
         rows: dict[object, Rows] = {
             state: Rows(state.topic.name, stores[0]) for state in (*processor.states, *processor.everywhere)
         }
+        for state in processor.states:
+            if isinstance(state, Versions):
+                rows[state] = VersionRows(state.topic.name, stores[0], checkpoint.horizons)
         self._draft = Draft(rows, stores[1], self._time)
         self._task = Task(partition, self._draft)
         self._inputs = [

@@ -14,6 +14,7 @@ from logeion.client.topics import Topic
 from logeion.wire.errors import ConfigError
 
 from .draft import Record, Task
+from .history import HistoryOf, Versions
 from .routes import Repartitioned
 from .tables import Everywhere, Lookup, State, Table, TableOf, Timer
 from .windows import (
@@ -47,6 +48,11 @@ class Source(msgspec.Struct):
     handlers: list[Handler[Any, Any]] = []
     routes: dict[str, Source] = {}
     read_ahead: bool = False
+
+    @property
+    def states(self) -> list[State[Any, Any]]:
+        """The windows, or the ``table_of``, that take its records."""
+        return [state for handler in self.handlers if isinstance(state := getattr(handler, "__self__", None), State)]
 
 
 class Processor:
@@ -104,11 +110,26 @@ class Processor:
         self.states.append(table)
         return table
 
-    def table_of(self, topic: Topic[K, V], *, everywhere: bool = False) -> Lookup[K, V]:
-        """The newest value of each key of ``topic``, in the task's partition or ``everywhere``. A tombstone deletes."""
+    def table_of(
+        self,
+        topic: Topic[K, V],
+        *,
+        everywhere: bool = False,
+        history: int | None = None,
+        time: EventTime[K, V] | None = None,
+    ) -> Lookup[K, V]:
+        """The newest value of each key of ``topic``, in the task's partition or ``everywhere``. A tombstone deletes.
+
+        With ``history``, a look-up gets the value at the time of its record, which may be so many milliseconds behind
+        stream time. ``time`` gives the time from which a value holds; default: its timestamp.
+        """
         name = f"of-{_typed(topic).name}"
         changelog = self._changelog(name)
         if everywhere:
+            if history is not None or time is not None:
+                raise ConfigError(
+                    "a table that is everywhere knows no time: for history= or time=, repartition(…) the input"
+                )
             if isinstance(topic, Repartitioned):
                 raise ConfigError(f"everywhere=True takes the topic itself, {topic.origin!r}, without repartition(…)")
             self._check_unused(topic.name)
@@ -116,7 +137,14 @@ class Processor:
             return self.everywhere[-1]
         key, value, codec = topic.types
         table: TableOf[K, V] = TableOf(name, Topic(changelog, key=key, value=value, codec=codec), "a table")
-        self._source(topic.with_tombstones(), None, is_table=True).handlers.append(table.take)
+        source = self._source(topic.with_tombstones(), time and _of_values(_plain(time, "record")), is_table=True)
+        if history is not None:
+            check_span("history", history)
+            rows: Topic[K, V] = Topic(self._changelog(f"history-{name}"), key=key, value=value, codec=codec)
+            table = HistoryOf(name, table.topic, Versions(f"history-{name}", rows, history))
+            self.states.append(table.versions)
+            source.read_ahead = True
+        source.handlers.append(table.take)
         self.states.append(table)
         return table
 
@@ -262,6 +290,11 @@ class Processor:
             raise ConfigError(
                 f"processor {self.name!r} uses topic {topic!r} already: a topic has handlers, or is a table, or is fed"
             )
+
+
+def _of_values(time: EventTime[K, V]) -> EventTime[K, V]:
+    """A tombstone has no field with a time."""
+    return lambda record: record.timestamp_ms if record.value is None else time(record)
 
 
 def _check_name(name: str) -> None:

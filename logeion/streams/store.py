@@ -72,6 +72,12 @@ class Store:
         """(key, value) of all rows, in order of the keys."""
         return paged(self.page, topic)
 
+    def next_key(self, topic: str, key: bytes, end: bytes) -> bytes | None:
+        """Of the keys between these two, the nearest to ``key``. ``end`` may be the lower one."""
+        query = f'select key from "({topic})rows" where key > ? and key < ? order by key'
+        found = self._ask(f"{query} {'asc' if key < end else 'desc'} limit 1", *sorted((key, end)))
+        return found[0][0] if found else None
+
     def due_after(self, topic: str, due_ms: int, key: bytes) -> list[tuple[int, bytes]]:
         """(due, key) of the next rows that are ever due, in that order."""
         query = f'select due, key from "({topic})rows" where due is not null and (due, key) > (?, ?)'

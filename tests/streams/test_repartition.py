@@ -242,6 +242,31 @@ def test_a_batch_of_another_format_state_or_version_stops_the_processor(change: 
         driver.send(topic, msgspec.msgpack.encode(list(fields.values())))
 
 
+def counting(*, repartitions: bool, table: str = "t", **options: Any) -> Processor:
+    processor = Processor("p", **options)
+    counts = processor.table(table, key=str, value=int)
+    source = processor.repartition(IN) if repartitions else IN
+    processor.on(source)(lambda record, task: counts.__setitem__(record.key, counts.get(record.key, 0) + 1))
+    return processor
+
+
+@pytest.mark.parametrize(("repair", "count"), [({"table": "new"}, 1), ({"check_keys": False}, 2)])
+def test_a_repartition_is_neither_added_nor_removed_unnoticed(repair: dict[str, Any], count: int) -> None:
+    driver = Driver(counting(repartitions=False), TASKS)
+    driver.send(IN, 0, "a")
+    driver.processor = counting(repartitions=True)
+    with pytest.raises(StreamsError, match="keys may leave their state in 't'"):
+        driver.crash()
+    for options in (repair, repair | {"check_keys": True}):
+        driver.processor = counting(repartitions=True, **options)
+        driver.crash()
+    driver.send(IN, 0, "a")
+    assert driver.table(driver.processor.states[0]) == {"a": count}
+    driver.processor = counting(repartitions=False)
+    with pytest.raises(StreamsError, match="keep that repartition"):
+        driver.crash()
+
+
 # On a broker
 
 

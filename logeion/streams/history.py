@@ -1,0 +1,137 @@
+"""A ``table_of`` that gives each key's value at the time of the record at hand. Pure."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from typing import Any, TypeVar, cast
+
+from sortedcontainers import SortedSet
+
+from logeion.client.topics import Topic
+
+from .draft import Draft, Record, Task, current
+from .rows import NEVER, Rows
+from .store import Row, Store
+from .tables import State, TableOf
+
+K = TypeVar("K")
+V = TypeVar("V")
+# A version's row begins with one of these. The value follows, as the table stores it.
+DELETED, PRESENT = b"\0", b"\1"
+
+
+def _stem(key: bytes) -> bytes:
+    """What the rows of a key's versions begin with; their time follows. Stems sort as keys, and none begins another."""
+    return key.replace(b"\0", b"\0\xff") + b"\0\0"
+
+
+def _time_of(row_key: bytes) -> int:
+    return int.from_bytes(row_key[-8:])
+
+
+class VersionRows(Rows):
+    """Rows that can be searched by time. ``horizons`` is that of the task's checkpoint."""
+
+    def __init__(self, topic: str, store: Store, horizons: dict[str, int]) -> None:
+        super().__init__(topic, store)
+        self.horizons: dict[str, int] = horizons
+        self._keys: Any = SortedSet()  # of the changed rows
+
+    def put(self, key: bytes, row: Row) -> Row | None:
+        """See ``Rows.put``."""
+        self._keys.add(key)
+        return super().put(key, row)
+
+    def saved(self) -> None:
+        """See ``Rows.saved``."""
+        self._keys.clear()
+        super().saved()
+
+    def beside(self, row_key: bytes, *, later: bool) -> bytes | None:
+        """The row of the same key's next version, or of its previous one."""
+        end = row_key[:-8] + (b"\xff" if later else b"")
+        stored = self._store.next_key(self._topic, row_key, end)
+        while stored is not None and self.get(stored)[0] is None:
+            stored = self._store.next_key(self._topic, stored, end)
+        changed = self._keys.irange(*sorted((row_key, stored or end)), inclusive=(False, False), reverse=not later)
+        return next((key for key in changed if self.get(key)[0] is not None), stored)
+
+
+class Versions(State[Any, Any]):
+    """One row for each key and time. It is due when it has been outdated for ``history_ms`` of stream time."""
+
+    def __init__(self, name: str, topic: Topic[Any, Any], history_ms: int) -> None:
+        super().__init__(name, topic, "a history")
+        self._history_ms = history_ms
+
+    def add(self, key: bytes, value: bytes | None) -> None:
+        """Adds a version with the time of the record at hand. Versions may come in any order."""
+        draft, rows = cast(tuple[Draft, VersionRows], current(self))
+        if draft.time_ms < 0:
+            raise ValueError("the record has no timestamp: give table_of a function time=")
+        row_key, due_ms = _stem(key) + draft.time_ms.to_bytes(8), self._due_ms(draft.time_ms)
+        if earlier := rows.beside(row_key, later=False):
+            draft.put(rows, earlier, rows.get(earlier)[0], due_ms)
+        row = DELETED if value is None else PRESENT + value
+        if later := rows.beside(row_key, later=True):
+            draft.put(rows, row_key, row, self._due_ms(_time_of(later)))
+        else:
+            draft.put(rows, row_key, row, due_ms if value is None else None)
+
+    def _due_ms(self, outdated_ms: int) -> int:
+        return min(outdated_ms + self._history_ms, NEVER - 1)
+
+    def expire(self, draft: Draft, rows: Rows, key: bytes) -> None:
+        """Deletes a version. A last tombstone takes along the earlier ones that a longer history has left."""
+        assert isinstance(rows, VersionRows)
+        later = rows.beside(key, later=True)
+        outdated_ms = _time_of(later or key)
+        rows.horizons[self.topic.name] = max(rows.horizons[self.topic.name], outdated_ms)
+        draft.put(rows, key, None)
+        while later is None and (earlier := rows.beside(key, later=False)):
+            draft.put(rows, key := earlier, None)
+
+    def get(self, key: bytes) -> bytes | None:
+        """The key's value at the time of the call. Raises ValueError."""
+        rows, time_ms = self._now()
+        found = rows.beside(_stem(key) + (time_ms + 1).to_bytes(8), later=False)
+        row = None if found is None else rows.get(found)[0]
+        return None if row is None or row == DELETED else row[1:]
+
+    def items(self) -> Iterator[tuple[bytes, bytes]]:
+        """All keys and values at the time of the call. Raises ValueError."""
+        rows, time_ms = self._now()
+        reached = ((key[:-10], row) for key, row in rows.items() if _time_of(key) <= time_ms)
+        for key, versions in itertools.groupby(reached, lambda version: version[0]):
+            if (row := dict(versions)[key]) != DELETED:
+                yield key.replace(b"\0\xff", b"\0"), row[1:]
+
+    def _now(self) -> tuple[VersionRows, int]:
+        draft, rows = cast(tuple[Draft, VersionRows], current(self))
+        if draft.time_ms < (horizon_ms := rows.horizons[self.topic.name]):
+            raise ValueError(
+                f"{self.name} goes back to the time {horizon_ms}, but the look-up is for {draft.time_ms}: "
+                f"such late records need more than history={self._history_ms}"
+            )
+        return rows, draft.time_ms
+
+
+class HistoryOf(TableOf[K, V]):
+    """Its own rows have the last value of each key, for views. Look-ups go to ``versions``."""
+
+    def __init__(self, name: str, topic: Topic[K, V], versions: Versions) -> None:
+        super().__init__(name, topic, "a table")
+        self.versions: Versions = versions
+
+    def take(self, record: Record[K, V | None], task: Task) -> None:
+        """The handler of the input."""
+        super().take(record, task)
+        key = self.encoded_key(record.key)
+        self.versions.add(key, super()._stored(key))
+
+    def _stored(self, key: bytes) -> bytes | None:
+        return self.versions.get(key)
+
+    def _stored_items(self) -> Iterator[tuple[bytes, bytes]]:
+        return self.versions.items()
