@@ -1,0 +1,17 @@
+"""One secured cluster with everything that Logeion stores (parts.py), through all that can happen to it (steps.py)."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.hosts import sandbox
+
+pytestmark = pytest.mark.second_tier
+
+
+@pytest.mark.timeout(900)
+def test_everything_survives_upgrade_power_cut_replacement_recovery_and_restore(tmp_path):
+    if obstacle := sandbox.obstacle():
+        pytest.skip(obstacle)
+    assert sandbox.enter(tmp_path, "tests.life.steps") == 0, f"the hosts' logs are {tmp_path}/host-*/log"
+    assert sandbox.left_behind(tmp_path) == []
