@@ -21,7 +21,7 @@ EARLIER ?= a7d2373
 
 .PHONY: help
 help: ## list the commands
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 14
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 19
 
 # The stamp is newer than what names the dependencies, so a second `make install` does nothing.
 $(VENV)/.installed: setup.cfg pyproject.toml
@@ -36,15 +36,27 @@ install: $(VENV)/.installed ## make .venv with everything in it (does nothing wh
 
 .PHONY: test
 test: install ## the first tier of tests: every part, without root or further tools (TESTS=tests/wire for one part)
-	$(PYTEST) -m 'not second_tier' $(TESTS)
+	$(PYTEST) -m 'not second_tier and not release' $(TESTS)
 
 .PHONY: test-all
-test-all: tools ## both tiers: adds foreign clients, whole matrices, test hosts and upgrades (needs root, and the tools of .ci/run)
-	$(PYTEST) $(TESTS)
+test-all: tools ## what CI tests: adds foreign clients, test hosts and an upgrade (needs root, and the tools of .ci/run)
+	$(PYTEST) -m 'not release' $(TESTS)
 
 .PHONY: second-tier
 second-tier: tools ## only what `make test-all` adds to `make test`
-	$(PYTEST) -m second_tier $(TESTS)
+	$(PYTEST) -m 'second_tier and not release' --durations 25 $(TESTS)
+
+.PHONY: long-tests
+long-tests: tools ## the tests that CI leaves out: long runs and whole matrices
+	$(PYTEST) -m release --ignore tests/soak/test_upgrade.py $(TESTS)
+
+.PHONY: upgrades
+upgrades: install ## upgrade a cluster of each release under load
+	$(PY) -m pytest tests/soak/test_upgrade.py
+
+.PHONY: release-check
+release-check: install ## hours of checks, each recorded with its commit: PARTS="tests sim chaos kills upgrades matrix"
+	$(PY) -m tests.release $(PARTS)
 
 .PHONY: check
 check: install ## lint, format, types, layers, house rules, links, documents, wheel

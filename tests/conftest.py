@@ -64,12 +64,15 @@ def own_session() -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Test hosts come first, so that the other tests run beside this longest one.
+    """Test hosts come first, so that the other tests run beside these longest ones.
 
     The cluster of the session comes last: once started, its many processes run until the end.
     """
     items.sort(
-        key=lambda item: ("logeion_cluster" in getattr(item, "fixturenames", ()), item.path.parent.name != "hosts")
+        key=lambda item: (
+            "logeion_cluster" in getattr(item, "fixturenames", ()),
+            item.path.parent.name not in ("hosts", "life"),
+        )
     )
 
 

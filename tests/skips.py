@@ -16,6 +16,7 @@ ALLOWED = (
     # What a kernel or a file system may deny.
     ("tests/actors/lanes/test_cluster_port.py::", "this kernel has no IPv6"),
     ("tests/hosts/test_hosts.py::", "test hosts need namespaces, veth, routing rules, TUN, FUSE and loop devices"),
+    ("tests/life/", "test hosts need namespaces, veth, routing rules, TUN, FUSE and loop devices"),
     ("tests/log/test_files.py::", "no ext4 here"),
     # What a clone may lack.
     ("tests/soak/test_upgrade.py::", "this clone has no commit"),

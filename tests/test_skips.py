@@ -38,6 +38,7 @@ def run(folder: Path, files: dict[str, str], required: str, *flags: str) -> tupl
     return done.returncode, done.stdout.splitlines()[-1].partition(" in ")[0]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("flags", [(), ("-p", "xdist.plugin", "-n", "1")], ids=["one process", "xdist"])
 def test_only_a_listed_test_may_skip_and_only_for_its_reason(tmp_path: Path, flags: tuple[str, ...]) -> None:
     assert run(tmp_path, WAYS, "1", *flags) == (1, "4 failed, 1 skipped, 4 errors")

@@ -16,6 +16,8 @@ import pytest
 
 from tests.mac.sitecustomize import MISSING
 
+pytestmark = pytest.mark.second_tier
+
 ROOT = Path(__file__).resolve().parent.parent
 PRODUCT = ("actors", "client", "logeion")
 

@@ -14,6 +14,8 @@ from logeion.actors.rules.authorizer import AclFilter, Authorizer
 from tests.harness.peers import KAFKA_LIBS, java_program
 from tests.harness.tools import require_file, require_tool
 
+pytestmark = pytest.mark.second_tier
+
 SETS = 10_000
 # Few values, so that rules overlap.
 NAMES = ("a", "ab", "abc", "abd", "b", "ba", "A", "*", "a*")

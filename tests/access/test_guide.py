@@ -15,6 +15,8 @@ from tests.harness.peers import stop
 from tests.harness.polling import until
 from tests.harness.tools import ROOT
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of 127.0.0.0/8")
 @pytest.mark.timeout(300)

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
+
 import logeion
 from logeion.wire.apis import APIS
 from tests.harness.broker import Broker
 from tests.harness.wire_client import WireClient
 from tests.wire.samples import SLOTS, random_message
+
+pytestmark = pytest.mark.second_tier
 
 ADMINISTRATION = {29, 30, 31, 48, 49, 50, 51}
 

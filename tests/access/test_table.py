@@ -31,6 +31,7 @@ def test_an_api_without_a_rule_is_not_served() -> None:
     assert served(OPEN, rows).keys() - served(GUARDED, rows).keys() == {0, 1, 20}
 
 
+@pytest.mark.second_tier
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of 127.0.0.0/8")
 def test_each_client_is_denied_and_shown_the_same_as_by_kafka(guarded: Broker) -> None:
     assert table(guarded.bootstrap) == KAFKA["table"]

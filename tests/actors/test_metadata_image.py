@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hypothesis.strategies as st
 import msgspec
+import pytest
 from hypothesis import given, settings
 
 from logeion.actors.metadata import image as md
@@ -66,6 +67,7 @@ def key(state: md.PartitionChanged) -> tuple[str, int]:
     return state.topic_id, state.partition
 
 
+@pytest.mark.second_tier
 @given(histories())
 @settings(max_examples=200, deadline=None)
 def test_a_snapshot_and_the_records_after_it_are_as_good_as_all_records(history: list[md.MetadataRecord]) -> None:

@@ -19,6 +19,8 @@ from logeion.actors.settings.resources import BROKER, CLIENT_METRICS, GROUP, LOG
 from logeion.log.config import LogConfig
 from tests.actors.controller.controller_world import World
 
+pytestmark = pytest.mark.second_tier
+
 NAMES = {TOPIC: ["t"], BROKER: ["", "1", "2"], LOGGER: ["1"], GROUP: ["g"], CLIENT_METRICS: ["all"]}
 WORDS = (
     "-9223372036854775808", "-131072", "-2", "-1", "0", "1", "3", "4", "23", "+5", " 7 ", "1_0", "\u0663",

@@ -130,6 +130,7 @@ async def test_the_second_session_needs_a_certificate_and_the_same_answer(
         assert not actor.lanes
 
 
+@pytest.mark.second_tier
 def test_a_running_cluster_changes_from_the_secret_to_certificates(tmp_path: Path) -> None:
     certs = tmp_path / "certs"
     made = CliRunner().invoke(generate, ["certs", "--out", str(certs), *["--node", "127.0.0.1,localhost"] * 2])

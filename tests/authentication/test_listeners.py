@@ -143,6 +143,7 @@ def test_the_users_file_is_read_again(files: Secrets, connect: Connect) -> None:
         assert connect("SASL_PLAINTEXT").log_in("PLAIN", files.conversation("PLAIN", "carol", "a=b")).error_code == code
 
 
+@pytest.mark.second_tier
 def test_a_session_ends_with_its_token_unless_it_is_renewed(files: Secrets, connect: Connect) -> None:
     lazy, renewing = connect("SASL_PLAINTEXT"), connect("SASL_PLAINTEXT")
     for client in (lazy, renewing):
@@ -208,6 +209,7 @@ def test_size_and_number_of_requests_before_authentication_are_limited(broker: B
         logged(broker, words)
 
 
+@pytest.mark.second_tier
 def test_half_open_handshakes_make_room_and_end_in_time(broker: Broker, files: Secrets, connect: Connect) -> None:
     descriptors = f"/proc/{broker.pid_of('gateway')}/fd"
     before = len(os.listdir(descriptors))
@@ -221,6 +223,7 @@ def test_half_open_handshakes_make_room_and_end_in_time(broker: Broker, files: S
     until(lambda: len(os.listdir(descriptors)) <= before, 10, "the sockets are closed")
 
 
+@pytest.mark.second_tier
 def test_the_log_says_why_a_token_is_refused_if_the_client_overlooks_it(tmp_path: Path) -> None:
     files = Secrets(tmp_path)
     with secured_broker(files) as broker, SecuredClient(addresses_of(broker)["SASL_PLAINTEXT"]) as client:

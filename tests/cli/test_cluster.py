@@ -13,6 +13,8 @@ from tests.cli.terminals import at_terminal
 from tests.cli.test_usage import run
 from tests.harness.broker import Broker, running_broker
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:

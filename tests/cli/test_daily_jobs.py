@@ -13,6 +13,8 @@ from tests.harness.broker import running_broker
 from tests.harness.in_process import records, values
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 Run = Callable[..., str]
 
 

@@ -15,6 +15,8 @@ from tests.harness.broker import running_broker
 from tests.harness.members.driver import PATIENCE_S, MemberProcess
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture(scope="module")
 def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:

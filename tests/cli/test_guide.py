@@ -7,6 +7,8 @@ import re
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.cli.terminals import Session
 from tests.harness.broker import running_broker
 
@@ -48,6 +50,7 @@ def check_examples(found: list[tuple[str, str]], folder: Path, environment: dict
     assert not other, "the page says otherwise:\n" + "\n".join(other)
 
 
+@pytest.mark.second_tier
 def test_every_example_prints_what_the_page_says(tmp_path: Path) -> None:
     found = examples(PAGE.read_text(encoding="utf-8"))
     assert len(found) >= 15

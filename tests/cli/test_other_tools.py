@@ -20,6 +20,8 @@ from tests.harness.in_process import records
 from tests.harness.secured import Secrets, addresses_of, secured_broker
 from tests.harness.tools import require_tool
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture(scope="module")
 def files(tmp_path_factory: pytest.TempPathFactory) -> Secrets:

@@ -22,6 +22,8 @@ from tests.cli.terminals import at_terminal, hears_ctrl_c
 from tests.harness.broker import running_broker
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture(scope="module")
 def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:

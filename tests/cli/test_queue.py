@@ -35,6 +35,7 @@ def reject(client: Client, topic: str, group: str, count: int) -> None:
     wait_until_finished(client, group)
 
 
+@pytest.mark.second_tier
 def test_a_queue_is_listed_described_reset_and_deleted(bootstrap: str, client: Client) -> None:
     name = jobs(client, [b"a", b"b", b"c"])
     with client.queue(name, group=name) as queue:
@@ -79,6 +80,7 @@ def test_a_new_queue_is_configured_and_placed(bootstrap: str, client: Client) ->
     assert "keeps no dead letters" in logeion(bootstrap, "queue", "redrive", name).stderr
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("copies", [True, False])
 def test_dead_letters_go_back_whole_and_once(bootstrap: str, client: Client, copies: bool) -> None:
     name, stranger = jobs(client, [b"a", b"b", b"c"]), jobs(client, [b"not ours"])
@@ -97,6 +99,7 @@ def test_dead_letters_go_back_whole_and_once(bootstrap: str, client: Client, cop
     assert again == [(value, b"key of " + value, [("own", value), marked]) for value in (b"a", b"b", b"c")]
 
 
+@pytest.mark.second_tier
 def test_redrive_warns_of_other_groups_and_of_letters_without_a_job(bootstrap: str, client: Client) -> None:
     name, retries = jobs(client, [b"gone", b"kept"]), jobs(client, [])
     letters = keep_dead_letters(client, name, copies=False)
@@ -113,6 +116,7 @@ def test_redrive_warns_of_other_groups_and_of_letters_without_a_job(bootstrap: s
     assert records(client, retries, 1)[0].value == b"kept"
 
 
+@pytest.mark.second_tier
 def test_redrive_names_a_refused_letter_and_the_way_past_it(bootstrap: str, client: Client) -> None:
     name, small = jobs(client, [b"a", b"b", b"x" * 1000, b"c"]), jobs(client, [], configs={"max.message.bytes": "500"})
     letters = keep_dead_letters(client, name, copies=True)

@@ -106,6 +106,7 @@ def test_a_subject_from_its_first_version_to_its_deletion(shell: Shell) -> None:
     shell.fails("schema delete NAME/x", 3, "there is no subject")
 
 
+@pytest.mark.second_tier
 def test_many_subjects_are_listed_and_completed(shell: Shell) -> None:
     names = [f"{shell.name}-{number:02}" for number in range(12)]
     for name in names:
@@ -119,6 +120,7 @@ def test_many_subjects_are_listed_and_completed(shell: Shell) -> None:
         assert [offer.text.strip() for offer in offers] == names[10:]
 
 
+@pytest.mark.second_tier
 def test_a_class_or_a_topic_is_a_schema(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
     program = "import msgspec, logeion\nclass Order(msgspec.Struct):\n    id: int\n%s"
@@ -134,6 +136,7 @@ def test_a_class_or_a_topic_is_a_schema(shell: Shell, monkeypatch: pytest.Monkey
     shell.fails("schema check NAME shop.events:logeion.Topic", 1, "Avro has no type for Topic")
 
 
+@pytest.mark.second_tier
 def test_what_is_no_schema_is_named(shell: Shell) -> None:
     for text, code, said in (
         (b"", 1, "is empty"),
@@ -149,6 +152,7 @@ def test_what_is_no_schema_is_named(shell: Shell) -> None:
     shell.fails("schema check NAME missing.avsc", 2, "cannot read missing.avsc")
 
 
+@pytest.mark.second_tier
 def test_lines_go_through_a_schema_and_back(shell: Shell) -> None:
     shell.ok("schema register NAME-value order.avsc")
     shell.rest.register(f"{shell.name}-key", '"long"')
@@ -172,6 +176,7 @@ def test_lines_go_through_a_schema_and_back(shell: Shell) -> None:
     assert json.loads(shell.ok("consume NAME-other -n 1"))["n"] == 7
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("line", "said"),
     [
@@ -190,6 +195,7 @@ def test_a_line_that_would_change_is_refused(shell: Shell, line: str, said: str)
     shell.fails("produce NAME in --subject NAME", 1, "line 1 of in", said, "0 records published")
 
 
+@pytest.mark.second_tier
 def test_protobuf_with_a_reference_and_json_schema(shell: Shell) -> None:
     Path("money.proto").write_text('syntax = "proto3"; message Money { int32 cents = 1; }')
     Path("order").write_text('syntax = "proto3"; import "money.proto"; message A {} message B { Money price = 1; }')
@@ -205,6 +211,7 @@ def test_protobuf_with_a_reference_and_json_schema(shell: Shell) -> None:
     assert shell.ok("consume NAME") == 2 * Path("in").read_text()
 
 
+@pytest.mark.second_tier
 def test_protobuf_without_a_path_is_the_first_message(shell: Shell) -> None:
     text = 'syntax = "proto3"; message Order { string item = 1; } message Other {}'
     start = prefix(shell.rest.register(shell.name, text, schemaType="PROTOBUF")["id"])
@@ -214,6 +221,7 @@ def test_protobuf_without_a_path_is_the_first_message(shell: Shell) -> None:
     assert shell.run("consume NAME") == (0, '{"item": "teapot"}\n{"item": ""}\n', "")
 
 
+@pytest.mark.second_tier
 def test_other_bytes_stay_as_they_are(shell: Shell, logeion_registry: Registry, logeion_broker: Running) -> None:
     found = shell.rest.register(shell.name, '"string"')
     values = [bytes(8), prefix(2**31 - 1) + b"a", prefix(found["id"]) + b"\x7e", b"\0"]
@@ -229,6 +237,7 @@ def test_other_bytes_stay_as_they_are(shell: Shell, logeion_registry: Registry, 
     shell.fails(f"schema ls -b {logeion_broker.bootstrap}", 2, "--registry URL")
 
 
+@pytest.mark.second_tier
 def test_numbers_as_keys_cost_few_requests(shell: Shell, logeion_registry: Registry) -> None:
     with logeion.connect(shell.bootstrap) as client, client.producer() as producer:
         for number in range(400):
@@ -238,6 +247,7 @@ def test_numbers_as_keys_cost_few_requests(shell: Shell, logeion_registry: Regis
         assert (done.out, len(front.asked)) == (400 * "v\n", 100) and "as with --raw" in done.err
 
 
+@pytest.mark.second_tier
 def test_the_registry_of_an_option_or_a_profile(shell: Shell, logeion_registry: Registry) -> None:
     shell.rest.register(shell.name, '"int"')
     Path("in").write_text("1\n")

@@ -5,9 +5,13 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
+
 import logeion.testing
 from tests.cli.test_guide import check_examples, examples
 from tests.harness.registry import Rest, record
+
+pytestmark = pytest.mark.second_tier
 
 PAGE = Path(__file__).parents[2] / "docs/use/schemas.md"
 

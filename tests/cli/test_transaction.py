@@ -15,6 +15,7 @@ from tests.client.transactions import committed
 from tests.harness.broker import running_broker
 
 
+@pytest.mark.second_tier
 def test_an_open_transaction_is_listed_described_and_aborted(
     kafka_bootstrap: str, logeion_client: Client, logeion_topic: TopicFactory
 ) -> None:
@@ -34,6 +35,7 @@ def test_an_open_transaction_is_listed_described_and_aborted(
     assert unknown.returncode == 3 and "transaction ls" in unknown.stderr
 
 
+@pytest.mark.second_tier
 def test_a_transaction_that_its_coordinator_has_lost_is_reported_and_aborted(tmp_path: Path) -> None:
     with running_broker(tmp_path) as broker:
         with connect(broker.bootstrap) as client:

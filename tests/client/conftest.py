@@ -1,6 +1,6 @@
 """A broker for each file, and what Apache Kafka's protocol has and Tansu lacks.
 
-Tests marked ``not_on_tansu(why)`` are skipped there. That each is Tansu's own, another client shows in test_tansu.py.
+Tests marked ``not_on_tansu(why)`` are skipped there.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from tests.harness.broker import Broker
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "not_on_tansu(why): what Tansu does not do, as test_tansu.py shows")
+    config.addinivalue_line("markers", "not_on_tansu(why): what Tansu does not do")
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

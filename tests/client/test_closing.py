@@ -107,6 +107,7 @@ def judge(bootstrap: str, topic: str, consumer: Any, seen: list[bytes], group: s
             assert not client.admin.group(group).members
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "settings", [None, CLASSIC, {"group_protocol": "consumer"}], ids=["alone", "classic", "kip848"]
 )
@@ -138,6 +139,7 @@ def test_a_close_from_elsewhere_ends_a_loop_that_waits(
         consumer.close()
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("face", ["iteration", "batches", "compat iteration"])
 def test_ctrl_c_during_a_wait_leaves_the_group_with_what_was_read(bootstrap: str, topic: str, face: str) -> None:
     make, read = FACES[face]
@@ -272,6 +274,7 @@ with logeion.connect(sys.argv[1]) as client:
 """
 
 
+@pytest.mark.second_tier
 def test_threads_that_still_read_do_not_hold_up_the_end_of_the_program(bootstrap: str, topic: str) -> None:
     done = subprocess.run([sys.executable, "-c", READERS, bootstrap, topic], capture_output=True, text=True, timeout=40)
     assert done.returncode == 0, done.stderr

@@ -175,6 +175,7 @@ ENDS = {
 }
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("how", ENDS)
 def test_a_program_that_exits_does_not_wait_long_for_a_broker_and_says_what_is_lost(
     logeion_broker: Broker, logeion_topic: TopicFactory, faults: Faults, how: str

@@ -15,6 +15,8 @@ import pytest
 
 from logeion.testing import Broker
 
+pytestmark = pytest.mark.second_tier
+
 EXAMPLES = Path(__file__).parents[2] / "docs/examples"
 
 

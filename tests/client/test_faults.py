@@ -55,6 +55,7 @@ ERRORS: dict[str, Setting] = {
 }
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("name", [*CUTS, *SLOW, *ERRORS])
 def test_a_fault_of_one_broker_costs_a_pause_and_nothing_else(
     logeion_broker: Broker, logeion_topic: TopicFactory, faults: Faults, name: str
@@ -85,6 +86,7 @@ def test_stale_metadata_and_no_leader_for_a_while(
         running.check(logeion_broker.records)
 
 
+@pytest.mark.second_tier
 def test_a_throttled_client_waits_and_loses_nothing(
     logeion_broker: Broker, logeion_topic: TopicFactory, faults: Faults
 ) -> None:
@@ -101,6 +103,7 @@ def test_a_throttled_client_waits_and_loses_nothing(
         running.check(logeion_broker.records)
 
 
+@pytest.mark.second_tier
 def test_a_broker_that_comes_back_at_another_port_is_found_again(tmp_path: Path) -> None:
     before, after = free_ports(2)
     addresses = f"127.0.0.1:{before},127.0.0.1:{after}"
@@ -122,6 +125,7 @@ def test_a_broker_that_comes_back_at_another_port_is_found_again(tmp_path: Path)
 FAULTS = ["kill node", "pause node", "kill leader", "pause leader", "restart node"]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("reader", READERS)
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_leader_that_is_lost_costs_a_pause_and_nothing_else(
@@ -147,6 +151,7 @@ def test_a_leader_that_is_lost_costs_a_pause_and_nothing_else(
         running.check(logeion_cluster.records)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("how", ["kill", "pause"])
 @pytest.mark.parametrize("reader", READERS)
 def test_a_coordinator_that_is_lost_costs_a_pause_and_nothing_else(
@@ -223,6 +228,7 @@ def test_a_lost_connection_says_where_its_address_came_from(
         assert "known from " in str(lost.value) and f"(try: {lost.value.hint})" in str(lost.value)
 
 
+@pytest.mark.second_tier
 def test_an_address_that_cannot_be_reached_is_named_with_who_told_it(tmp_path: Path) -> None:
     with (
         running_broker(tmp_path, "--advertise", "127.0.0.1:9") as broker,
@@ -240,6 +246,7 @@ def test_an_address_that_cannot_be_reached_is_named_with_who_told_it(tmp_path: P
         assert "--advertise" in late.value.hint and "delivery_timeout_ms" in late.value.hint
 
 
+@pytest.mark.second_tier
 def test_a_broker_that_is_too_slow_and_one_that_refuses(
     logeion_broker: Broker, logeion_topic: TopicFactory, faults: Faults
 ) -> None:
@@ -359,6 +366,7 @@ def test_what_a_cancelled_program_leaves_behind_is_said(
         faults.clear()
 
 
+@pytest.mark.second_tier
 def test_an_interpreter_that_exits_in_the_middle_of_a_failover_sends_what_it_was_given(
     logeion_cluster: Cluster, logeion_topic: TopicFactory
 ) -> None:

@@ -18,6 +18,8 @@ import logeion
 from logeion import aio
 from logeion.compat.kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
 
+pytestmark = pytest.mark.second_tier
+
 # Below the shortest limit that a call could wait for: the ten seconds of a consumer's close.
 QUICK_S = 9.0
 

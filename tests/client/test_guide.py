@@ -10,6 +10,8 @@ import pytest
 
 from tests.client.brokers import some_broker
 
+pytestmark = pytest.mark.second_tier
+
 DOCS = Path(__file__).parents[2] / "docs/use"
 
 

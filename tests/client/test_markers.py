@@ -61,6 +61,7 @@ def test_a_group_that_has_read_everything_commits_the_end(logeion_client, topic)
         until(lambda: (consumer.poll(0.05), consumer.commit(), consumer.committed())[2] == {(topic, 0): 58}, 30)
 
 
+@pytest.mark.second_tier
 def test_the_last_records_are_records(kafka_bootstrap, topic):
     for flags, shown in (("-1", "x"), ("-3", "xcx"), ("-2 --committed", "bc"), ("-9 --committed", "abc"), ("-0", "")):
         assert run("consume", topic, "-b", kafka_bootstrap, "--from", *flags.split()).split() == list(shown)

@@ -6,9 +6,13 @@ import json
 import subprocess
 import sys
 
+import pytest
+
 import logeion
 from logeion.testing import Broker, Faults, TopicFactory
 from tests.harness.polling import until
+
+pytestmark = pytest.mark.second_tier
 
 MIB = 1 << 20
 # The defaults: 32 MiB of records that are not acknowledged, 32 MiB that were fetched ahead.

@@ -10,6 +10,8 @@ from logeion.testing.faults import Faults
 from tests.client.queues import PATIENCE_S, jobs, lags, next_job
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 
 def test_a_lost_acknowledgement_is_reported_and_the_job_comes_again(logeion_broker: Broker, faults: Faults) -> None:
     with logeion.connect(logeion_broker.bootstrap) as client:

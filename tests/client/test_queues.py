@@ -27,6 +27,8 @@ from tests.client.queues import (
 )
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 
 class Order(msgspec.Struct):
     number: int

@@ -100,6 +100,7 @@ def test_two_versions_of_a_class_read_each_other(client: logeion.Client, logeion
     assert (last.key, last.value) == (1, Later(3))
 
 
+@pytest.mark.second_tier
 def test_json_schema_lets_a_class_gain_a_field(client: logeion.Client, name: str) -> None:
     topics = [Topic(name, key=str, value=kind, codec="json-schema") for kind in (Order, Later, Model)]
     for topic, value in zip(topics, (Order(1), Later(2, "a"), Model(id=3, Tags=[Model(id=4)])), strict=True):
@@ -112,6 +113,7 @@ def test_json_schema_lets_a_class_gain_a_field(client: logeion.Client, name: str
         publish(client, topics[0], Order("1"))  # type: ignore[arg-type]
 
 
+@pytest.mark.second_tier
 def test_json_schema_writes_only_what_its_schema_has() -> None:
     topic = Topic("t", value=Order, codec="json-schema")
     more = msgspec.defstruct("More", [("secret", str)], bases=(Order,))(1, "s")
@@ -128,6 +130,7 @@ def test_json_schema_writes_only_what_its_schema_has() -> None:
         Topic("t", value=list[lossy], codec="json-schema")
 
 
+@pytest.mark.second_tier
 def test_a_class_that_changes_itself_at_each_read_is_refused() -> None:
     class Price(msgspec.Struct):
         cents: int
@@ -139,6 +142,7 @@ def test_a_class_that_changes_itself_at_each_read_is_refused() -> None:
         Topic("t", value=Price, codec="json-schema").encode(Price(1), None)
 
 
+@pytest.mark.second_tier
 def test_protobuf_registers_its_imports_and_tells_messages_apart(client: logeion.Client, name: str) -> None:
     def files(more: str) -> dict[str, str]:
         return {
@@ -162,6 +166,7 @@ def test_protobuf_registers_its_imports_and_tells_messages_apart(client: logeion
         Topic(name, value=Order, codec="protobuf")
 
 
+@pytest.mark.second_tier
 def test_a_writers_schema_may_refer_to_others(client: logeion.Client, logeion_registry: Registry, name: str) -> None:
     rest = Rest(logeion_registry.url)
     rest.register(f"{name}%2Fpart", '{"type":"record","name":"Order","fields":[{"name":"id","type":"int"}]}')
@@ -171,6 +176,7 @@ def test_a_writers_schema_may_refer_to_others(client: logeion.Client, logeion_re
     assert values(client, Topic(name, value=Order, codec="avro"), 1) == [Order(3)]
 
 
+@pytest.mark.second_tier
 def test_a_schema_that_is_refused_sends_nothing(client: logeion.Client, logeion_registry: Registry, name: str) -> None:
     topic = Topic(name, value=Order, codec="avro")
     with logeion.connect(logeion_registry.bootstrap, config={"auto.register.schemas": "false"}) as careful:
@@ -187,6 +193,7 @@ def test_a_schema_that_is_refused_sends_nothing(client: logeion.Client, logeion_
     assert values(client, topic, 3) == [Order(2), Order(3), Order(5)]
 
 
+@pytest.mark.second_tier
 def test_bad_records_follow_the_topics_policy(client: logeion.Client, logeion_registry: Registry, name: str) -> None:
     topic = Topic(name, value=Order | None, codec="avro", on_decode_error=f"dead-letter:{name}-dead")
     other = Rest(logeion_registry.url).register(f"{name}-other", '{"type":"object"}', schemaType="JSON")
@@ -198,6 +205,7 @@ def test_bad_records_follow_the_topics_policy(client: logeion.Client, logeion_re
         assert said in reason
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("answer", "error"),
     [
@@ -229,6 +237,7 @@ def test_a_registry_that_fails_makes_no_consumer_skip_a_record(
             assert [consumer.poll(WAIT_S).value for _ in range(2)] == [Order(2), Order(3)]
 
 
+@pytest.mark.second_tier
 @pytest.mark.asyncio
 async def test_asyncio_goes_on_while_the_registry_is_silent(
     logeion_registry: Registry, front: Front, name: str
@@ -256,6 +265,7 @@ async def test_asyncio_goes_on_while_the_registry_is_silent(
     assert [method for method, _, _ in front.asked] == ["POST", "GET"]
 
 
+@pytest.mark.second_tier
 def test_a_consumer_waits_for_a_registry_and_takes_the_next_url(
     client: logeion.Client, logeion_registry: Registry, front: Front, name: str
 ) -> None:
@@ -271,6 +281,7 @@ def test_a_consumer_waits_for_a_registry_and_takes_the_next_url(
             assert consumer.poll(None).value == Order(1)
 
 
+@pytest.mark.second_tier
 def test_a_queue_keeps_its_job_while_the_registry_fails(logeion_registry: Registry, front: Front, name: str) -> None:
     topic = Topic(name, value=Later, codec="avro", on_decode_error="skip")
     with logeion.connect(logeion_registry.bootstrap, schema_registry_url=front.url) as client:
@@ -296,6 +307,7 @@ def test_a_queue_keeps_its_job_while_the_registry_fails(logeion_registry: Regist
             assert waiting.result(WAIT_S) is None
 
 
+@pytest.mark.second_tier
 def test_full_caches_forget_and_ask_again(
     logeion_registry: Registry, front: Front, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -315,6 +327,7 @@ class Tokens:
         return "fresh"
 
 
+@pytest.mark.second_tier
 def test_logins_are_sent_and_never_shown(logeion_registry: Registry, front: Front, name: str) -> None:
     basic = "Basic " + b64encode("ada:s3cr@t ü".encode()).decode()
     with_user = front.url.replace("//", "//ada:s3cr%40t%20%C3%BC@")
@@ -332,6 +345,7 @@ def test_logins_are_sent_and_never_shown(logeion_registry: Registry, front: Fron
         assert front.asked[-1][2] == login and "s3cr" not in str(caught.value)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("url", ["127.0.0.1:1", "ada:s3cret@127.0.0.1", "http://ada:s3cret/x@127.0.0.1", "http://"])
 def test_a_url_that_is_none_is_refused(logeion_registry: Registry, url: str) -> None:
     with logeion.connect(logeion_registry.bootstrap, schema_registry_url=url) as client:
@@ -340,6 +354,7 @@ def test_a_url_that_is_none_is_refused(logeion_registry: Registry, url: str) -> 
     assert "s3cret" not in str(caught.value)
 
 
+@pytest.mark.second_tier
 def test_a_secured_cluster_gives_its_login_only_to_its_own_registry(name: str, tmp_path: Path) -> None:
     topic = Topic(name, value=Order, codec="avro")
     with secured_broker({"registry.port": "0"}) as broker:
@@ -357,12 +372,14 @@ def test_a_secured_cluster_gives_its_login_only_to_its_own_registry(name: str, t
             assert values(client, topic, 1) == [Order(1)]
 
 
+@pytest.mark.second_tier
 def test_brokers_without_a_registry_say_so(logeion_broker: Running) -> None:
     with logeion.connect(logeion_broker.bootstrap) as client:
         with pytest.raises(logeion.ConfigError, match="set schema_registry_url"):
             publish(client, Topic("orders", value=Order, codec="avro"), Order(1))
 
 
+@pytest.mark.second_tier
 def test_a_program_without_schemas_loads_nothing_for_them() -> None:
     program = "import sys, logeion; logeion.connect, logeion.aio; logeion.Topic('t', value=int); print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()

@@ -48,6 +48,7 @@ def test_records_with_acks_0_leave_before_the_producer_closes(broker):
     until(lambda: len(broker.records(topic)) == 20, 30)
 
 
+@pytest.mark.second_tier
 def test_one_connection_outlasts_its_sessions_with_requests_under_way(monkeypatch):
     logins = []
     authenticate = connection.authenticate
@@ -146,6 +147,7 @@ def test_wrong_settings_are_refused_before_any_connection(settings, said):
         logeion.connect("127.0.0.1:1", **settings)
 
 
+@pytest.mark.second_tier
 def test_the_debug_bundle_is_whole_and_has_no_secret_and_no_record(broker, tmp_path):
     topic, ada = broker.topic(), broker.user("ada")
     profile = tmp_path / "client.properties"

@@ -13,6 +13,8 @@ from logeion.testing import Broker
 from logeion.testing.faults import Faults
 from tests.client.transactions import committed, member
 
+pytestmark = pytest.mark.second_tier
+
 STEPS = [(1, "AddPartitionsToTxn"), (1, "AddOffsetsToTxn")]
 STEPS += [(version, api) for version in (1, 2) for api in ("Produce", "TxnOffsetCommit", "EndTxn")]
 

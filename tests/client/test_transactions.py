@@ -120,6 +120,7 @@ def test_a_new_producer_fences_the_old_one(
     assert committed(kafka_bootstrap, name) == [b"new"]
 
 
+@pytest.mark.second_tier
 def test_a_timeout_aborts_and_in_version_2_the_producer_goes_on(
     kafka_bootstrap: str, client: logeion.Client, name: str, version: int
 ) -> None:
@@ -171,6 +172,7 @@ def test_a_transaction_fails_if_its_consumer_lost_the_partition_and_got_it_back(
     assert committed(kafka_bootstrap, name) == []
 
 
+@pytest.mark.second_tier
 def test_an_expelled_member_may_join_again_inside_its_next_transaction(
     client: logeion.Client, name: str, source: str
 ) -> None:
@@ -184,6 +186,7 @@ def test_an_expelled_member_may_join_again_inside_its_next_transaction(
         assert consumer.committed() == {(source, 0): 1}
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 @pytest.mark.parametrize("noticed", ["never", "before the transaction", "in the transaction"])
 def test_an_expelled_member_commits_nothing_although_no_offset_moved(

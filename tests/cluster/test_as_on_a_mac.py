@@ -12,6 +12,7 @@ import sys
 from pathlib import Path
 
 import psutil
+import pytest
 
 from logeion.testing import Kafka
 from tests.harness.chaos import under_faults
@@ -19,6 +20,8 @@ from tests.harness.cluster import running_cluster
 from tests.harness.command import READY_S
 from tests.harness.polling import until
 from tests.harness.tools import AS_ON_A_MAC
+
+pytestmark = pytest.mark.second_tier
 
 
 def test_nodes_find_no_more_than_a_mac_has() -> None:

@@ -128,6 +128,7 @@ def memory_peak(pid: int) -> int:
 # Frames ---------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.second_tier
 def test_damaged_frames_end_no_process_take_no_memory_and_disturb_no_client(tmp_path: Path) -> None:
     with fuzzed_broker(tmp_path) as broker:
         figures = run(broker, 6_000, seed=2)
@@ -329,6 +330,7 @@ def bombs() -> dict[str, bytes]:
     }
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("topic", ["compacted", "forced", "fresh"])
 @pytest.mark.usefixtures("undisturbed")
 def test_a_decompression_bomb_is_refused_and_takes_bounded_memory(broker: Broker, topic: str) -> None:
@@ -345,6 +347,7 @@ def test_a_decompression_bomb_is_refused_and_takes_bounded_memory(broker: Broker
     assert produced(broker, topic, good()) == NONE
 
 
+@pytest.mark.second_tier
 @pytest.mark.usefixtures("undisturbed")
 def test_a_bomb_for_a_topic_that_stores_batches_as_they_come_is_not_opened(broker: Broker) -> None:
     pid = broker.actors()["partition/stamped-0"]["pid"]
@@ -453,6 +456,7 @@ def test_one_address_cannot_take_all_connections(tmp_path: Path) -> None:
         assert sum(served(sock) for sock in others) == 10
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("drip", [b"", b"\0"], ids=["silent", "a byte now and then"])
 @pytest.mark.parametrize("begin", [b"", struct.pack(">ih", 10_000, 0)], ids=["no byte", "part of a frame"])
 def test_a_connection_that_sends_no_whole_frame_is_closed_in_time(strict: Broker, begin: bytes, drip: bytes) -> None:
@@ -465,6 +469,7 @@ def test_a_connection_that_sends_no_whole_frame_is_closed_in_time(strict: Broker
                 sock.sendall(drip)
 
 
+@pytest.mark.second_tier
 def test_a_connection_that_asks_for_something_now_and_then_stays(tmp_path: Path) -> None:
     with limited(tmp_path, "idle_ms = 4000") as broker, connect(broker) as sock:
         for _ in range(22):

@@ -7,7 +7,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from bench.ordinary_counts import count, of_product, python_calls
+
+pytestmark = pytest.mark.second_tier
 
 # For a batch that is written once and read by two groups. With flush=os, because how many batches share a sync depends
 # on the disk.

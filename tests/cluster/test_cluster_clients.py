@@ -21,6 +21,8 @@ from tests.harness.peers import java
 from tests.harness.polling import until
 from tests.interop.conftest import need_java
 
+pytestmark = pytest.mark.second_tier
+
 IN_SYNC = {"min.insync.replicas": "2"}
 UNHEALTHY = 10
 

@@ -10,6 +10,7 @@ import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
@@ -83,6 +84,7 @@ def read(cluster: Cluster, count: int = len(VALUES)) -> list[bytes | None]:
         consumer.close()
 
 
+@pytest.mark.second_tier
 def test_three_replicas_that_are_damaged_in_different_places_mend_each_other(tmp_path: Path) -> None:
     with running_cluster(tmp_path, environment=QUICK) as cluster:
         sound = fill(cluster)
@@ -101,6 +103,7 @@ def test_three_replicas_that_are_damaged_in_different_places_mend_each_other(tmp
         assert 0 < metric(cluster, 1, "repair_bytes_total") < 50_000
 
 
+@pytest.mark.second_tier
 def test_a_consumer_does_not_skip_a_missing_segment_but_waits_for_another_leader(tmp_path: Path) -> None:
     with running_cluster(tmp_path, environment=LONG_SESSION) as cluster:
         sound = fill(cluster)
@@ -132,6 +135,7 @@ def accept_loss(directory: Path, *flags: str) -> subprocess.CompletedProcess[str
     return run_logeion("log", "accept-loss", str(directory), *flags, timeout=30)
 
 
+@pytest.mark.second_tier
 def test_accept_loss_gives_up_only_the_batch_that_no_replica_has(tmp_path: Path) -> None:
     with running_cluster(tmp_path, environment=QUICK) as cluster:
         fill(cluster)

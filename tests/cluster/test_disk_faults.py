@@ -25,6 +25,8 @@ from tests.harness.polling import until
 from tests.harness.tools import require_root, require_tool
 from tests.soak.fuzz_live import same_processes, settle_topic
 
+pytestmark = pytest.mark.second_tier
+
 SICK, WELL = "sick", "well"
 ATTACH_S = 30.0
 

@@ -15,6 +15,7 @@ from tests.harness.hung_follower import hang
 from tests.harness.peers import KAFKA_LIBS
 from tests.harness.polling import until
 from tests.harness.soak import soak
+from tests.harness.tools import marked
 from tests.soak import in_flight
 
 # Processes of a node that are no actors of its Supervisor.
@@ -47,6 +48,7 @@ def test_every_node_lists_the_processes_that_run(cluster: Cluster) -> None:
     assert len([1 for _, _, kind in running if kind == "partition"]) >= 3
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("of", SLICES)
 def test_what_was_acknowledged_survives_faults(cluster: Cluster, tmp_path: Path, of: str) -> None:
     outcome = under_faults(cluster, tmp_path, f"faults-of-{of}", SLICES[of], seed=len(of), per_second=500)
@@ -54,7 +56,9 @@ def test_what_was_acknowledged_survives_faults(cluster: Cluster, tmp_path: Path,
     assert outcome.counts == SLICES[of]
 
 
-@pytest.mark.parametrize("client", in_flight.CLIENTS)
+@pytest.mark.parametrize(
+    "client", marked(pytest.mark.second_tier, in_flight.CLIENTS, but=set(in_flight.CLIENTS) - {"java", "kafka-python"})
+)
 def test_five_requests_in_flight_keep_their_order_when_the_leader_dies(cluster: Cluster, client: str) -> None:
     if client == "java" and not KAFKA_LIBS.is_dir():
         pytest.skip("Apache Kafka's jars are not there, try: make tools")
@@ -62,6 +66,7 @@ def test_five_requests_in_flight_keep_their_order_when_the_leader_dies(cluster: 
     assert outcome.batches > 20
 
 
+@pytest.mark.second_tier
 def test_a_hung_follower_holds_back_acks_all_alone_and_only_for_a_while(tmp_path: Path) -> None:
     """The lag that is allowed here is longer than a busy machine's pauses, and no answer waits for its disk."""
     settings = LONG_SESSION | {"LOGEION_REPLICA__LAG_TIME_MAX_MS": "5000", "LOGEION_STORAGE__FLUSH": "os"}
@@ -78,6 +83,7 @@ def patient(tmp_path: Path) -> Iterator[Cluster]:
         yield cluster
 
 
+@pytest.mark.second_tier
 def test_the_judge_sees_what_acks_1_loses(patient: Cluster, tmp_path: Path) -> None:
     """The positive control: the leader's node dies with records that its stopped followers never got."""
     cluster = patient

@@ -21,6 +21,8 @@ from tests.harness.histories import create_topic
 from tests.harness.polling import until
 from tests.harness.tools import missing, require_root, require_tool
 
+pytestmark = pytest.mark.second_tier
+
 MIB = 1 << 20
 WAIT_S = 60
 RECORD = 100_000

@@ -17,6 +17,8 @@ from tests.harness.group_offsets import fill
 from tests.harness.members.driver import MemberProcess, until_owned, until_told
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 Where = kafka.TopicPartition
 QUICK = """
 [groups]

@@ -24,6 +24,8 @@ from tests.harness.wire_client import WireClient
 from tests.interop.conftest import need_java
 from tests.interop.pending_offsets import UNSTABLE, Committer, Position, answered
 
+pytestmark = pytest.mark.second_tier
+
 UPGRADE, UNSAFE_DOWNGRADE = 1, 3
 SESSION_MS = 600_000
 

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from logeion.actors.coordinator.stored import LARGE_GROUP
 from logeion.wire.spans import PAGE_ITEMS
 from tests.harness.cluster import running_cluster
+
+pytestmark = pytest.mark.second_tier
 
 PARTITIONS = max(LARGE_GROUP, PAGE_ITEMS) + 1
 

@@ -14,6 +14,8 @@ from tests.harness.large_messages import filled, version_of
 from tests.harness.polling import until
 from tests.harness.raw_client import RawClient, batch
 
+pytestmark = pytest.mark.second_tier
+
 PARTITIONS = 300
 
 

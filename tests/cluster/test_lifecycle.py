@@ -20,6 +20,8 @@ from tests.harness.cluster import running_cluster
 from tests.harness.polling import until
 from tests.harness.served import Served
 
+pytestmark = pytest.mark.second_tier
+
 RECORDS = sorted(f"{number:04}{'x' * 500}" for number in range(400))
 
 

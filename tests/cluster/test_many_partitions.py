@@ -15,6 +15,8 @@ from tests.harness.broker import running_broker
 from tests.harness.histories import create_topic
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 COUNT = MANY + 20
 
 

@@ -16,6 +16,8 @@ from logeion.wire import apis
 from tests.harness.polling import until
 from tests.harness.served import Served, served
 
+pytestmark = pytest.mark.second_tier
+
 CREATE_TOPICS, CREATE_TOPICS_VERSION = 19, 7
 # What a machine that tests something else beside may take for an election.
 ELECTED_S = 40.0

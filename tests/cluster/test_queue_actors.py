@@ -24,6 +24,8 @@ from tests.harness.wire_client import LIST_OFFSETS, WireClient, ask
 
 from .queue_members import ACCEPT, REJECT, RELEASE, Topic
 
+pytestmark = pytest.mark.second_tier
+
 STORE = f"{QUEUES_TOPIC}-0"
 DELETE_RECORDS = 21
 TAKES_LETTERS = {"errors.deadletterqueue.group.enable": "true"}

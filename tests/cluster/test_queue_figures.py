@@ -21,6 +21,8 @@ from tests.harness.polling import until
 from tests.harness.share_member import Member, busy_queue, new_queue
 from tests.harness.wire_client import WITHIN_S, WireClient
 
+pytestmark = pytest.mark.second_tier
+
 COUNTS = {"waiting": 4, "locked": 3, "delayed": 2, "dead": 1}
 
 

@@ -90,6 +90,7 @@ def missed(readers: list[WireClient], offset: int) -> list[str]:
     return found
 
 
+@pytest.mark.second_tier
 def test_every_gateway_of_a_node_sees_what_any_of_them_has_acknowledged(broker: Broker) -> None:
     with contextlib.ExitStack() as stack:
         clients = at_each_gateway(broker, stack)

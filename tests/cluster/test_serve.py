@@ -11,6 +11,8 @@ import pytest
 from tests.harness.broker import running_broker
 from tests.harness.command import run_logeion
 
+pytestmark = pytest.mark.second_tier
+
 SECRET = "a secret that is long enough\n"
 VOTERS = 'voters = ["1@10.77.0.1:9645", "2@10.77.0.2:9645", "3@10.77.0.3:9645"]'
 

@@ -18,6 +18,8 @@ from tests.harness.broker import Broker, running_broker
 from tests.harness.polling import until
 from tests.interop.settings import BROKER, DELETE, GROUP, LOGGER, SET, TOPIC, Admin
 
+pytestmark = pytest.mark.second_tier
+
 GATEWAY = "logeion.actors.gateway"
 # ApiVersions v0.
 VERSIONS = struct.pack(">ihhih", 10, 18, 0, 7, -1)

@@ -113,6 +113,7 @@ def test_wrong_acknowledgements_and_sessions_get_kafkas_codes_and_change_nothing
     assert a.ack((1, 3, ACCEPT)) == 0
 
 
+@pytest.mark.second_tier
 def test_closing_and_disconnecting_release_at_once_but_leaving_does_not(wire: WireClient, member: Members) -> None:
     queue = new_queue(wire, [1])
     a, b, c = member(queue), member(queue), member(queue)
@@ -130,6 +131,7 @@ def test_closing_and_disconnecting_release_at_once_but_leaving_does_not(wire: Wi
     until_offsets(wire, queue[0], {(queue[0], 0): (1, 0)})
 
 
+@pytest.mark.second_tier
 def test_ranges_shrink_towards_the_last_attempt(wire: WireClient, member: Members) -> None:
     queue = new_queue(wire, [8])
     worker, alone = member(queue), [(offset, offset, 5) for offset in range(8)]
@@ -138,6 +140,7 @@ def test_ranges_shrink_towards_the_last_attempt(wire: WireClient, member: Member
     until_offsets(wire, queue[0], {(queue[0], 0): (8, 0)})
 
 
+@pytest.mark.second_tier
 def test_one_open_record_stops_the_partition_at_the_limit_of_locks(wire: WireClient, member: Members) -> None:
     worker = member(new_queue(wire, [50] * 3, {"share.partition.max.record.locks": "100"}))
     assert worker.take(most=100) == [(0, 99, 1)]
@@ -146,6 +149,7 @@ def test_one_open_record_stops_the_partition_at_the_limit_of_locks(wire: WireCli
     assert worker.take() == [(100, 149, 1)], "a new setting reaches a Queue that had nothing left"
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("level", "wanted"), [("read_uncommitted", [(0, 10, 1)]), ("read_committed", [(0, 2, 1), (5, 8, 1)])]
 )
@@ -164,6 +168,7 @@ def test_markers_are_acquired_and_aborted_records_only_without_isolation(
                     assert member(queue).take() == wanted
 
 
+@pytest.mark.second_tier
 def test_a_member_that_has_reconnected_keeps_its_locks_when_the_old_connection_ends(
     wire: WireClient, member: Members
 ) -> None:
@@ -175,6 +180,7 @@ def test_a_member_that_has_reconnected_keeps_its_locks_when_the_old_connection_e
     assert new.ack((0, 1, ACCEPT)) == 0
 
 
+@pytest.mark.second_tier
 def test_one_batch_reaches_many_waiting_members_and_none_that_has_gone(wire: WireClient, member: Members) -> None:
     queue = new_queue(wire, partitions=3)
     gone, *workers = (member(queue, [0, 1, 2]) for _ in range(21))
@@ -190,6 +196,7 @@ def test_one_batch_reaches_many_waiting_members_and_none_that_has_gone(wire: Wir
     assert got == [(number, (at, at, 1)) for number, count in ((1, 15), (2, 5)) for at in range(count)]
 
 
+@pytest.mark.second_tier
 def test_the_limits_hold_for_all_partitions_together_and_the_partitions_take_turns(
     wire: WireClient, member: Members
 ) -> None:
@@ -214,12 +221,14 @@ def test_the_limits_hold_for_all_partitions_together_and_the_partitions_take_tur
     assert acquired(worker.get(most=1, **EXACT)) == {1 - number: [(2, 2, 1)]}, "what did not fit cost no attempt"
 
 
+@pytest.mark.second_tier
 def test_the_first_fetch_of_a_new_group_fixes_its_start_in_all_partitions(wire: WireClient, member: Members) -> None:
     name, _ = queue = new_queue(wire, [1], {"share.auto.offset.reset": "latest"}, partitions=3)
     member(queue, [0, 1, 2]).get(most=0)
     until_offsets(wire, name, {(name, 0): (1, 0), (name, 1): (0, 0), (name, 2): (0, 0)})
 
 
+@pytest.mark.second_tier
 def test_a_silent_member_keeps_its_connection_while_it_has_locks(tmp_path: Path) -> None:
     (tmp_path / "node.toml").write_text("[limits]\nidle_ms = 2000\n")
     with running_broker(tmp_path, "--config", str(tmp_path / "node.toml")) as broker:
@@ -232,6 +241,7 @@ def test_a_silent_member_keeps_its_connection_while_it_has_locks(tmp_path: Path)
             assert worker.ack((0, 0, ACCEPT)) == 0
 
 
+@pytest.mark.second_tier
 def test_a_forgotten_partition_is_not_fetched_but_keeps_its_locks(wire: WireClient, member: Members) -> None:
     queue = new_queue(wire, [1, 1])
     worker = member(queue)
@@ -240,6 +250,7 @@ def test_a_forgotten_partition_is_not_fetched_but_keeps_its_locks(wire: WireClie
     assert worker.ack((0, 0, ACCEPT)) == 0
 
 
+@pytest.mark.second_tier
 def test_the_next_request_of_a_session_ends_its_waiting_fetch(wire: WireClient, member: Members) -> None:
     worker = member(new_queue(wire, [1]))
     assert worker.take() == [(0, 0, 1)]
@@ -249,6 +260,7 @@ def test_the_next_request_of_a_session_ends_its_waiting_fetch(wire: WireClient, 
     assert acquired(worker.end()) == {0: [(0, 0, 2)]}
 
 
+@pytest.mark.second_tier
 def test_a_waiting_fetch_outlasts_its_queue_and_learns_that_its_topic_is_gone(
     broker: Broker, wire: WireClient, member: Members
 ) -> None:
@@ -267,6 +279,7 @@ def test_a_waiting_fetch_outlasts_its_queue_and_learns_that_its_topic_is_gone(
     assert holder.end().responses[0].partitions[0].error_code == UNKNOWN_ID
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("has_lock", [False, True])
 def test_the_restart_of_a_queue_ends_the_leader_epoch_only_if_a_member_has_a_lock(
     broker: Broker, wire: WireClient, member: Members, has_lock: bool
@@ -281,6 +294,7 @@ def test_the_restart_of_a_queue_ends_the_leader_epoch_only_if_a_member_has_a_loc
     assert (leader_epoch(wire, name) > epoch) == has_lock
 
 
+@pytest.mark.second_tier
 def test_the_reset_of_a_group_with_a_lock_leaves_the_leader_alone(wire: WireClient, member: Members) -> None:
     name, _ = queue = new_queue(wire, [1, 1])
     assert member(queue).take()[0][0] == 0
@@ -291,6 +305,7 @@ def test_the_reset_of_a_group_with_a_lock_leaves_the_leader_alone(wire: WireClie
     assert leader_epoch(wire, name) == epoch
 
 
+@pytest.mark.second_tier
 def test_only_a_group_without_members_is_reset_or_deleted(wire: WireClient, member: Members) -> None:
     name, _ = queue = new_queue(wire, [10], partitions=2)
 
@@ -326,6 +341,7 @@ def test_only_a_group_without_members_is_reset_or_deleted(wire: WireClient, memb
     assert worker.take() == [(0, 9, 1)]
 
 
+@pytest.mark.second_tier
 def test_random_requests_about_a_real_queue_are_all_answered(wire: WireClient, member: Members) -> None:
     name, topic_id = queue = new_queue(wire, [10])
     chance, worker = Random(25), member(queue)
@@ -352,6 +368,7 @@ def test_random_requests_about_a_real_queue_are_all_answered(wire: WireClient, m
     assert worker.epoch > 100
 
 
+@pytest.mark.second_tier
 def test_group_settings_are_checked_and_shown(wire: WireClient) -> None:
     for key, good, bad in (
         ("share.auto.offset.reset", "by_duration:PT1H", "by_duration:soon"),
@@ -369,6 +386,7 @@ def test_group_settings_are_checked_and_shown(wire: WireClient) -> None:
         assert [(row.value, row.config_source) for row in wire.ask(32, 4, request).results[0].configs] == [(good, 8)]
 
 
+@pytest.mark.second_tier
 def test_a_waiting_member_gets_no_record_after_its_right_has_ended(
     wire: WireClient, admin: logeion.Admin, member: Members
 ) -> None:
@@ -384,6 +402,7 @@ def test_a_waiting_member_gets_no_record_after_its_right_has_ended(
     assert worker.take() == [(0, 0, 1)]
 
 
+@pytest.mark.second_tier
 def test_dead_letters_go_only_to_a_topic_that_may_be_written(
     wire: WireClient, admin: logeion.Admin, member: Members
 ) -> None:
@@ -395,6 +414,7 @@ def test_dead_letters_go_only_to_a_topic_that_may_be_written(
     assert denied.error_code == DENIED and "WRITE" in denied.error_message and not denied.acquired_records
 
 
+@pytest.mark.second_tier
 def test_fetched_bytes_count_for_the_consumers_quota(wire: WireClient, admin: logeion.Admin, member: Members) -> None:
     worker = member(new_queue(wire, [1_000, 1_000]))
     admin.set_quota({"consumer_byte_rate": 1_000}, client_id="wire")
@@ -408,6 +428,7 @@ def test_fetched_bytes_count_for_the_consumers_quota(wire: WireClient, admin: lo
     assert acquired(answer) == {0: [(0, 999, 1)]} and answer.throttle_time_ms > 5_000
 
 
+@pytest.mark.second_tier
 def test_nothing_of_share_groups_is_stored_below_their_feature_level(tmp_path: Path) -> None:
     with running_broker(tmp_path) as broker, WireClient(broker.bootstrap) as wire:
 

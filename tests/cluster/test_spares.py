@@ -5,12 +5,15 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
+import pytest
 from confluent_kafka import Producer
 
 from tests.harness.actors import Actor
 from tests.harness.cluster import PATIENT, Cluster, running_cluster
 from tests.harness.histories import create_topic
 from tests.harness.polling import until
+
+pytestmark = pytest.mark.second_tier
 
 SOON_S = 30.0
 

@@ -2,12 +2,16 @@
 
 import shutil
 
+import pytest
+
 import logeion
 from logeion import testing
 from logeion.log.checkpoints import encode_topic_id
 from logeion.log.files import Files
 from logeion.log.store import Store
 from tests.steering.conftest import Commands, eventually
+
+pytestmark = pytest.mark.second_tier
 
 SEGMENT = f"{0:020d}.log"
 

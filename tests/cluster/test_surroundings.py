@@ -23,6 +23,8 @@ from tests.harness.polling import until
 from tests.harness.tools import require_root, require_tool
 from tests.soak.fuzz_live import settle_topic
 
+pytestmark = pytest.mark.second_tier
+
 
 class Piped(Broker):
     """A broker that prints into a pipe with a name, so that a reader may go and another one come."""

@@ -6,9 +6,13 @@ import json
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.command import run_logeion
 from tests.harness.polling import until
+
+pytestmark = pytest.mark.second_tier
 
 UNHEALTHY = 10
 

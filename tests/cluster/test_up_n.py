@@ -23,6 +23,8 @@ from tests.harness.command import ANSWER_S, STOP_S, Command, gone, run_logeion
 from tests.harness.polling import until
 from tests.harness.raw_client import serves
 
+pytestmark = pytest.mark.second_tier
+
 NODES = 3
 READY_S = 50.0
 SAID = re.compile(r"^logeion \S+ +(\d+) nodes ready in ([\d.]+) s", re.MULTILINE)

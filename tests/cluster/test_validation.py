@@ -24,6 +24,8 @@ from tests.harness.raw_client import RawClient
 from tests.harness.registry import Rest, record
 from tests.harness.wire_client import ask
 
+pytestmark = pytest.mark.second_tier
+
 BY_ID, BY_PAYLOAD = {"confluent.value.schema.validation": "true"}, {"logeion.value.payload.validation": "true"}
 PROTO = 'syntax = "proto3"; package shop; message Order { string id = 1; message Line {} } message Other {}'
 WITHIN_S = 120.0

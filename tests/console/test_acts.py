@@ -25,6 +25,8 @@ from tests.harness.polling import until
 from tests.harness.registry import record
 from tests.harness.wire_client import ask
 
+pytestmark = pytest.mark.second_tier
+
 ODD = [("same", b"\xff"), ("same", None), ("\udcff", b"")]
 
 

@@ -26,6 +26,8 @@ from tests.harness.polling import until
 from tests.harness.share_member import busy_queue
 from tests.harness.tools import ROOT, require_tool
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:

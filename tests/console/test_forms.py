@@ -33,6 +33,8 @@ from tests.harness.browser import PHONE, address, chromium
 from tests.harness.polling import until
 from tests.harness.tools import require_tool
 
+pytestmark = pytest.mark.second_tier
+
 # A name of 127.0.0.1 that the browser takes for another site, and for a host across the network.
 OTHER_HOST = "other.test"
 PRIVATE = {"http.private": "true", "http.hosts": OTHER_HOST}

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from playwright.sync_api import expect
 
 from tests.console.pages import click, row, watched
 from tests.harness.browser import address, chromium, running
 from tests.harness.jobs import running_job
+
+pytestmark = pytest.mark.second_tier
 
 # Instance 1 says that another start cannot help.
 HALF = ["sh", "-c", 'test "$LOGEION_INSTANCE" = billing.here.1 && exit 78; exec sleep 3600']

@@ -17,6 +17,8 @@ from tests.console.users import all_routes
 from tests.harness.browser import address, chromium, token
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 NAME = "other.test"
 # Each way in which a page can send a request. The result has the texts that the page could read.
 TRY = """async ([base, routes, body]) => {

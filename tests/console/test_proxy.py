@@ -8,10 +8,13 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import httpx
+import pytest
 
 from logeion.console import probe, tokens
 from tests.harness.broker import running_broker
 from tests.harness.browser import chromium
+
+pytestmark = pytest.mark.second_tier
 
 LOGIN = {"username": "staff", "password": "door"}
 # What the proxy puts in the place of a path's first part.

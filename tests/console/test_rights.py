@@ -24,6 +24,8 @@ from tests.console.users import PASSWORD, WITHIN_S, Users, all_routes, whole, wi
 from tests.harness.polling import until
 from tests.harness.registry import record
 
+pytestmark = pytest.mark.second_tier
+
 ON_TOPICS = ("read", "write", "create", "delete", "alter", "describe", "describe_configs", "alter_configs")
 ON_CLUSTER = ("create", "delete", "alter", "describe", "describe_configs", "alter_configs")
 

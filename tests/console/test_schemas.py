@@ -23,6 +23,8 @@ from tests.harness.browser import PHONE, address, running
 from tests.harness.polling import until
 from tests.harness.registry import Rest
 
+pytestmark = pytest.mark.second_tier
+
 
 def schema(*more: dict[str, object]) -> str:
     return json.dumps({"type": "record", "name": "Order", "fields": [{"name": "item", "type": "string"}, *more]})

@@ -16,6 +16,8 @@ from tests.harness.polling import until
 from tests.harness.secured import Secrets, SecuredClient, addresses_of, secured_broker
 from tests.harness.tools import require_tool
 
+pytestmark = pytest.mark.second_tier
+
 EXPIRY = "logeion_certificate_expiry_timestamp_seconds"
 LOGINS = "kafka_server_socket_server_metrics_failed_authentication_total"
 

@@ -125,6 +125,7 @@ def test_groups_go_on_with_the_same_record_and_only_committed_records_are_kept(c
         ]
 
 
+@pytest.mark.second_tier
 def test_transactions_that_run_during_a_back_up_are_saved_whole(case: Case) -> None:
     stop = threading.Event()
 
@@ -172,6 +173,7 @@ async def test_the_search_for_safe_ends_goes_on_after_a_commit_or_retention(monk
     assert await cut.find(AsyncMock()) == ({}, True)
 
 
+@pytest.mark.second_tier
 def test_a_key_that_is_compacted_during_the_back_up_is_kept(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     case.send(b"old", key=b"price")
     case.send(None, key=b"gone")
@@ -199,6 +201,7 @@ def test_retention_may_overtake_a_back_up(case: Case, monkeypatch: pytest.Monkey
     assert case.restored() == [b"2"]
 
 
+@pytest.mark.second_tier
 def test_every_damage_is_refused_before_anything_changes(case: Case) -> None:
     case.send(b"a", b"b")
     case.send(b"c", partition=1)
@@ -237,6 +240,7 @@ def test_an_unreadable_batch_is_found_before_a_restore_and_can_be_left_out(case:
     assert case.restored() == [b"a", b"b"]
 
 
+@pytest.mark.second_tier
 def test_a_back_up_during_a_reassignment_saves_the_replicas_of_the_target(tmp_path: Path) -> None:
     with cluster() as nodes:
         name = nodes.topic(replication_factor=1)
@@ -251,6 +255,7 @@ def test_a_back_up_during_a_reassignment_saves_the_replicas_of_the_target(tmp_pa
     assert archive.read_manifest(tmp_path).topics[0].replicas == 1
 
 
+@pytest.mark.second_tier
 def test_a_partition_whose_last_records_were_given_up_is_read_to_its_end_and_saved(tmp_path: Path) -> None:
     with cluster(1, {"scrub.interval_ms": "100"}) as node, connect(node.bootstrap) as client:
         case = Case(node.bootstrap, client, node.topic(), tmp_path)
@@ -314,6 +319,7 @@ def test_a_lost_answer_doubles_nothing_and_a_foreign_record_is_noticed(
     assert "an earlier restore" in case.restore("--skip", "existing", code=1)
 
 
+@pytest.mark.second_tier
 def test_memory_does_not_grow_with_the_topic(case: Case) -> None:
     case.send(*[random.Random(1).randbytes(100_000)] * 400)
     tracemalloc.start()
@@ -335,6 +341,7 @@ def profile(broker: SecuredBroker, settings: dict[str, str]) -> tuple[str, Path]
     return "--profile", path
 
 
+@pytest.mark.second_tier
 def test_a_secured_cluster_comes_back_in_a_new_cluster(tmp_path: Path, kafka_bootstrap: str) -> None:
     saved, again, passwords = tmp_path / "saved", tmp_path / "again", tmp_path / "passwords"
     settings = [

@@ -49,6 +49,7 @@ def check(cluster: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> C
     return checked
 
 
+@pytest.mark.second_tier
 def test_good_settings_pass_and_nothing_is_changed(cluster: Served, check: Check) -> None:
     for node in cluster.nodes:
         said = check(node, "", "", "--ready-file", cluster.folder / "ready-1", code=0)
@@ -56,6 +57,7 @@ def test_good_settings_pass_and_nothing_is_changed(cluster: Served, check: Check
     assert (cluster.folder / "ready-1").exists() and not (cluster.folder / "data-2").exists()
 
 
+@pytest.mark.second_tier
 def test_a_port_that_is_taken_or_named_twice_is_refused(cluster: Served, check: Check) -> None:
     assert "needed twice" in check(1, "port = 0", f"port = {cluster.ports[1]}")
     assert "in use" in check(2, "port = 0", f"port = {cluster.ports[1]}")

@@ -21,6 +21,8 @@ from tests.harness.in_process import run
 from tests.harness.ports import free_ports
 from tests.harness.served import Served, served
 
+pytestmark = pytest.mark.second_tier
+
 Check = Callable[..., str]
 
 

@@ -22,6 +22,8 @@ from logeion.host.cgroups import limits
 from logeion.wire.errors import ConfigError
 from tests.harness.tools import require_root
 
+pytestmark = pytest.mark.second_tier
+
 USER, GROUP = 54_321, 54_322
 V1 = {"cpu.cfs_quota_us": "-1", "cpu.cfs_period_us": "100000", "memory.limit_in_bytes": "9223372036854771712"}
 

@@ -83,6 +83,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
         cluster.destroy()
 
 
+@pytest.mark.second_tier
 def test_one_survivor_with_old_metadata_and_two_empty_hosts_become_a_whole_cluster(site: Site) -> None:
     site.transact(b"before")
     with connect(site.bootstrap) as client:
@@ -135,6 +136,7 @@ def health(site: Site, node: int) -> str:
     return CliRunner().invoke(cli, ["cluster", "health", "-b", site.listener(node)]).output
 
 
+@pytest.mark.second_tier
 def test_health_names_the_awaited_node_and_then_the_loss_until_it_is_acknowledged(site: Site) -> None:
     site.wait_healthy()
     site.stop(3)
@@ -151,6 +153,7 @@ def test_health_names_the_awaited_node_and_then_the_loss_until_it_is_acknowledge
     assert values(site.bootstrap, "orders") == [b"on two nodes"]
 
 
+@pytest.mark.second_tier
 def test_the_node_that_a_rolled_back_majority_has_left_out_can_be_the_survivor(site: Site) -> None:
     site.wait_healthy()
     # Only a quorum can record this stop. Otherwise node 3 would count as live for a while, and get a replica of "late".
@@ -175,6 +178,7 @@ def test_the_node_that_a_rolled_back_majority_has_left_out_can_be_the_survivor(s
     until(lambda: values(site.bootstrap, "late") == [b"only on node 1"], 30)
 
 
+@pytest.mark.second_tier
 def test_lost_voters_that_return_stay_out_until_they_rejoin(site: Site) -> None:
     site.send("orders", b"before")
     site.send("quiet", b"before")
@@ -210,6 +214,7 @@ def test_lost_voters_that_return_stay_out_until_they_rejoin(site: Site) -> None:
     until(lambda: len(site.logs("orders")) == 1, 30)
 
 
+@pytest.mark.second_tier
 def test_two_survivors_outlast_a_new_cluster_of_empty_voters_and_recover(tmp_path: Path) -> None:
     site = Site(tmp_path, "abcd", SETTINGS, voters=3)
     try:

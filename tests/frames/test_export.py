@@ -52,6 +52,7 @@ def found(folder: Path, column: str = "value") -> list[Any]:
     return [cell for (cell,) in duckdb.sql(query).fetchall()]
 
 
+@pytest.mark.second_tier
 def test_duckdb_finds_each_committed_record_once_after_kills(
     logeion_registry: Registry, name: str, tmp_path: Path
 ) -> None:
@@ -81,6 +82,7 @@ def test_a_second_run_adds_new_records_new_partitions_and_lost_files(
     assert found(tmp_path) == [b"a", b"b", b"c", b"d", b"e"]
 
 
+@pytest.mark.second_tier
 def test_only_deleted_records_that_no_file_has_stop_a_run(
     client: logeion.Client, name: str, export: Export, tmp_path: Path
 ) -> None:
@@ -100,6 +102,7 @@ def test_only_deleted_records_that_no_file_has_stop_a_run(
     assert found(tmp_path) == [b"1", b"2", b"5"]
 
 
+@pytest.mark.second_tier
 def test_other_options_and_a_topic_made_again_are_refused(
     client: logeion.Client, name: str, export: Export, tmp_path: Path
 ) -> None:
@@ -118,6 +121,7 @@ def test_other_options_and_a_topic_made_again_are_refused(
     assert found(tmp_path) == ["2"]
 
 
+@pytest.mark.second_tier
 def test_a_new_version_of_the_schema_adds_its_columns(
     client: logeion.Client, name: str, export: Export, tmp_path: Path
 ) -> None:
@@ -129,6 +133,7 @@ def test_a_new_version_of_the_schema_adds_its_columns(
     assert found(tmp_path, "(id, note)") == [(1, None), (2, "new")]
 
 
+@pytest.mark.second_tier
 def test_a_run_that_a_bad_record_has_stopped_goes_on(
     client: logeion.Client, name: str, export: Export, tmp_path: Path
 ) -> None:
@@ -143,6 +148,7 @@ def test_a_run_that_a_bad_record_has_stopped_goes_on(
     assert found(tmp_path, "(id, _raw_value)") == [(0, None), (None, b"no"), (2, None), (3, None)]
 
 
+@pytest.mark.second_tier
 def test_a_topic_object_gives_its_types_and_its_policy(
     client: logeion.Client, name: str, export: Export, tmp_path: Path
 ) -> None:
@@ -154,6 +160,7 @@ def test_a_topic_object_gives_its_types_and_its_policy(
     assert code == 1 and "has left out records" in said
 
 
+@pytest.mark.second_tier
 def test_an_open_transaction_is_waited_for_or_left_to_the_next_run(
     client: logeion.Client, name: str, export: Export, tmp_path: Path
 ) -> None:
@@ -168,6 +175,7 @@ def test_an_open_transaction_is_waited_for_or_left_to_the_next_run(
     assert found(tmp_path) == [b"before", b"open", b"behind"]
 
 
+@pytest.mark.second_tier
 def test_a_person_sees_the_progress(
     client: logeion.Client, name: str, export: Export, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -179,6 +187,7 @@ def test_a_person_sees_the_progress(
     assert re.search(r"50%.*1 record", export("--file-records", "1")[1])
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "options",
     [("--since", "soon"), ("--since", "2", "--until", "1"), ("--raw", "--subject", "s"), ("--type", "Order")],
@@ -188,6 +197,7 @@ def test_wrong_options_are_usage_errors(export: Export, tmp_path: Path, options:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.second_tier
 def test_the_examples_of_the_page_run(logeion_registry: Registry, client: logeion.Client, tmp_path: Path) -> None:
     page = PAGE.read_text(encoding="utf-8")
     programs, commands = re.findall(r"^```python\n(.*?)^```", page, re.DOTALL | re.MULTILINE), examples(page)

@@ -50,6 +50,7 @@ class Rich(msgspec.Struct):
     extra: Any
 
 
+@pytest.mark.second_tier
 def test_polars_pandas_and_duckdb_take_a_scan_as_it_is(client: logeion.Client, name: str) -> None:
     import duckdb
     import pandas
@@ -76,6 +77,7 @@ def test_polars_pandas_and_duckdb_take_a_scan_as_it_is(client: logeion.Client, n
     assert duckdb.sql("select count(*) from scan a join scan b using (_key)").fetchall() == [(5,)]
 
 
+@pytest.mark.second_tier
 def test_an_empty_topic_has_its_columns(client: logeion.Client, name: str) -> None:
     import polars
 
@@ -87,6 +89,7 @@ def test_an_empty_topic_has_its_columns(client: logeion.Client, name: str) -> No
     assert frame.columns == ["_partition", "_offset", "_timestamp", "_key", "value_offset", "_headers", "_tombstone"]
 
 
+@pytest.mark.second_tier
 def test_a_topic_without_a_type_gives_bytes_or_text(client: logeion.Client, name: str) -> None:
     publish(client, name, b"\xc3\xa4", b"", None, key=b"k", headers=[("\udcff", None)])
     assert rows(client.scan(name), "value", "_tombstone") == [(b"\xc3\xa4", False), (b"", False), (None, True)]
@@ -102,6 +105,7 @@ def test_each_row_is_filtered_by_its_own_time(client: logeion.Client, name: str)
     assert rows(client.scan(name, since=NOON_MS + 31), "value") == []
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("given", "reason"),
     [
@@ -116,6 +120,7 @@ def test_a_wrong_argument_is_named(client: logeion.Client, name: str, given: dic
         client.scan(Topic(name), **given)
 
 
+@pytest.mark.second_tier
 def test_a_bad_record_is_raised_skipped_or_kept(
     client: logeion.Client, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -136,6 +141,7 @@ def test_a_bad_record_is_raised_skipped_or_kept(
     assert kept[0][4] is None and "field id: 9223372036854775808 does not fit" in kept[2][4]
 
 
+@pytest.mark.second_tier
 def test_an_older_open_transaction_hides_no_committed_record(
     client: logeion.Client, name: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -152,6 +158,7 @@ def test_an_older_open_transaction_hides_no_committed_record(
         assert rows(scan.result(WAIT_S), "value") == [b"before", b"behind"]
 
 
+@pytest.mark.second_tier
 def test_records_that_are_deleted_meanwhile_are_an_error(client: logeion.Client, name: str) -> None:
     publish(client, name, b"0", b"1", b"2")
     strict, lenient = client.scan(name), client.scan(name, allow_gaps=True)
@@ -161,6 +168,7 @@ def test_records_that_are_deleted_meanwhile_are_an_error(client: logeion.Client,
     assert rows(lenient, "value") == rows(client.scan(name), "value") == [b"2"]
 
 
+@pytest.mark.second_tier
 def test_a_topic_that_another_client_makes_again_is_an_error(
     client: logeion.Client, logeion_registry: Registry, name: str
 ) -> None:
@@ -174,11 +182,13 @@ def test_a_topic_that_another_client_makes_again_is_an_error(
         rows(scan, "value")
 
 
+@pytest.mark.second_tier
 def test_large_records_make_small_batches(client: logeion.Client, name: str) -> None:
     publish(client, name, *[bytes(fetching.FETCH_BYTES // 2)] * 20)
     assert [batch.num_rows for batch in client.scan(name).batches()] == [8, 8, 4]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("codec", ["avro", "json-schema"])
 def test_the_columns_hold_all_versions_also_a_deleted_one(
     client: logeion.Client, logeion_registry: Registry, name: str, codec: Any
@@ -193,6 +203,7 @@ def test_the_columns_hold_all_versions_also_a_deleted_one(
     assert rows(client.scan(Topic(name)), "value")[0][:1] == b"\0"
 
 
+@pytest.mark.second_tier
 def test_each_type_of_avro_has_a_column(client: logeion.Client, logeion_registry: Registry, name: str) -> None:
     import polars
 
@@ -222,6 +233,7 @@ def test_each_type_of_avro_has_a_column(client: logeion.Client, logeion_registry
     assert polars.DataFrame(client.scan(name)).height == 2
 
 
+@pytest.mark.second_tier
 def test_protobuf_gives_the_columns_of_its_outer_message(client: logeion.Client, name: str) -> None:
     text = """
         import "google/protobuf/timestamp.proto"; import "google/protobuf/wrappers.proto"; import "%s.proto";
@@ -246,6 +258,7 @@ def test_protobuf_gives_the_columns_of_its_outer_message(client: logeion.Client,
     assert rows(client.scan(later), *columns) == [(*first, ""), second]
 
 
+@pytest.mark.second_tier
 def test_protobuf_without_a_path_is_the_first_message(client: logeion.Client, name: str) -> None:
     order = message_class("Order", {"o.proto": "message Order { string item = 1; }"})
     typed = Topic(name, value=order, codec="protobuf")
@@ -255,6 +268,7 @@ def test_protobuf_without_a_path_is_the_first_message(client: logeion.Client, na
     assert rows(client.scan(name), "item") == rows(client.scan(typed), "item") == ["cup", "teapot", ""]
 
 
+@pytest.mark.second_tier
 def test_a_schema_of_another_subject_loses_no_field_in_silence(
     client: logeion.Client, logeion_registry: Registry, name: str
 ) -> None:
@@ -270,6 +284,7 @@ def test_a_schema_of_another_subject_loses_no_field_in_silence(
         client.scan(name, subjects=["mistyped"])
 
 
+@pytest.mark.second_tier
 def test_a_registry_that_refuses_makes_no_record_bad(
     client: logeion.Client, logeion_registry: Registry, name: str
 ) -> None:
@@ -287,6 +302,7 @@ def test_a_registry_that_refuses_makes_no_record_bad(
                 behind.scan(name)
 
 
+@pytest.mark.second_tier
 def test_without_pyarrow_the_errors_name_the_extra(logeion_registry: Registry, tmp_path: Any) -> None:
     script = f"""
 import sys

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import shutil
+from collections.abc import Container, Iterable
 from pathlib import Path
 from typing import NoReturn
 
@@ -24,7 +25,12 @@ in_first_tier = False
 
 
 def _only_in_second_tier(what: object) -> None:
-    assert not in_first_tier, f"`make test` must not need {what}: list this test in tests/tiers.py"
+    assert not in_first_tier, f"`make test` must not need {what}: mark this test with pytest.mark.second_tier"
+
+
+def marked(mark: pytest.MarkDecorator, values: Iterable[str], *, but: Container[str]) -> list[object]:
+    """The parameters of a test, of which all ``but`` some belong to the tier ``mark``."""
+    return [value if value in but else pytest.param(value, marks=mark) for value in values]
 
 
 def missing(reason: str) -> NoReturn:

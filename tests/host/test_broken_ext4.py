@@ -23,6 +23,8 @@ from tests.hosts.sandbox import run
 from tests.log.sync_world import System
 from tests.log.world import append, open_log
 
+pytestmark = pytest.mark.second_tier
+
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
 JOURNAL_AT_MB = 56
 

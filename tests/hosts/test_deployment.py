@@ -8,6 +8,8 @@ import pytest
 
 from tests.hosts import deployment, sandbox
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.mark.parametrize("scenario", deployment.SCENARIOS)
 def test_three_hosts_with_networks_of_their_own(tmp_path: Path, scenario: str) -> None:

@@ -21,6 +21,8 @@ from kafka.admin import KafkaAdminClient
 from tests.harness.polling import until
 from tests.interop.clients import Client, Record
 
+pytestmark = pytest.mark.second_tier
+
 MakeTopic = Callable[..., str]
 ClientNamed = Callable[[str], Client]
 

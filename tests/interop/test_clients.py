@@ -12,6 +12,8 @@ from tests.harness.stored_batches import batches
 from tests.interop.clients import CODECS, Client, ProduceFailed, Record
 from tests.interop.conftest import CLIENTS
 
+pytestmark = pytest.mark.second_tier
+
 MakeTopic = Callable[..., str]
 ClientNamed = Callable[[str], Client]
 

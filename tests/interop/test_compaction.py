@@ -5,11 +5,14 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
+import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
 from tests.interop.clients import Record
 from tests.interop.clients.confluent import Confluent
 from tests.interop.settings import SET, TOPIC, Admin
+
+pytestmark = pytest.mark.second_tier
 
 MakeTopic = Callable[..., str]
 

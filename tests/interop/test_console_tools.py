@@ -10,6 +10,8 @@ from tests.harness.peers import java
 from tests.harness.polling import until
 from tests.interop.conftest import need_java
 
+pytestmark = pytest.mark.second_tier
+
 TOOLS = {
     "kafka-topics": "org.apache.kafka.tools.TopicCommand",
     "kafka-configs": "kafka.admin.ConfigCommand",

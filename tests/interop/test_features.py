@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import subprocess
 
+import pytest
+
 from tests.harness.peers import java
 from tests.interop.conftest import need_java
+
+pytestmark = pytest.mark.second_tier
 
 
 def features(bootstrap: str, *arguments: str) -> tuple[int, str]:

@@ -13,6 +13,8 @@ from tests.harness.peers import KAFKA_LIBS
 from tests.harness.tools import require_file, require_tool
 from tests.harness.wire_client import WireClient
 
+pytestmark = pytest.mark.second_tier
+
 UNKNOWN_TOPIC, SESSION_NOT_FOUND, INVALID_EPOCH, TOPIC_ID_ERROR = 3, 70, 71, 106
 
 

@@ -13,6 +13,8 @@ from tests.harness.polling import until
 from tests.harness.wire_client import ask
 from tests.interop.asking import NOT_YET, settled
 
+pytestmark = pytest.mark.second_tier
+
 MakeTopic = Callable[..., str]
 OFFSET_COMMIT, FIND_COORDINATOR, CONSUMER_HEARTBEAT = 8, 10, 68
 UNKNOWN_MEMBER, ILLEGAL_GENERATION, INVALID_REQUEST, GROUP_MISSING, STALE_EPOCH, INVALID_PATTERN = (

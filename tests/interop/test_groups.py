@@ -12,12 +12,12 @@ import pytest
 from tests.harness.members.driver import PATIENCE_S, MemberProcess, until_owned, until_told
 from tests.harness.peers import NODE_MODULES, TOOLS, java_program
 from tests.harness.polling import until
-from tests.harness.tools import ROOT, require_file
+from tests.harness.tools import ROOT, marked, require_file
 from tests.interop.clients import Record
 from tests.interop.conftest import need_java, need_kcat, need_node
 
 PARTITIONS = 4
-pytestmark = pytest.mark.timeout(6 * PATIENCE_S)
+pytestmark = [pytest.mark.second_tier, pytest.mark.timeout(6 * PATIENCE_S)]
 MakeTopic = Callable[..., str]
 Start = Callable[..., MemberProcess]
 
@@ -282,8 +282,15 @@ def test_a_quoted_pattern_that_matches_no_topic_yet_waits_for_the_first(
         maker.delete_topic(topic)
 
 
-@pytest.mark.parametrize("new", ["java 848", "confluent 848"])
-@pytest.mark.parametrize("old", ["kafka-python", "aiokafka", "confluent", "kafkajs", "java", "java cooperative"])
+@pytest.mark.parametrize("new", marked(pytest.mark.release, ["java 848", "confluent 848"], but=["confluent 848"]))
+@pytest.mark.parametrize(
+    "old",
+    marked(
+        pytest.mark.release,
+        ["kafka-python", "aiokafka", "confluent", "kafkajs", "java", "java cooperative"],
+        but=["confluent", "java"],
+    ),
+)
 def test_a_live_group_moves_to_the_other_protocol_and_back(
     old: str, new: str, start: Start, make_topic: MakeTopic, produce: Callable[..., None]
 ) -> None:

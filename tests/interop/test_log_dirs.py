@@ -7,8 +7,12 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from tests.harness.peers import java
 from tests.interop.conftest import need_java
+
+pytestmark = pytest.mark.second_tier
 
 MakeTopic = Callable[..., str]
 

@@ -16,7 +16,7 @@ from tests.interop.clients.confluent import Confluent
 from tests.interop.conftest import need_java
 from tests.interop.settings import DELETE, SET, TOPIC, Admin, until
 
-pytestmark = pytest.mark.timeout(400)
+pytestmark = [pytest.mark.second_tier, pytest.mark.timeout(400)]
 
 # A JVM looks for its plugins, starts two clusters' workers and joins their groups: most of it is waiting for a CPU.
 MIRRORED_S, SYNCED_S = 240, 60

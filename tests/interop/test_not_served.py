@@ -24,6 +24,8 @@ from tests.harness.peers import java
 from tests.harness.wire_client import ask
 from tests.interop.conftest import need_java
 
+pytestmark = pytest.mark.second_tier
+
 SASL = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}
 LOGIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="b";'
 

@@ -14,6 +14,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 import logeion
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 WITHIN_S = 40.0
 PROTOCOLS = {"alone": None, "classic": {}, "kip848": {"group_protocol": "consumer"}}
 

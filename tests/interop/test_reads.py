@@ -11,6 +11,8 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 from tests.harness.wire_client import WireClient
 
+pytestmark = pytest.mark.second_tier
+
 ROUNDS = 20
 
 

@@ -12,6 +12,8 @@ from logeion.wire.apis import PartitionProduceData, ProduceRequest, TopicProduce
 from logeion.wire.records import Record, build_batch
 from tests.harness.wire_client import ask
 
+pytestmark = pytest.mark.second_tier
+
 MakeTopic = Callable[..., str]
 
 INVALID_TIMESTAMP, INVALID_RECORD = 32, 87

@@ -32,6 +32,8 @@ from tests.harness.protos import message_class
 from tests.harness.registry import ANSWER_S, record
 from tests.interop.conftest import need_node
 
+pytestmark = pytest.mark.second_tier
+
 OURS, THEIRS = {"item": "teapot", "quantity": 2}, {"item": "crème brûlée", "quantity": 3}
 CODECS = {"AVRO": "avro", "JSON": "json-schema", "PROTOBUF": "protobuf"}
 ORDER = "message Order { string item = 1; int32 quantity = 2; }"

@@ -23,7 +23,7 @@ from tests.harness.wire_client import WireClient
 from tests.interop.conftest import CLIENTS
 from tests.interop.logins import ATTEMPTS, Login
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.second_tier, pytest.mark.timeout(300)]
 
 TOPIC = "secured"
 # bob has no rights. The anonymous user at PLAINTEXT prepares the broker.

@@ -35,6 +35,8 @@ from tests.interop.settings import (
     until,
 )
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture(scope="module")
 def admin(bootstrap: str) -> Admin:

@@ -15,6 +15,8 @@ from tests.harness.peers import java, java_program
 from tests.harness.polling import until
 from tests.interop.conftest import need_java
 
+pytestmark = pytest.mark.second_tier
+
 EARLIEST = {"share.auto.offset.reset": "earliest"}
 # A worker rejects "bad", releases "flaky" once and "poison" always, and accepts the others.
 STORY = [b"good", b"bad", b"flaky", b"poison", b"slow"]

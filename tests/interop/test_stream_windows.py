@@ -15,6 +15,8 @@ from tests.harness.peers import QUICK_JVM, STREAMS_LIBS, java_program
 from tests.harness.tools import require_file
 from tests.interop.conftest import need_java
 
+pytestmark = pytest.mark.second_tier
+
 CASES, RECORDS = 30, 100
 EVENTS, LATE = Topic("events", key=str, value=int), Topic("late", key=str, value=int)
 # The key, the start, the end, and the places in the input of the window's records.

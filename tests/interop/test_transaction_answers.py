@@ -16,6 +16,8 @@ from logeion.wire.records import Record, build_batch
 from tests.harness.wire_client import ask
 from tests.interop.asking import NOT_YET, settled
 
+pytestmark = pytest.mark.second_tier
+
 CONCURRENT = 51
 # The versions of EndTxn before and with KIP-890.
 OLD, NEW = 3, 5

@@ -15,6 +15,8 @@ from tests.interop.clients.transactions import RECORDS, STORIES
 from tests.interop.conftest import CLIENTS
 from tests.interop.pending_offsets import UNSTABLE, Committer, Position
 
+pytestmark = pytest.mark.second_tier
+
 ILLEGAL_GENERATION, UNKNOWN_MEMBER, OLD_EPOCH, INVALID_STATE, UNKNOWN_ID, ABORTABLE = 22, 25, 47, 48, 49, 120
 
 

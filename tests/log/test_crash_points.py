@@ -13,6 +13,7 @@ from logeion.actors.storage import syncer
 from logeion.log import journal
 from logeion.log.log import Log
 from tests.harness.disk import Crash
+from tests.harness.tools import marked
 from tests.log.disk import HOST_CRASHES, MemoryDisk
 from tests.log.sync_world import Served, SyncWorld
 from tests.log.world import NOW, append, batches_of, compact, open_log, records_of
@@ -219,7 +220,7 @@ def _stopped_at(step: int | None, run: str) -> tuple[MemoryDisk, Told]:
     return disk, told
 
 
-@pytest.mark.parametrize("run", RUNS)
+@pytest.mark.parametrize("run", marked(pytest.mark.second_tier, RUNS, but=["delete", "delete-journal"]))
 def test_every_crash_point_of_a_short_run_recovers_to_all_that_was_reported_durable(run: str) -> None:
     steps = _stopped_at(None, run)[0].steps
     seen: set[Hashable] = set()
@@ -240,7 +241,8 @@ def test_every_crash_point_of_a_short_run_recovers_to_all_that_was_reported_dura
             ) from error
 
 
-@pytest.mark.parametrize("run", RUNS)
+@pytest.mark.second_tier
+@pytest.mark.parametrize("run", marked(pytest.mark.release, RUNS, but=["delete-journal"]))
 @pytest.mark.timeout(900)
 def test_a_crash_during_recovery_is_recovered_from_too(run: str) -> None:
     steps = _stopped_at(None, run)[0].steps

@@ -52,6 +52,7 @@ def _switched_while_it_was_down(disk: MemoryDisk) -> Log:
     return open_log(disk)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("compact", [False, True], ids=["delete", "compact"])
 @pytest.mark.parametrize("start", [_with_ack, _switched, _switched_while_it_was_down])
 def test_what_the_next_process_vouches_for_outlives_a_power_cut_wherever_a_sync_failed(

@@ -53,6 +53,7 @@ def test_a_thinned_batch_equals_a_new_one(records: list[Record], chance: random.
     assert made == build_batch(kept, base_offset=0, last_offset=len(records) - 1, delete_horizon_ms=horizon)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(20))
 def test_rounds_that_end_inside_segments_and_are_interrupted_change_no_keys_value(seed: int) -> None:
     chance, disk = random.Random(seed), MemoryDisk()

@@ -121,6 +121,7 @@ def open_transactions(client: logeion.Client, name: str) -> list[str]:
     return [transactional_id for transactional_id in ids if transactional_id.startswith(f"tx.{name}.")]
 
 
+@pytest.mark.second_tier
 def test_a_dead_worker_does_not_stay_dead(broker: Broker, client: logeion.Client, tmp_path: Path) -> None:
     client.admin.create_topic("mortal")
     with client.producer() as producer:
@@ -136,6 +137,7 @@ def test_a_dead_worker_does_not_stay_dead(broker: Broker, client: logeion.Client
         assert cause in instance.last_error and f"mortal.here.{instance.number} is done" in runner.log.read_text()
 
 
+@pytest.mark.second_tier
 def test_a_processor_may_be_idle_but_its_handler_may_not_hang(
     broker: Broker, client: logeion.Client, tmp_path: Path
 ) -> None:
@@ -159,6 +161,7 @@ def test_a_runner_whose_instances_have_all_failed_fails(broker: Broker, tmp_path
     assert "Exec format error" in runner.log.read_text()
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("name", ["classic", "foreign"])
 def test_the_group_and_the_readers_do_not_wait_for_a_dead_instance(
     name: str, broker: Broker, client: logeion.Client, tmp_path: Path
@@ -174,6 +177,7 @@ def test_the_group_and_the_readers_do_not_wait_for_a_dead_instance(
     assert members(client, name) == {} and open_transactions(client, name) == []
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("name", ["consumer", "keep"])
 def test_a_successor_takes_the_dead_members_place_and_a_slow_one_loses_it_unless_it_keeps_state(
     name: str, broker: Broker, client: logeion.Client, tmp_path: Path
@@ -194,6 +198,7 @@ def test_a_successor_takes_the_dead_members_place_and_a_slow_one_loses_it_unless
         assert runner.instance(0, restarts=2).restarts == 2
 
 
+@pytest.mark.second_tier
 def test_two_members_of_one_program_have_two_ids_and_a_closed_one_leaves(
     broker: Broker, client: logeion.Client, tmp_path: Path
 ) -> None:
@@ -224,6 +229,7 @@ def family(runner: JobRunner, restarts: int = 0) -> dict[int, str]:
     return until(whole, READY_S, runner.processes)
 
 
+@pytest.mark.second_tier
 def test_no_process_outlives_a_killed_actor_and_the_instance_outlives_the_agent(broker: Broker, tmp_path: Path) -> None:
     with running_job(tmp_path, broker.bootstrap, "actors", FAMILY) as runner:
         before, agent = family(runner), runner.actor("agent")
@@ -253,6 +259,7 @@ def daemon(runner: JobRunner, restarts: int = 0) -> dict[int, str]:
     return {pid: "sleep 3602"}
 
 
+@pytest.mark.second_tier
 def test_no_process_outlives_its_instance_on_a_mac(broker: Broker, tmp_path: Path) -> None:
     with running_job(tmp_path, broker.bootstrap, "mac", ["sh", "-c", DAEMON], environment=AS_ON_A_MAC) as runner:
         before = daemon(runner)
@@ -262,6 +269,7 @@ def test_no_process_outlives_its_instance_on_a_mac(broker: Broker, tmp_path: Pat
             gone(old, 0)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("victims", ["command", "all", "command on a Mac", "all on a Mac"])
 def test_no_process_outlives_a_killed_runner(victims: str, broker: Broker, tmp_path: Path) -> None:
     # On Linux the daemon drops its environment, too.
@@ -275,6 +283,7 @@ def test_no_process_outlives_a_killed_runner(victims: str, broker: Broker, tmp_p
         assert runner.wait() == -signal.SIGKILL
 
 
+@pytest.mark.second_tier
 def test_a_process_that_may_not_be_killed_does_not_save_the_others() -> None:
     require_root()
     program = """
@@ -299,6 +308,7 @@ under_sudo.communicate()
     assert subprocess.check_output(python(program), text=True, timeout=READY_S).split() == ["-9", "None"]
 
 
+@pytest.mark.second_tier
 def test_a_stop_gives_the_children_of_a_script_their_time_and_kills_after_its_limit(
     broker: Broker, tmp_path: Path
 ) -> None:
@@ -310,6 +320,7 @@ def test_a_stop_gives_the_children_of_a_script_their_time_and_kills_after_its_li
     assert (tmp_path / "ended").exists() and "has not ended within 3 s" in runner.log.read_text()
 
 
+@pytest.mark.second_tier
 def test_an_end_is_final_also_without_an_agent_or_a_note(broker: Broker, tmp_path: Path) -> None:
     command = ["sh", "-c", 'echo began; until test -e "$LOGEION_INSTANCE"; do sleep 0.05; done']
     with running_job(tmp_path, broker.bootstrap, "final", command, "-n2") as runner:
@@ -328,6 +339,7 @@ def test_an_end_is_final_also_without_an_agent_or_a_note(broker: Broker, tmp_pat
     assert runner.log.read_text().count("began") == 2
 
 
+@pytest.mark.second_tier
 def test_a_member_waits_for_a_predecessor_that_nobody_has_released(
     broker: Broker,
     client: logeion.Client,
@@ -345,6 +357,7 @@ def test_a_member_waits_for_a_predecessor_that_nobody_has_released(
         until(lambda: second.poll(0.05) or second.assignment, 30)
 
 
+@pytest.mark.second_tier
 def test_no_instance_starts_while_the_cluster_is_down(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     with running_job(tmp_path, f"127.0.0.1:{port}", "early", ["sleep", "3600"]) as runner:

@@ -20,6 +20,8 @@ from tests.harness.polling import until
 from tests.harness.secured import PASSWORDS, Secrets, addresses_of, secured_broker
 from tests.harness.tools import ROOT, require_tool
 
+pytestmark = pytest.mark.second_tier
+
 PAGE = (ROOT / "docs/use/jobs.md").read_text(encoding="utf-8")
 (BILLING,) = re.findall(r"^```python\n(.*?)^```", PAGE, re.S | re.M)
 # With the file "broken", each start crashes.

@@ -104,6 +104,7 @@ for format in "JSON", "PROTOBUF":
 """
 
 
+@pytest.mark.second_tier
 def test_avro_needs_no_extra_and_the_other_formats_name_theirs() -> None:
     done = subprocess.run([sys.executable, "-c", WITHOUT_EXTRAS], capture_output=True, text=True, timeout=100)
     assert done.stdout.splitlines() == [

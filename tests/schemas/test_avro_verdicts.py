@@ -12,6 +12,8 @@ from tests.harness.peers import AVRO_LIBS, KAFKA_LIBS, QUICK_JVM, java_program
 from tests.harness.tools import require_file, require_tool
 from tests.schemas.avro_pairs import pair
 
+pytestmark = pytest.mark.second_tier
+
 PAIRS = 2_000
 RULES = [
     "NAME_MISMATCH",

@@ -98,7 +98,9 @@ def test_the_package_must_stay_and_imported_messages_are_compared_too() -> None:
     assert reasons(old, proto("package store;")) == [("", "PACKAGE_CHANGED")]
 
 
-@pytest.mark.parametrize("seeds", [range(1), range(1, 36)], ids=["seeds", "seeds-more"])
+@pytest.mark.parametrize(
+    "seeds", [range(1), pytest.param(range(1, 36), marks=pytest.mark.second_tier)], ids=["seeds", "seeds-more"]
+)
 def test_the_printed_text_compiles_to_the_same_descriptor(seeds: range) -> None:
     for seed in seeds:
         schema = parse("PROTOBUF", Maker(seed).file())
@@ -110,6 +112,7 @@ def test_the_printed_text_compiles_to_the_same_descriptor(seeds: range) -> None:
         assert reasons(schema, normalized) == reasons(normalized, schema) == []
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("module", [descriptor_pb2, struct_pb2, type_pb2], ids=lambda module: module.__name__)
 def test_the_descriptor_of_a_generated_class_survives_printing_and_compiling(module: object) -> None:
     text = base64.b64encode(module.DESCRIPTOR.serialized_pb).decode()
@@ -137,6 +140,7 @@ def test_a_wrong_schema_is_refused_with_its_line() -> None:
         proto("message M {" * 101 + "}" * 101)
 
 
+@pytest.mark.second_tier
 def test_an_import_opens_no_file_and_a_reference_writes_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     other = tmp_path / "other.proto"

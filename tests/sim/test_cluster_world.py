@@ -16,6 +16,7 @@ MORE_OF_VOTERS = 32
 RARE = ("cut_accepted", "stranded_leader", "betrayed_leader")
 
 
+@pytest.mark.second_tier
 @pytest.mark.timeout(600)
 def test_no_seed_breaks_an_invariant() -> None:
     total = Report(0, 0)
@@ -39,11 +40,13 @@ def test_one_seed_is_one_history() -> None:
     assert first.digest() == second.digest()
 
 
+@pytest.mark.second_tier
 def test_another_process_tells_the_same_history() -> None:
     """The order of a set of strings differs from process to process; nothing may depend on it."""
     assert trace_of(12, hash_seed=1) == trace_of(12, hash_seed=2)
 
 
+@pytest.mark.second_tier
 def test_a_world_has_what_the_seeds_are_for() -> None:
     events = ("truncates from", "the power goes", "does not reach", "killed in the middle of a change", "proposes")
     assert list(worlds_with(events, first=100, step=1, least=3))

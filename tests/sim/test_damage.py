@@ -211,6 +211,7 @@ def test_a_replica_whose_directory_is_gone_is_copied_anew() -> None:
     stage.restored()
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_any_damage_on_two_replicas_is_mended_also_if_the_repair_is_interrupted(seed: int) -> None:
     stage, chance = Rotting(seed), random.Random(seed)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 
+import pytest
+
 from tests.sim.cluster_world import GATEWAYS, GROUPS, ClusterWorld, trace_of, worlds_with
 from tests.sim.world.virtual_loop import AsyncProcess, Exited
 from tests.sim.world.world import Settings, World
@@ -12,6 +14,7 @@ from tests.sim.world.world import Settings, World
 FIRST = GATEWAYS - 1
 
 
+@pytest.mark.second_tier
 def test_clients_of_gateways_are_told_the_truth_and_come_to_their_end() -> None:
     events = ("loses its lane to", "hears nothing from", r"gateway/\S+ is killed", "is left alone with its clients")
     counts: Counter[str] = Counter()
@@ -32,6 +35,7 @@ def test_only_two_classes_of_seeds_have_gateways() -> None:
     assert {seed % GROUPS for seed in with_groups} == {11} and with_groups < with_gateways
 
 
+@pytest.mark.second_tier
 def test_another_process_tells_the_same_history_of_gateways() -> None:
     assert trace_of(FIRST, hash_seed=1) == trace_of(FIRST, hash_seed=2)
 

@@ -14,6 +14,7 @@ from tests.sim.group_world import PROTOCOLS, Violated, World, run_seed
 from tests.sim.stage import SEED
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_no_seed_breaks_an_invariant(protocol: str) -> None:
     for seed in range(40):
@@ -39,6 +40,7 @@ def test_a_classic_member_commits_and_then_shares_its_partitions_with_one_of_the
     world.check_settled()
 
 
+@pytest.mark.second_tier
 def test_a_group_changes_its_protocol_again_and_again() -> None:
     assert sum(run_seed(seed, protocol="both").changes for seed in range(20)) > 10
 
@@ -89,6 +91,7 @@ class Rolling(World):
         super().ask(sender, request, seen, timeout)
 
 
+@pytest.mark.second_tier
 def test_a_rolling_restart_expels_nobody() -> None:
     changes = 0
     for seed in range(40):

@@ -21,6 +21,7 @@ REACHED = {
 }
 
 
+@pytest.mark.second_tier
 @pytest.mark.timeout(300)
 def test_no_seed_breaks_a_rule_of_queues() -> None:
     with multiprocessing.get_context("fork").Pool(1) as pool:
@@ -32,7 +33,7 @@ def test_no_seed_breaks_a_rule_of_queues() -> None:
     assert FAULTS - set(report.faults) == set()
 
 
-@pytest.mark.parametrize("seed", [1, 3])
+@pytest.mark.parametrize("seed", [1, pytest.param(3, marks=pytest.mark.second_tier)])
 def test_one_seed_keeps_the_rules_and_is_one_history(seed: int) -> None:
     first, second = QueueWorld(seed), QueueWorld(seed)
     tell(first)

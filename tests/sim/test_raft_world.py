@@ -12,6 +12,7 @@ from logeion.actors.messages.quorum import Elapsed, Entry, Proposal, Propose, Sn
 from tests.sim.raft_world import World, run_seed
 
 
+@pytest.mark.second_tier
 def test_no_seed_breaks_an_invariant() -> None:
     for seed in range(100):
         run_seed(seed)
@@ -34,6 +35,7 @@ def test_one_voter_elects_itself_and_commits_in_the_step_that_proposes() -> None
     assert not proposed.before and not proposed.after
 
 
+@pytest.mark.second_tier
 def test_a_world_has_what_the_seeds_are_for() -> None:
     worlds: list[World] = [run_seed(seed) for seed in range(40)]
     assert sum(len(world.judge.leaders) for world in worlds) > 60

@@ -13,6 +13,7 @@ from tests.sim.transaction_world import TransactionWorld
 SEEDS = 80
 
 
+@pytest.mark.second_tier
 @pytest.mark.timeout(300)
 def test_no_seed_breaks_a_rule_of_transactions() -> None:
     with multiprocessing.get_context("fork").Pool(1) as pool:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from logeion.actors import messages as m
 from tests.sim.cluster_world import MOVING, ClusterWorld, drawn, run_seed, worlds_with
 from tests.sim.stage import Stage
@@ -19,6 +21,7 @@ def have_moved(worlds: list[ClusterWorld]) -> bool:
     return far and sum(len(world.quorum.sets) > 1 for world in worlds) > len(worlds) // 2
 
 
+@pytest.mark.second_tier
 def test_the_quorum_moves_and_ends_whole() -> None:
     events = (
         "becomes a voter",

@@ -8,6 +8,8 @@ import pytest
 
 from tests.soak.queue_kills import VICTIMS, run
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.mark.timeout(300)
 def test_all_jobs_end_rightly_through_a_kill_of_each_kind(tmp_path: Path) -> None:

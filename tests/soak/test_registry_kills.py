@@ -8,6 +8,8 @@ import pytest
 
 from tests.soak.registry_kills import VICTIMS, run
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.mark.timeout(300)
 def test_no_registration_is_lost_through_a_kill_of_each_kind(tmp_path: Path) -> None:

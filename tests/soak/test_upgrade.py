@@ -7,12 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.tools import ROOT
+from tests.harness.tools import ROOT, marked
 from tests.soak.upgrade import upgrade
+
+pytestmark = pytest.mark.second_tier
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("commit", ["243cca4", "a7d2373"], ids=["0.1.0", "0.2.0"])
+@pytest.mark.parametrize("commit", marked(pytest.mark.release, ["243cca4", "a7d2373", "c6cf3d73"], but=["c6cf3d73"]))
 def test_an_upgrade_under_load_loses_nothing(tmp_path: Path, commit: str) -> None:
     if subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT, capture_output=True).returncode:
         pytest.skip(f"this clone has no commit {commit}; try: git fetch --unshallow")

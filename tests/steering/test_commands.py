@@ -57,6 +57,7 @@ def test_an_actor_comes_back_and_tells_why_it_ended(cluster, run, send):
     send(topic, b"x").result(30)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("of", ["", "worker-of:"])
 def test_an_operators_pause_lasts_but_a_hang_is_mended(cluster, run, send, of):
     topic = cluster.topic(replication_factor=1, configs={"min.insync.replicas": "1"})
@@ -119,7 +120,10 @@ def test_a_disconnected_node_drops_its_clients(cluster, run):
         assert client.socket.recv(1) == b""
 
 
-@pytest.mark.parametrize(("verb", "state"), [("partition", "fenced"), ("pause", "paused"), ("kill", "down")])
+@pytest.mark.parametrize(
+    ("verb", "state"),
+    [("partition", "fenced"), pytest.param("pause", "paused", marks=pytest.mark.second_tier), ("kill", "down")],
+)
 def test_a_node_with_a_fault_loses_its_leaders_until_heal(cluster, run, verb, state):
     topic = cluster.topic(3)
     cluster.wait_healthy()
@@ -137,6 +141,7 @@ def test_a_node_with_a_fault_loses_its_leaders_until_heal(cluster, run, verb, st
     assert bool(host.living([gateway])) == (verb != "kill")
 
 
+@pytest.mark.second_tier
 def test_a_scenario_reports_its_gaps_and_leaves_nothing_behind(cluster, run, tmp_path):
     file = tmp_path / "scenario.toml"
     file.write_text(

@@ -14,6 +14,8 @@ from logeion.console.steering import Fault, Target
 from tests.harness.raw_client import serves
 from tests.steering.conftest import eventually
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture(scope="module")
 def topic(shared):

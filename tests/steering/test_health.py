@@ -4,6 +4,7 @@ import json
 import re
 
 import httpx
+import pytest
 
 import logeion
 from tests.steering.conftest import eventually
@@ -26,6 +27,7 @@ def stalled(run):
     return {f"{row['topic']}-{row['partition']}": row["error"] for row in found}
 
 
+@pytest.mark.second_tier
 def test_a_leader_that_does_not_answer_is_named_and_the_check_writes_nothing(cluster, run):
     run("topic create silent --partitions 6 --replication-factor 1")
     run("cluster health --wait 40")
@@ -40,6 +42,7 @@ def test_a_leader_that_does_not_answer_is_named_and_the_check_writes_nothing(clu
     assert {partition["end"] for partition in run.json("topic describe silent")["partitions"]} == {0}
 
 
+@pytest.mark.second_tier
 def test_a_full_disk_is_unhealthy_before_any_producer_has_tried(cluster, run):
     run("topic create full --partitions 1 --replication-factor 1")
     run("cluster health --wait 40")

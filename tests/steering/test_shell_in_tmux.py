@@ -11,6 +11,8 @@ import logeion
 from tests.harness.tools import require_tool
 from tests.steering.conftest import eventually
 
+pytestmark = pytest.mark.second_tier
+
 AT_PROMPT = r"logeion>\s+\S+ │ \w+ │.*\s*\Z"
 
 

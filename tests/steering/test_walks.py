@@ -2,6 +2,7 @@
 
 import re
 
+import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
 import logeion
@@ -28,6 +29,7 @@ def must_print(run, command, *lines):
     eventually(printed, lambda: "".join(run.attempt(command)[1:]))
 
 
+@pytest.mark.second_tier
 def test_find_the_consumer_that_is_stuck(cluster, run):
     cluster.topic(name="orders")
     with logeion.connect(cluster.bootstrap, client_id="billing-7") as client, client.producer() as producer:
@@ -42,6 +44,7 @@ def test_find_the_consumer_that_is_stuck(cluster, run):
             walk(run, "The consumer that is stuck")
 
 
+@pytest.mark.second_tier
 def test_find_the_partition_that_lacks_a_copy(cluster, run):
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
     admin.create_topics([NewTopic("payments", 1, replica_assignment=[[1, 2, 3]])])["payments"].result(30)

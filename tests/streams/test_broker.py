@@ -63,6 +63,7 @@ def die_after(scene: Scene, step: str) -> None:
 # Exactly once
 
 
+@pytest.mark.second_tier
 def test_a_kill_at_each_step_of_a_commit_loses_and_doubles_nothing(scene: Scene) -> None:
     counter = scene.counter(partitions=2)
     for step in COMMIT_STEPS:
@@ -73,6 +74,7 @@ def test_a_kill_at_each_step_of_a_commit_loses_and_doubles_nothing(scene: Scene)
     assert len(scene.read(counter.sink, isolation="read_uncommitted")) > len(COMMIT_STEPS) * len(KEYS)
 
 
+@pytest.mark.second_tier
 def test_after_a_kill_between_commit_and_file_only_the_tail_is_read(scene: Scene) -> None:
     counter = scene.counter()
     scene.send(counter.source, KEYS)
@@ -84,6 +86,7 @@ def test_after_a_kill_between_commit_and_file_only_the_tail_is_read(scene: Scene
     assert scene.values(counter.sink, 26)[24:] == [2, 3]
 
 
+@pytest.mark.second_tier
 def test_an_expelled_member_cannot_commit_what_only_a_timer_has_done(
     scene: Scene, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -108,6 +111,7 @@ def test_an_expelled_member_cannot_commit_what_only_a_timer_has_done(
     assert (fired, scene.values(counter.sink)) == (["a", "a"], [1, -1])
 
 
+@pytest.mark.second_tier
 def test_a_dead_letter_is_part_of_the_transaction(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     counter, dead = scene.counter(on_error=f"dead-letter:{scene.name}-dead"), Topic(f"{scene.name}-dead")
     scene.create(dead)
@@ -122,6 +126,7 @@ def test_a_dead_letter_is_part_of_the_transaction(scene: Scene, monkeypatch: pyt
     assert (scene.values(dead, 1), len(scene.read(dead, isolation="read_uncommitted"))) == ([b"bad"], 2)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("took_effect", [False, True])
 def test_a_commit_with_an_unknown_result_ends_the_run_and_the_next_start_finds_out(
     scene: Scene, monkeypatch: pytest.MonkeyPatch, took_effect: bool
@@ -144,6 +149,7 @@ def test_a_commit_with_an_unknown_result_ends_the_run_and_the_next_start_finds_o
     assert scene.values(counter.sink, 3) == [1, 2, 3]
 
 
+@pytest.mark.second_tier
 def test_a_commit_that_fails_again_and_again_ends_the_run(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     async def refused(*_: object) -> None:
         raise logeion.errors.InvalidCommitOffsetSizeError("refused")
@@ -157,6 +163,7 @@ def test_a_commit_that_fails_again_and_again_ends_the_run(scene: Scene, monkeypa
     assert counter.calls <= 3 and scene.values(counter.sink) == []
 
 
+@pytest.mark.second_tier
 def test_the_driver_and_a_cluster_agree(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runtime, "COMMIT_BYTES", 20_000)
     monkeypatch.setattr(runtime, "CACHE_BYTES", 5000)
@@ -196,6 +203,7 @@ def test_records_that_are_sent_right_after_the_start_are_not_missed(scene: Scene
 # Restores
 
 
+@pytest.mark.second_tier
 def test_a_restore_waits_for_what_an_older_open_transaction_hides(scene: Scene) -> None:
     counter = scene.counter()
     first = scene.start(counter.processor)
@@ -218,6 +226,7 @@ def test_a_restore_waits_for_what_an_older_open_transaction_hides(scene: Scene) 
     assert scene.values(counter.sink, 3) == [1, 1, 2]
 
 
+@pytest.mark.second_tier
 def test_a_restore_waits_for_a_transaction_that_has_sent_only_its_offsets(scene: Scene) -> None:
     # The group's member waits for the offsets of the first input by itself, so the offsets are those of a second one.
     counter, second = scene.counter(), Topic(f"{scene.name}-second", key=str, value=str)
@@ -240,6 +249,7 @@ def test_a_restore_waits_for_a_transaction_that_has_sent_only_its_offsets(scene:
     assert scene.values(counter.sink, 2) == [1, 8]
 
 
+@pytest.mark.second_tier
 def test_a_compacted_changelog_gives_an_old_file_a_new_host_and_a_view_the_same_table(scene: Scene) -> None:
     counter = scene.counter()
     counter.processor.on(counter.source)(lambda record, task: record.value and counter.counts.pop(record.key))
@@ -271,6 +281,7 @@ def test_a_compacted_changelog_gives_an_old_file_a_new_host_and_a_view_the_same_
         assert dict(view.items()) == {"kept": 3, "gone-a": 1, "gone-c": 1, "busy": sent - 9}
 
 
+@pytest.mark.second_tier
 def test_a_restore_ends_though_the_changelog_ends_in_markers_and_aborted_records(scene: Scene) -> None:
     counter = scene.counter()
     scene.send(counter.source, "a")
@@ -287,6 +298,7 @@ def test_a_restore_ends_though_the_changelog_ends_in_markers_and_aborted_records
     assert scene.values(counter.sink, 3) == [1, 2, 3]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("harm", ["none", "age", "header", "page"])
 def test_a_file_that_is_too_old_or_damaged_is_rebuilt(scene: Scene, harm: str) -> None:
     counter = scene.counter()
@@ -309,6 +321,7 @@ def test_a_file_that_is_too_old_or_damaged_is_rebuilt(scene: Scene, harm: str) -
     assert scene.values(counter.sink, 27)[24:] == [2, 3, 2]
 
 
+@pytest.mark.second_tier
 def test_a_file_does_not_outlive_topics_that_were_made_again(scene: Scene) -> None:
     counter = scene.counter()
     scene.send(counter.source, "a")
@@ -328,6 +341,7 @@ def test_a_file_does_not_outlive_topics_that_were_made_again(scene: Scene) -> No
         scene.run(counter.processor)
 
 
+@pytest.mark.second_tier
 def test_the_checkpoint_decides_when_the_groups_offsets_are_gone_or_behind(scene: Scene) -> None:
     counter = scene.counter()
     for lose in (
@@ -344,6 +358,7 @@ def test_the_checkpoint_decides_when_the_groups_offsets_are_gone_or_behind(scene
     until(lambda: list(scene.admin.group_offsets(scene.name).values()) == [3], WAIT_S)
 
 
+@pytest.mark.second_tier
 def test_changelogs_are_compacted_in_small_segments_and_follow_the_tasks_partition(scene: Scene) -> None:
     counter = scene.counter(partitions=3)
     with scene.client.producer(partitioner="crc32") as producer:
@@ -361,6 +376,7 @@ def test_changelogs_are_compacted_in_small_segments_and_follow_the_tasks_partiti
 # Rebalances
 
 
+@pytest.mark.second_tier
 def test_one_three_and_one_processes_share_the_work_while_a_view_follows(scene: Scene) -> None:
     counter = scene.counter(partitions=2)
     rounds = 0
@@ -389,6 +405,7 @@ def test_one_three_and_one_processes_share_the_work_while_a_view_follows(scene: 
         view.get("k0")
 
 
+@pytest.mark.second_tier
 def test_a_process_may_join_in_the_middle_of_a_commit(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     counter = scene.counter(partitions=2)
 
@@ -404,6 +421,7 @@ def test_a_process_may_join_in_the_middle_of_a_commit(scene: Scene, monkeypatch:
     counted(scene, counter, 2)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("everywhere", [False, True])
 def test_two_processes_keep_the_partitions_of_a_join_together(scene: Scene, everywhere: bool) -> None:
     shop = Shop(scene.name, everywhere=everywhere)
@@ -424,6 +442,7 @@ def test_two_processes_keep_the_partitions_of_a_join_together(scene: Scene, ever
     assert all(process.stop().records for process in processes)
 
 
+@pytest.mark.second_tier
 def test_a_handler_may_take_longer_than_the_session(scene: Scene) -> None:
     counter = scene.counter()
 
@@ -436,6 +455,7 @@ def test_a_handler_may_take_longer_than_the_session(scene: Scene) -> None:
     assert (counter.calls, scene.values(counter.sink, 1)) == (1, [1])
 
 
+@pytest.mark.second_tier
 def test_the_tasks_of_a_lost_host_go_on_after_short_timeouts(scene: Scene) -> None:
     counter = scene.counter()
     scene.send(counter.source, KEYS)
@@ -452,6 +472,7 @@ def test_the_tasks_of_a_lost_host_go_on_after_short_timeouts(scene: Scene) -> No
 # Time
 
 
+@pytest.mark.second_tier
 def test_the_last_window_closes_once_the_broker_has_confirmed_the_silence(scene: Scene) -> None:
     counter = scene.counter(idle=0.2)
     closed = Topic(f"{scene.name}-closed", key=str, value=int)
@@ -464,6 +485,7 @@ def test_the_last_window_closes_once_the_broker_has_confirmed_the_silence(scene:
     assert scene.values(closed, 1) == [3]
 
 
+@pytest.mark.second_tier
 def test_a_service_warns_of_late_records_once_a_minute(scene: Scene, caplog: pytest.LogCaptureFixture) -> None:
     counter = scene.counter(idle=None)
     counter.processor.window("w", counter.source, streams.Tumbling(100), start=0, to=counter.sink)(lambda total, _: 1)
@@ -476,6 +498,7 @@ def test_a_service_warns_of_late_records_once_a_minute(scene: Scene, caplog: pyt
     assert "1 since its start: task 0 is at the stream time 1970-01-02T00:00:00.000+00:00" in warning
 
 
+@pytest.mark.second_tier
 def test_a_silent_input_does_not_stall_the_other_after_a_restart(scene: Scene) -> None:
     shop = Shop(scene.name)
     scene.create(*shop.topics)
@@ -489,6 +512,7 @@ def test_a_silent_input_does_not_stall_the_other_after_a_restart(scene: Scene) -
         process.stop()
 
 
+@pytest.mark.second_tier
 def test_a_replay_through_a_new_key_makes_no_record_late(scene: Scene) -> None:
     source, by_key, totals = (Topic(f"{scene.name}-{name}", key=str, value=int) for name in ("in", "by-key", "totals"))
     scene.create(source, by_key, totals, partitions=3)  # one upstream task gets records only in the second run
@@ -509,6 +533,7 @@ def test_a_replay_through_a_new_key_makes_no_record_late(scene: Scene) -> None:
 # Stops
 
 
+@pytest.mark.second_tier
 def test_a_failed_record_is_never_passed(scene: Scene) -> None:
     counter = scene.counter()
     for value in ("", "bad", ""):
@@ -520,6 +545,7 @@ def test_a_failed_record_is_never_passed(scene: Scene) -> None:
     until(lambda: scene.admin.group_offsets(scene.name) == {TopicPartition(counter.source.name, 0): 1}, WAIT_S)
 
 
+@pytest.mark.second_tier
 def test_a_signal_ends_a_run_well_and_a_bad_record_fails_the_instance_of_a_job(
     scene: Scene, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -541,6 +567,7 @@ def test_a_signal_ends_a_run_well_and_a_bad_record_fails_the_instance_of_a_job(
     assert list(scene.folder.glob("*/job.host.0/task-0.sqlite"))
 
 
+@pytest.mark.second_tier
 def test_missing_unequal_and_grown_inputs_are_refused(scene: Scene) -> None:
     shop = Shop(scene.name)
     with pytest.raises(streams.StreamsError, match="there is no topic"):
@@ -558,6 +585,7 @@ def test_missing_unequal_and_grown_inputs_are_refused(scene: Scene) -> None:
             end()
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("loss", ["retention", "made again"])
 def test_lost_input_stops_with_a_command_that_lets_the_processor_go_on(scene: Scene, loss: str) -> None:
     counter = scene.counter()
@@ -577,6 +605,7 @@ def test_lost_input_stops_with_a_command_that_lets_the_processor_go_on(scene: Sc
     assert scene.values(counter.sink, 3) == [1, 2, 3]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("output", "said"), [({"value": b"x" * 2000}, "cannot commit"), ({"partition": 5}, "no partition 5")]
 )
@@ -591,6 +620,7 @@ def test_an_output_that_no_broker_takes_stops_the_processor(scene: Scene, output
     assert scene.values(counter.sink) == []
 
 
+@pytest.mark.second_tier
 def test_a_changelog_that_is_not_compacted_is_refused(scene: Scene) -> None:
     counter = scene.counter()
     scene.create(counter.counts.topic)
@@ -598,6 +628,7 @@ def test_a_changelog_that_is_not_compacted_is_refused(scene: Scene) -> None:
         scene.run(counter.processor)
 
 
+@pytest.mark.second_tier
 def test_a_view_refuses_to_give_a_wrong_answer(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     counter = scene.counter(partitions=2, check_keys=False)
     with pytest.raises(streams.StreamsError, match="start the table's processor"):
@@ -615,6 +646,7 @@ def test_a_view_refuses_to_give_a_wrong_answer(scene: Scene, monkeypatch: pytest
                 read()
 
 
+@pytest.mark.second_tier
 def test_two_processes_cannot_have_one_instance_id_in_one_folder(scene: Scene) -> None:
     counter = scene.counter()
     scene.start(counter.processor, instance_id="one")
@@ -626,6 +658,7 @@ def test_two_processes_cannot_have_one_instance_id_in_one_folder(scene: Scene) -
 # The manual
 
 
+@pytest.mark.second_tier
 def test_the_processor_of_the_readme_has_fifteen_lines_and_runs(scene: Scene) -> None:
     blocks = re.findall(r"^```python\n(.*?)^```", (ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL)
     (program,) = [block for block in blocks if "streams.run" in block]
@@ -646,6 +679,7 @@ def test_the_processor_of_the_readme_has_fifteen_lines_and_runs(scene: Scene) ->
     assert process.returncode == 0
 
 
+@pytest.mark.second_tier
 def test_the_examples_of_the_page_run(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(scene.folder)
     names: dict[str, Any] = {"bootstrap": scene.bootstrap}

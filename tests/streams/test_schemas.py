@@ -5,11 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 
 import msgspec
+import pytest
 
 import logeion
 from logeion import Topic, streams
 from logeion.testing import Registry
 from tests.streams.scene import Scene
+
+pytestmark = pytest.mark.second_tier
 
 
 class User(msgspec.Struct, frozen=True):

@@ -100,6 +100,7 @@ def test_a_broker_that_cannot_start_says_why() -> None:
             pass
 
 
+@pytest.mark.second_tier
 def test_a_killed_test_takes_broker_and_proxy_along(tmp_path: Path) -> None:
     program = (
         "import sys, time, pathlib, logeion.testing\n"

@@ -9,6 +9,8 @@ import pytest
 from logeion.testing import Broker, Cluster
 from tests.harness.tools import ROOT
 
+pytestmark = pytest.mark.second_tier
+
 pytest_plugins = ["pytester"]
 
 

@@ -108,12 +108,14 @@ def test_the_fixtures_under_pytest_asyncio(pytester: pytest.Pytester) -> None:
 ASYNC = SUITE[SUITE.index("    @pytest.mark") :]
 
 
+@pytest.mark.second_tier
 def test_the_async_client_under_anyio(pytester: pytest.Pytester) -> None:
     pytester.makeconftest("import pytest\n\n@pytest.fixture\ndef anyio_backend():\n    return 'asyncio'\n")
     pytester.makepyfile("    import pytest\n\n" + ASYNC.replace("{mark}", "anyio"))
     run(pytester, "-p", "no:asyncio").assert_outcomes(passed=1)
 
 
+@pytest.mark.second_tier
 def test_each_worker_of_xdist_has_a_broker_of_its_own(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -129,6 +131,7 @@ def test_each_worker_of_xdist_has_a_broker_of_its_own(pytester: pytest.Pytester)
     assert len({path.read_text() for path in Path(pytester.path).glob("seen-*")}) == 2
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("workers", [[], ["-n", "1"]], ids=["alone", "xdist"])
 def test_a_failure_brings_log_topics_and_actors(pytester: pytest.Pytester, workers: list[str]) -> None:
     pytester.makepyfile(
@@ -174,6 +177,7 @@ def test_kafka_bootstrap_takes_the_kafka_that_the_environment_names(
     run(pytester).assert_outcomes(passed=1)
 
 
+@pytest.mark.second_tier
 def test_settings_of_the_broker_stand_in_the_suites_configuration_and_asyncio_in_auto_mode_needs_no_mark(
     pytester: pytest.Pytester,
 ) -> None:

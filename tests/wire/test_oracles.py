@@ -164,6 +164,7 @@ def check_kio(slot: tuple[int, int, str], message: Struct) -> None:
     assert out.getvalue() == body
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "slot", [slot for slot in SLOTS if slot[0] in {key for key, _ in kafka_python_classes()}], ids=slot_id
 )
@@ -179,6 +180,7 @@ def test_kafka_python_reads_and_repeats_what_we_write(slot: tuple[int, int, str]
     check()
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("slot", SLOTS, ids=slot_id)
 def test_kio_reads_and_repeats_what_we_write(slot: tuple[int, int, str]) -> None:
     check_kio(slot, full_message(message_class(slot), slot[1]))

@@ -218,6 +218,7 @@ def test_a_controller_that_starts_alone_sends_nobody_back_however_long_it_reache
     run(test)
 
 
+@pytest.mark.second_tier
 @on_quorum(snapshot_bytes=4_000)
 async def test_a_voter_that_was_away_catches_up_by_the_log_or_by_a_snapshot(world: Quorum) -> None:
     leader = await world.leader()

@@ -455,6 +455,7 @@ def is_between(stored: Stored, before: Stored, after: Stored) -> bool:
     return all(e in stored.entries for e in kept)
 
 
+@pytest.mark.second_tier
 def test_every_crash_leaves_what_was_carried_out() -> None:
     whole = MemoryDisk()
     run(whole, [0])

@@ -145,6 +145,7 @@ class History:
         }
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(12))
 def test_a_group_stays_the_same_through_migration_transactions_and_compaction(tmp_path: Path, seed: int) -> None:
     history = History(tmp_path / "offsets-0", seed)

@@ -56,6 +56,7 @@ async def longest_turn(work: Awaitable[Any]) -> int:
     return longest
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("allowed", [True, False])
 @pytest.mark.parametrize("api", [api for api in APIS.values() if api.name not in DIRECT], ids=lambda api: api.name)
 def test_no_turn_has_a_line_for_each_element(

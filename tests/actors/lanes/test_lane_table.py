@@ -289,6 +289,7 @@ def test_a_listener_that_does_not_answer_is_given_up(tmp_path: Path, monkeypatch
     run(tmp_path, body)
 
 
+@pytest.mark.second_tier
 def test_ten_thousand_lanes_on_one_connection(tmp_path: Path) -> None:
     async def body(world: World) -> None:
         actor = world.actor("partition")

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections import deque
 
 import hypothesis.strategies as st
+import pytest
 from hypothesis import Phase, settings
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
@@ -13,6 +14,8 @@ from logeion.actors import messages as m
 from logeion.actors.node.machine.events import AnyEffect, Start
 
 from .host_world import Host
+
+pytestmark = pytest.mark.second_tier
 
 NAMES = ("a", "b")
 REPLICAS = ([1], [1, 2], [2, 1], [2])

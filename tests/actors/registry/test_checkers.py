@@ -18,6 +18,8 @@ from tests.harness.checker_jobs import Crash, Endless, Greedy, Pid
 from tests.harness.polling import until
 from tests.harness.tools import ROOT
 
+pytestmark = pytest.mark.second_tier
+
 Run = Callable[[Callable[[Checkers], Awaitable[None]]], None]
 
 

@@ -11,6 +11,8 @@ import pytest
 from logeion.testing import Cluster, cluster
 from tests.harness.registry import Rest, record, settled
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture(scope="module")
 def nodes() -> Iterator[Cluster]:

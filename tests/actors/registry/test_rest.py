@@ -12,6 +12,8 @@ from logeion.actors.registry.rest import BODY_MAX
 from logeion.testing import Registry
 from tests.harness.registry import Rest, record
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture
 def rest(logeion_registry: Registry) -> Rest:

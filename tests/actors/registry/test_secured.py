@@ -25,6 +25,8 @@ from tests.harness.registry import ANSWER_S, Rest, record
 from tests.harness.secured import AUDIENCE, PASSWORDS, RULES, Secrets, Signer
 from tests.harness.wire_client import WireClient
 
+pytestmark = pytest.mark.second_tier
+
 
 def basic(user: str, password: str = "") -> str:
     return "Basic " + base64.b64encode(f"{user}:{password or PASSWORDS[user]}".encode()).decode()

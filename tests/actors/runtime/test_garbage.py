@@ -59,6 +59,7 @@ def test_an_old_cycle_is_freed_and_a_process_that_has_not_grown_is_left_alone():
     assert full_collections() == before and loop.call_later.call_count == 3
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("cause", ["PUT_OFF_S", "PUT_OFF_BLOCKS"])
 def test_a_large_process_that_serves_puts_a_full_collection_off(monkeypatch, cause):
     # Only growth may take more than the share of the time.

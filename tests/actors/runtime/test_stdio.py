@@ -64,6 +64,7 @@ def twin(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.setattr(stdio, "write_now", request.param.write_now)
 
 
+@pytest.mark.second_tier
 @pytest.mark.usefixtures("twin")
 @pytest.mark.parametrize("kind", [pipe, sockets, terminal])
 def test_a_reader_that_takes_nothing_costs_lines_but_no_time_and_hears_of_them_later(kind: object) -> None:

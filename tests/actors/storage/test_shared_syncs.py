@@ -333,6 +333,7 @@ def _life(disk: MemoryDisk, durable: dict[str, int]) -> None:
         disk.crash_process()
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("together", [True, False])
 def test_no_crash_point_of_shared_syncs_loses_what_a_log_was_told(together: bool) -> None:
     def crashed_at(step: int | None) -> tuple[MemoryDisk, dict[str, int]]:

@@ -46,6 +46,7 @@ def refused_to_nobody(directory: Path) -> str:
         return said.read()
 
 
+@pytest.mark.second_tier
 def test_another_users_data_is_refused_with_both_names(place: Path) -> None:
     """``sudo logeion up`` once, then ``logeion up``."""
     require_root()
@@ -56,6 +57,7 @@ def test_another_users_data_is_refused_with_both_names(place: Path) -> None:
     assert f"sudo chown -R nobody {data}" in said and "another --data" in said
 
 
+@pytest.mark.second_tier
 def test_one_file_of_another_user_is_named(place: Path) -> None:
     require_root()
     data = place / "data"
@@ -65,6 +67,7 @@ def test_one_file_of_another_user_is_named(place: Path) -> None:
     assert refused_to_nobody(data).startswith(f"{data}/orders-0 belongs to root")
 
 
+@pytest.mark.second_tier
 def test_a_place_where_nothing_can_be_made_is_named(place: Path) -> None:
     require_root()
     said = refused_to_nobody(place / "new" / "data")
@@ -100,6 +103,7 @@ def test_a_link_that_leads_nowhere_is_named_with_its_target(tmp_path: Path) -> N
         claim(tmp_path / "data", fresh=False)
 
 
+@pytest.mark.second_tier
 def test_what_is_not_ours_may_lie_beside_it(place: Path) -> None:
     """``--data .`` in a project's directory."""
     require_root()
@@ -108,6 +112,7 @@ def test_what_is_not_ours_may_lie_beside_it(place: Path) -> None:
     assert refused_to_nobody(place) == ""
 
 
+@pytest.mark.second_tier
 def test_files_that_are_only_read_need_not_be_writable(place: Path) -> None:
     require_root()
     os.chown(place, NOBODY, NOBODY)

@@ -1,0 +1,49 @@
+"""The long checks before a release. Each result goes to bench/results/release.jsonl, with its commit.
+
+    make release-check [PARTS="sim stream-kills"]
+
+A part is a group of make targets, or one of these targets. A failure does not keep the others from running.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+
+from bench.harness import report
+from tests.harness.tools import ROOT
+
+PARTS = {
+    "tests": ["long-tests"],
+    "sim": ["sim"],
+    "chaos": ["chaos"],
+    "kills": ["transaction-kills", "queue-kills", "registry-kills", "stream-kills"],
+    "upgrades": ["upgrades", "rolling"],
+    "matrix": ["matrix"],
+}
+
+
+def main(names: Sequence[str]) -> int:
+    known = {target: [target] for targets in PARTS.values() for target in targets} | PARTS
+    if unknown := [name for name in names if name not in known]:
+        print(f"no such part: {', '.join(unknown)}; the parts are {', '.join(sorted(known))}", file=sys.stderr)
+        return 2
+    # Variables of make's command line, such as SEEDS=100, reach each target by MAKEFLAGS.
+    variables = os.environ.get("MAKEFLAGS", "").partition("-- ")[2]
+    rows = []
+    for target in dict.fromkeys(target for name in names or PARTS for target in known[name]):
+        began = time.monotonic()
+        # `make matrix` has PARTS of its own.
+        code = subprocess.call(["make", target, "PARTS="], cwd=ROOT, env=os.environ | {"LOGEION_REQUIRE_ALL": "1"})
+        seconds = round(time.monotonic() - began)
+        report.append("release", {"target": target, "variables": variables}, {"passed": not code, "seconds": seconds})
+        rows.append([target, "FAILED" if code else "passed", seconds])
+    print(report.table([f"commit {report.commit()}", "result", "seconds"], rows))
+    return int(any("FAILED" in row for row in rows))
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
