@@ -235,7 +235,7 @@ def _keep(kept: dict[Hashable, T], identity: Hashable, new: T, limit: int = KEYS
     return kept.setdefault(identity, new)
 
 
-def _identity(key: Any) -> Hashable:
+def _identity(key: Any) -> Any:
     """What is equal for equal keys, and can be hashed."""
     if isinstance(key, str | int | bytes):
         return key

@@ -245,10 +245,13 @@ class Runtime:
                         else None
                     )
                     self._on_loop(self._reader.place, tp, offset, task.inputs[tp], stop_at)
-                assert task.machine is not None
-                task.machine.keys = self._keys
-                if self._settings.to_end:
-                    task.machine.runs_to(self._ends)
+                self._set_up(task)
+
+    def _set_up(self, task: OwnedTask) -> None:
+        assert task.machine is not None
+        task.machine.keys = self._keys
+        if self._settings.to_end:
+            task.machine.runs_to(self._ends)
 
     def _forget(self, number: int) -> None:
         task = self._tasks.pop(number)

@@ -1,7 +1,8 @@
 """``make stream-kills``: kills a processor's instances and the brokers, and compares it with an undisturbed run.
 
 For each kill an instance holds at a point of its commit, while the others work on. Outputs, changelogs and the SQLite
-files of all instances must equal those of one instance that reads the same input without a fault.
+files of all instances must equal those of one instance that reads the same input without a fault. Two inputs are
+repartitioned. After half of the kills, all instances are replaced by a version with a changed class in its state.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import confluent_kafka
+import msgspec
 
 import logeion
 from logeion.client.partitioner import by_murmur2
@@ -62,7 +64,7 @@ Contents = dict[str, list[Any]]
 
 
 class Input:
-    """Seeded orders, payments and users, of which some are late, malformed or tombstones."""
+    """Seeded orders, payments, prices and users, of which some are late, malformed or tombstones."""
 
     def __init__(self, client: logeion.Client, seed: int) -> None:
         self.orders = [0] * PARTITIONS
@@ -70,18 +72,21 @@ class Input:
         self._first_ms = int(time.time() - 86_400) * 1000
         for topic in stream_instance.ORDERS, stream_instance.PAYMENTS, stream_instance.USERS, stream_instance.RATES:
             create(client, topic.name)
+        create(client, stream_instance.PRICES.name)
         with client.producer() as producer:
             for number in range(3):
                 producer.send(stream_instance.RATES, number + 1, str(number))
 
     def stay_ahead(self, offsets: Sequence[int]) -> None:
-        """``offsets`` are those of the orders that the tasks have reached."""
-        for partition, offset in enumerate(offsets):
-            assert offset + 100 < self.orders[partition] or not offset, f"task {partition} has run out of input"
+        """``offsets`` are those of the orders that the tasks have reached. Each task needs all partitions."""
+        offset = max(offsets)
+        for partition in range(PARTITIONS):
+            assert offset + 100 < self.orders[partition] or not offset, f"partition {partition} has run out of input"
             if self.orders[partition] < offset + LEAD:
                 with self._client.producer() as producer:
                     for topic, value, key, at_ms in self._records(partition, offset + LEAD + LEAD // 10):
-                        producer.send(topic, value, key, timestamp_ms=at_ms)
+                        place = (partition + (topic == "prices")) % PARTITIONS
+                        producer.send(topic, value, key, partition=place, timestamp_ms=at_ms)
 
     def _records(self, partition: int, end: int) -> Iterator[tuple[str, bytes | None, bytes, int]]:
         keys = [key for number in range(KEYS) if by_murmur2(key := b"user-%d" % number, PARTITIONS) == partition]
@@ -95,6 +100,8 @@ class Input:
                 yield "payments", b"%d" % chance.randint(1, 60), chance.choice(keys), at_ms - chance.choice((0, 150))
             if offset % 5 == 0:
                 yield "users", None if chance.random() < 0.2 else b"name %d" % number, chance.choice(keys), at_ms
+            if offset % 7 == 0:
+                yield "prices", b"%d" % number, chance.choice(keys), at_ms
         self.orders[partition] = end
 
 
@@ -116,6 +123,7 @@ class Instances(Workload):
         self._points = {of: itertools.cycle(self.chance.sample(points, len(points))) for of in (False, True)}
         self._offsets = [0] * PARTITIONS
         self._loads: list[Load] = []
+        self._deployed = False
 
     def start(self) -> None:
         for name, output in itertools.product((DISTURBED, UNDISTURBED), OUTPUTS):
@@ -134,7 +142,9 @@ class Instances(Workload):
         return self._loads[-1]
 
     def _start(self, number: int, point: str | None = None) -> None:
-        self.running[number] = self._load(DISTURBED, number, point=point, pause_s=PAUSE_S, planted=self.planted)
+        self.running[number] = self._load(
+            DISTURBED, number, point=point, pause_s=PAUSE_S, planted=self.planted, deployed=self._deployed
+        )
 
     def _join(self) -> None:
         self._start(self.chance.choice([number for number in range(FOLDERS) if number not in self.running]))
@@ -178,6 +188,16 @@ class Instances(Workload):
 
         self._wait(held, f"an instance {point}")
         return self.running[number]
+
+    def deploy(self) -> None:
+        """Kills all instances once the first class has rows, and starts the version with the second."""
+        self._wait(lambda: min(self._offsets) > 10, "rows of the first class")
+        self._deployed = True
+        for load in self.running.values():
+            load.end()
+        for number in self.running:
+            self._start(number)
+        self._wait_for_all_tasks()
 
     def inject(self, victim: str) -> None:
         of_broker = bool(VICTIMS[victim][1])
@@ -273,12 +293,19 @@ class Instances(Workload):
             sizes[name.partition("[")[0]] += len(records)
         if sizes["bills"] + sizes["dead"] != sum(self.input.orders):
             anomalies.append(f"{sum(self.input.orders)} orders have not each a bill or a dead letter")
+        if sizes["credits"] != sum(len(range(0, orders, 3)) for orders in self.input.orders):
+            anomalies.append("the payments have not each one credit")
         counts = {"kills at each point": self.kills, "exits by themselves": self.exits, "compared": sizes}
         return {"valid": not anomalies, "anomalies": anomalies[:20], **counts}
 
 
 def _tables(name: str) -> list[str]:
     return [state.topic.name for state in shop(name).states]
+
+
+def _compared(table: str, value: bytes | None) -> Any:
+    """An account has the bytes of the class that wrote it last."""
+    return msgspec.json.decode(value, type=stream_instance.Account) if value and "-accounts-" in table else value
 
 
 def topics_of(cluster: Cluster, name: str) -> Contents:
@@ -300,7 +327,7 @@ def topics_of(cluster: Cluster, name: str) -> Contents:
                     left.discard((record.topic(), record.partition()))
     for (topic, partition), records in found.items():
         if topic not in outputs:
-            last = {key: (key, value, headers) for key, value, headers, _ in records}
+            last = {key: (key, _compared(topic, value), headers) for key, value, headers, _ in records}
             found[topic, partition] = sorted(row for row in last.values() if row[1] is not None)
     return {f"{topic.removeprefix(f'{name}-')}[{partition}]": rows for (topic, partition), rows in found.items()}
 
@@ -312,7 +339,7 @@ def files_of(state: Path, name: str) -> Contents:
         (path,) = state.rglob(f"task-{task}.sqlite")
         with contextlib.closing(Store(path, _tables(name))) as store:
             for table in _tables(name):
-                rows = [(key, store.get(table, key)) for key, _ in store.items(table)]
+                rows = [(key, _compared(table, value), store.get(table, key)[1]) for key, value in store.items(table)]
                 found[f"{table.removeprefix(f'{name}-')}[{task}]"] = rows
     return found
 
@@ -336,7 +363,10 @@ def run(folder: Path, victims: Sequence[str], seed: int, *, planted: bool = Fals
         logeion.connect(cluster.bootstrap) as client,
     ):
         load = Instances(cluster, client, folder, seed, planted=planted)
-        result = soak(load, [partial(load.inject, victim) for victim in victims])
+        faults: list[Callable[[], None]] = [partial(load.inject, victim) for victim in victims]
+        if not planted:
+            faults.insert(len(faults) // 2, load.deploy)
+        result = soak(load, faults)
     return result | {"seed": seed, "seconds": round(time.monotonic() - began), "kills": Counter(victims)}
 
 

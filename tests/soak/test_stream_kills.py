@@ -17,7 +17,7 @@ def test_outputs_and_tables_equal_those_of_an_undisturbed_run_after_a_kill_at_ea
     result = run(tmp_path, [INSTANCE] * 3 + [victim for victim in VICTIMS if victim != AWAY], seed=1)
     assert result["valid"] is True, result
     assert all(set(kills) >= set(COMMIT_POINTS) for kills in result["kills at each point"].values()), result
-    assert len(result["compared"]) == 12 and all(result["compared"].values()), result
+    assert len(result["compared"]) == 16 and all(result["compared"].values()), result
 
 
 @pytest.mark.timeout(400)

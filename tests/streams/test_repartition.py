@@ -9,7 +9,9 @@ from typing import Any
 import msgspec
 import pytest
 
+import logeion
 from logeion import ConfigError, Topic, TopicPartition, streams
+from logeion.client.admin.admin import Admin
 from logeion.client.partitioner import by_murmur2
 from logeion.streams import MINUTE, Driver, Processor, StreamsError, Tumbling, exchange, machine, repartitioning
 from logeion.streams.changelogs import checkpoint_of
@@ -338,3 +340,37 @@ def test_time_passes_through_a_chain_of_processors_that_repartition(scene: Scene
     for processor in (first, second):
         scene.start(processor)
     assert scene.values(totals, 4)[3] == 5
+
+
+class User(msgspec.Struct):
+    id: int
+
+
+@pytest.mark.second_tier
+def test_avro_keys_of_two_schema_ids_meet_after_the_repair_also_if_nothing_may_be_deleted(
+    logeion_registry: Any, tmp_path: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def refused(*_: object) -> None:
+        raise logeion.errors.TopicAuthorizationFailedError("no ACL")
+
+    monkeypatch.setattr(Admin, "delete_records", refused)
+    bootstrap, seen = logeion_registry.bootstrap, []
+    with logeion.connect(bootstrap) as client, Scene(bootstrap, client, tmp_path) as scene:
+        friends, visits = (Topic(f"{scene.name}-{name}", key=User, value=User, codec="avro") for name in "ab")
+        other = msgspec.defstruct("User", [("id", int)], namespace={"__avro_name__": "elsewhere.User"})
+        foreign = Topic(visits.name, key=other, value=User, codec="avro")
+        scene.create(friends, visits, partitions=TASKS)
+        fill(scene, [(friends, User(n), User(n), None, 0) for n in range(12)])
+        fill(scene, [(foreign, User(0), other(n), None, 1) for n in range(12)])
+
+        def join(through: Any) -> None:
+            processor = Processor(scene.name)
+            friend = processor.table_of(through(processor, friends), history=MINUTE)
+            processor.on(through(processor, visits))(lambda visit, task: seen.append(friend[visit.key].id))
+            seen.clear()
+            scene.run(processor)
+
+        with pytest.raises(StreamsError, match="do not meet"):
+            join(lambda _, topic: topic)
+        join(Processor.repartition)
+    assert sorted(seen) == list(range(12)) and "needs the right Delete" in caplog.text

@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 
 from logeion import Topic, streams
+from logeion.streams import exchange, machine, repartitioning
 from logeion.streams.runtime import COMMIT_STEPS, Runtime
 from logeion.streams.store import Store
 from tests.harness.loads.common import say
@@ -36,15 +37,31 @@ class Order(msgspec.Struct):
     amount: int
 
 
+class FirstAccount(msgspec.Struct):
+    count: int = 0
+    total: int = 0
+
+
+class Account(msgspec.Struct):
+    """The class after the deploy: it has a new field, and another order."""
+
+    currency: str = "EUR"
+    total: int = 0
+    count: int = 0
+
+
+PRICES = Topic("prices", key=str, value=int)
 USERS, RATES = Topic("users", key=str, value=str), Topic("rates", key=str, value=int)
 ORDERS, PAYMENTS = Topic("orders", key=str, value=Order), Topic("payments", key=str, value=int)
-OUTPUTS = ("bills", "reminders", "windows", "late", "dead")
+OUTPUTS = ("bills", "reminders", "windows", "credits", "late", "dead")
 
 
-def shop(name: str, on_order: Callable[[streams.Record[str, Order]], None] = lambda _: None) -> streams.Processor:
+def shop(
+    name: str, on_order: Callable[[streams.Record[str, Order]], None] = lambda _: None, *, deployed: bool = True
+) -> streams.Processor:
     """A processor with each kind of state. Each result depends on the state, and on the order of all inputs."""
     processor = streams.Processor(name, on_error=f"dead-letter:{name}-dead", idle=None)
-    bills, reminders, windows = (Topic(f"{name}-{output}", key=str, value=list) for output in OUTPUTS[:3])
+    bills, reminders, windows, credited = (Topic(f"{name}-{output}", key=str, value=list) for output in OUTPUTS[:4])
     users, rates = processor.table_of(USERS), processor.table_of(RATES, everywhere=True)
     balances = processor.table("balances", key=str, value=int)
     recent = processor.table("recent", key=str, value=int, ttl=2 * streams.SECOND)
@@ -66,6 +83,16 @@ def shop(name: str, on_order: Callable[[streams.Record[str, Order]], None] = lam
     def paid(payment: streams.Record[str, int], task: streams.Task) -> None:
         balances[payment.key] = balances.get(payment.key, 0) - payment.value
         overdue.cancel(payment.key)
+
+    account_class = Account if deployed else FirstAccount
+    accounts = processor.table("accounts", key=str, value=account_class)
+    prices = processor.table_of(processor.repartition(PRICES), history=5 * streams.SECOND)
+
+    @processor.on(processor.repartition(PAYMENTS, by=lambda payment: f"user-{payment.value - 1}"))
+    def received(payment: streams.Record[str, int], task: streams.Task) -> None:
+        key, account = payment.key, accounts.get(payment.key, account_class())
+        accounts[key] = account_class(count=account.count + 1, total=account.total + prices.get(key, 0))
+        task.send(credited, [payment.partition, payment.offset, account.count, account.total, balances.get(key)], key)
 
     def closed(window: streams.Window[str, int], task: streams.Task) -> None:
         task.send(windows, [window.start_ms, window.end_ms, window.value], window.key)
@@ -158,7 +185,9 @@ def main(options: dict[str, Any]) -> None:
     if options.get("planted"):
         save_before_the_commit()
     holds = Holds(options.get("point"), options.get("pause_s", 0.0))
-    processor = shop(options["name"], holds.on_order)
+    if options.get("pause_s"):  # so that most commits repartition some records, and kills meet the deletions
+        machine.AHEAD_BYTES, exchange.BATCH_BYTES, repartitioning.DELETE_S = 30_000, 1000, 2.0
+    processor = shop(options["name"], holds.on_order, deployed=options.get("deployed", True))
     streams.run(
         processor, options["bootstrap"], until=options.get("until"), state_dir=options["state"], stop=holds.stop
     )
