@@ -20,10 +20,10 @@ from logeion.wire.errors import (
 
 from ..messages import AlterConfigs, ConfigChange
 from ..metadata.image import CORDONED, THROTTLED, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged, Topic
+from ..metadata.safety import MIN_ISR, UNCLEAN
 from ..settings.resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, LOSSES, TABLES, TOPIC
 from . import elections, features, losses
 
-MIN_ISR, UNCLEAN = "min.insync.replicas", "unclean.leader.election.enable"
 LEAST_LAG, MOST_LAG = "min.compaction.lag.ms", "max.compaction.lag.ms"
 
 # Limit for the length of the names of groups and client metrics. Their characters are free.
@@ -88,8 +88,12 @@ def _alter_broker(image: MetadataImage, request: AlterConfigs) -> list[MetadataR
     if not request.name and any(change.key == CORDONED for change in request.changes):
         raise InvalidConfigError(f"{CORDONED} is a setting of one broker: give the broker's number")
     changes = _changes(image, request, image.configs_of(BROKER, request.name))
-    records: list[MetadataRecord] = [*changes]
-    defaults = image.defaults_with(changes)
+    return [*changes, *under_defaults(image, image.defaults_with(changes))]
+
+
+def under_defaults(image: MetadataImage, defaults: Mapping[str, str]) -> list[PartitionChanged]:
+    """The partitions that change when these become the defaults of topics."""
+    records: list[PartitionChanged] = []
     if any(defaults.get(key) != image.defaults.get(key) for key in (MIN_ISR, UNCLEAN)):
         for topic in image.topics.values():
             records += _reconsidered(image, topic, {**defaults, **image.configs_of(TOPIC, topic.name)})

@@ -27,8 +27,22 @@ from ..metadata.image import (
     ProducerIdsReserved,
     TopicCreated,
 )
+from ..metadata.safety import SAFETY_VERSION
 from ..metadata.security import AclChanged
-from . import brokers, configs, elections, features, history, isr, losses, reassignments, security, topics, voters
+from . import (
+    brokers,
+    configs,
+    elections,
+    features,
+    history,
+    isr,
+    losses,
+    reassignments,
+    safety,
+    security,
+    topics,
+    voters,
+)
 from .sessions import Sessions
 
 Request = (
@@ -109,8 +123,9 @@ class ControllerMachine:
             several = len(self.image.brokers) > 1 or self.defaults.voters > 1
             return self._apply(history.next_part(self.image, self.next_offset, self.new_id()) if several else [])
         _, level = SUPPORTED[METADATA_VERSION]
-        others = {name: SUPPORTED[name][1] for name in (TRANSACTION_VERSION, JOURNAL, SHARE_VERSION)}
-        return self._apply([ClusterCreated(cluster_id=cluster_id, metadata_version=level, features=others)])
+        others = {name: SUPPORTED[name][1] for name in (TRANSACTION_VERSION, JOURNAL, SHARE_VERSION, SAFETY_VERSION)}
+        created = ClusterCreated(cluster_id=cluster_id, metadata_version=level, features=others)
+        return self._apply([created, *safety.founded(self.defaults.voters)])
 
     def lead(self, now: float, silent: int | None = None) -> None:
         """Begin to lead, and begin every node's session. ``silent`` is the old leader, if it fell silent."""
@@ -185,8 +200,7 @@ class ControllerMachine:
                 case m.ReassignPartitions():
                     return self._reassign(request)
                 case m.UpdateFeatures():
-                    records = features.update(self.image, request)
-                    return self._recorded([] if request.validate_only else records)
+                    return self._update_features(request)
                 case m.UnregisterNode():
                     return self._unregister(request)
                 case _:
@@ -203,6 +217,11 @@ class ControllerMachine:
 
     def _recorded(self, records: Iterable[MetadataRecord]) -> Decision:
         return Decision(self._apply(records), m.Recorded(committed=self.next_offset))
+
+    def _update_features(self, request: m.UpdateFeatures) -> Decision:
+        levels = features.update(self.image, request)
+        before = [record for change in request.changes for record in safety.before_level(self.image, change)]
+        return self._recorded([] if request.validate_only else [*before, *levels])
 
     # Nodes
 
@@ -281,7 +300,9 @@ class ControllerMachine:
         records = losses.of_fork(image, node) if request.forked else []
         if node in image.brokers or not request.forked:
             records += brokers.unregistered(image, node)
-        return self._recorded(records)
+        records = self._apply(records)
+        records += self._apply(safety.reported(image, node, {}))
+        return Decision(records, m.Recorded(committed=self.next_offset))
 
     def _unfence(self, node: int) -> list[MetadataRecord]:
         back = self._apply([brokers.status(self.image, node, fenced=False, shutting_down=False)])
@@ -294,12 +315,12 @@ class ControllerMachine:
         broker = self._check_epoch(node, request.broker_epoch)
         self._sessions.heard(node, now)
         self.followed[node] = (request.applied, now)
-        records: list[MetadataRecord] = []
+        records = self._apply(safety.reported(image, node, request.safety)) if request.safety else []
         if not request.stopping:
             if (node in image.fenced and request.applied > broker.broker_epoch) or node in image.shutting_down:
-                records = self._unfence(node)
+                records += self._unfence(node)
         elif node not in image.fenced and node not in image.shutting_down:
-            records = self._apply([brokers.status(image, node, shutting_down=True)])
+            records += self._apply([brokers.status(image, node, shutting_down=True)])
             records += self._apply(brokers.handed_over(image, node))
         stopping = request.stopping and brokers.may_stop(image, node)
         return Decision(records, m.HeartbeatAnswered(fenced=node in image.fenced, may_stop=stopping))

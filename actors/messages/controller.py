@@ -69,13 +69,14 @@ class Heartbeat(Message, frozen=True, kw_only=True):
     """Node to Controller: the node lives, and has applied the metadata log below ``applied`` (KIP-631).
 
     ``stopping`` asks for a controlled shutdown: the Controller moves the node's leaders to other nodes, then answers
-    with ``may_stop``.
+    with ``may_stop``. ``safety`` is what the node's file says of the safety settings; older releases send none.
     """
 
     node: int
     broker_epoch: int
     applied: int
     stopping: bool = False
+    safety: dict[str, str] = {}
 
 
 class HeartbeatAnswered(Message, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from logeion.wire.errors import UnsupportedVersionError
 
 from .image import METADATA_VERSION, MetadataImage
+from .safety import SAFETY_VERSION
 
 # Levels of metadata.version: one node alone; several nodes that replicate.
 ALONE, REPLICATED = 1, 2
@@ -43,6 +44,7 @@ SUPPORTED: dict[str, list[int]] = {
     TRANSACTION_VERSION: [0, EPOCH_PER_TRANSACTION],
     JOURNAL: [0, 1],
     SHARE_VERSION: [0, DEAD_LETTERS],
+    SAFETY_VERSION: [0, 1],
 }
 
 # A node reports the ends of its logs and their losses. This is never finalised: it is used while all nodes offer it.

@@ -15,6 +15,7 @@ import msgspec
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 
 from .entry import MetadataEntry
+from .safety import SAFETY, SAFETY_VERSION, Adopted, adopted, by_node
 from .security import AclChanged, CredentialChanged, QuotaChanged, SecurityImage, SecurityRecord
 
 METADATA_VERSION = "metadata.version"
@@ -160,7 +161,7 @@ class ConfigChanged(MetadataEntry, frozen=True, kw_only=True):
     The resources are ``topic``, ``group`` and ``client-metrics`` by name, and ``broker`` by id, or "" for all brokers.
     The resource ``quorum`` is not for clients: it holds the ``address`` (HOST:PORT) of each voter, by the voter's id. A
     release that does not know ``quorum`` keeps the record and ignores it, so it needs no level of metadata.version.
-    The same holds for ``loss`` and ``history``: see ``controller/losses.py`` and ``controller/history.py``.
+    The same holds for ``loss``, ``history`` and ``safety``: see the modules of these names in ``controller/``.
     """
 
     resource: str
@@ -210,7 +211,7 @@ class MetadataImage:
     ``version`` grows with each record, so anything derived from the whole image can be cached by it. ``defaults`` apply
     where a topic's configuration has no value, before Kafka's defaults. They are ``own_defaults``, from the node's
     configuration, and over them the settings made at run time for all brokers, and then those for this ``node``.
-    Only an ``indexed`` image answers ``partitions_of``.
+    Over all of them stands ``safety``, the same on all nodes. Only an ``indexed`` image answers ``partitions_of``.
     """
 
     def __init__(
@@ -242,6 +243,8 @@ class MetadataImage:
         self.security: SecurityImage = SecurityImage()
         self.own_defaults: dict[str, str] = dict(defaults)
         self.defaults: dict[str, str] = self.own_defaults
+        # The cluster's safety settings; empty below ``safety.version`` 1.
+        self.safety: dict[str, Adopted] = {}
         self._ids: dict[str, str] = {}
         # The topics' names by what metrics make of them.
         self._metric_names: dict[str, str] = {}
@@ -349,18 +352,21 @@ class MetadataImage:
             self.features.pop(name, None)
         if name == METADATA_VERSION:
             self.metadata_version = level
+        if name == SAFETY_VERSION:
+            self._renew_defaults()
+
+    def _renew_defaults(self) -> None:
+        self.safety = adopted(self._configs) if SAFETY_VERSION in self.features else {}
+        self.defaults = self.defaults_with(())
 
     def _apply_config(self, record: ConfigChanged) -> None:
         where = (record.resource, record.name)
         values = self._configs.setdefault(where, {})
-        if record.value is None:
-            values.pop(record.key, None)
-        else:
-            values[record.key] = record.value
+        _set(values, record)
         if not values:
             del self._configs[where]
-        if record.resource == "broker":
-            self.defaults = self.defaults_with(())
+        if record.resource in ("broker", SAFETY):
+            self._renew_defaults()
         if record.resource == "topic" and record.key in THROTTLED:
             _put(self.throttled, record.name, not THROTTLED.isdisjoint(values))
         if record.resource == QUORUM:
@@ -463,16 +469,23 @@ class MetadataImage:
         """The losses that no operator has acknowledged: a sentence for each partition or node."""
         return self.configs_of(LOSS, "")
 
-    def defaults_with(self, changes: Iterable[ConfigChanged]) -> dict[str, str]:
-        """The ``defaults`` as they will be once these changes of broker settings are applied."""
+    def defaults_with(self, changes: Iterable[ConfigChanged], *, shared: bool = True) -> dict[str, str]:
+        """The ``defaults`` as they will be once these changes are applied; unless ``shared``, without ``safety``."""
+        configs = {where: dict(values) for where, values in self._configs.items() if where[0] in ("broker", SAFETY)}
+        for change in changes:
+            _set(configs.setdefault((change.resource, change.name), {}), change)
         found = dict(self.own_defaults)
         for name in ("", str(self.node)):
-            values: dict[str, str | None] = dict(self.configs_of("broker", name))
-            values.update((change.key, change.value) for change in changes if change.name == name)
-            found.update(
-                (BROKER_NAMES[key], value) for key, value in values.items() if key in BROKER_NAMES and value is not None
-            )
+            values = configs.get(("broker", name), {})
+            found.update((BROKER_NAMES[key], value) for key, value in values.items() if key in BROKER_NAMES)
+        for key, setting in adopted(configs).items() if shared and SAFETY_VERSION in self.features else ():
+            if setting.value != found.get(key, TOPIC_CONFIGS[key].default):
+                found[key] = setting.value
         return found
+
+    def safety_by_node(self, key: str) -> dict[int, str]:
+        """The value of this safety setting that each node uses below ``safety.version`` 1."""
+        return by_node(self._configs, key)
 
     def set_configs(self) -> Iterator[ConfigChanged]:
         """All configuration keys that are set on any resource."""
@@ -533,6 +546,13 @@ class MetadataImage:
         if self.next_producer_id:
             found.append(ProducerIdsReserved(next_id=self.next_producer_id))
         return found
+
+
+def _set(values: dict[str, str], change: ConfigChanged) -> None:
+    if change.value is None:
+        values.pop(change.key, None)
+    else:
+        values[change.key] = change.value
 
 
 def _metric_name(name: str) -> str:

@@ -27,6 +27,7 @@ from logeion import host
 from logeion.wire.errors import ConfigError
 
 from ..messages.exit_codes import EXIT_FAILED
+from ..metadata.safety import defaults_for
 from ..runtime import stdio
 from ..runtime.processes import end_descendants, reap
 from ..runtime.thespian_traps import keep_open, own_logging
@@ -55,7 +56,6 @@ CLUSTER_ADDRESS = "127.0.0.1"
 # A node of a cluster is restarted without limit: the other nodes live on, and it comes back when it can.
 AGAIN = Policy(intensity=sys.maxsize, period_s=30.0, free=2, backoff_min_s=0.1, backoff_max_s=5.0)
 # This is 2 by default with three nodes or more, so that an acknowledged record is on two of them.
-MIN_INSYNC = "min.insync.replicas"
 
 Announce = Callable[[list[dict[str, Any]], float, Path], None]
 """Called once all nodes are ready, with their details, the seconds that took, and the data directory."""
@@ -112,9 +112,7 @@ def plan(base: Config, directory: Path, count: int, ports: Ports, options: Optio
     known = Known(nodes=count, voters=known.voters, cluster_ports=cluster)
     (directory / NODES).write_bytes(msgspec.json.encode(known) + b"\n")
     voters = [f"{number}@{CLUSTER_ADDRESS}:{cluster[number - 1]}" for number in range(1, known.voters + 1)]
-    topics = base.topics
-    if count >= 3:
-        topics = msgspec.structs.replace(topics, configs={MIN_INSYNC: "2", **topics.configs})
+    topics = msgspec.structs.replace(base.topics, configs=defaults_for(count) | base.topics.configs)
     configs = []
     for index in range(count):
         config = msgspec.structs.replace(

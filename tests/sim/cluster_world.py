@@ -39,6 +39,7 @@ from tests.sim.faults import hangs, unclean
 from tests.sim.faults.faults import Faults
 from tests.sim.faults.unclean import CLASS, UNCLEAN
 from tests.sim.world.cluster_judge import Key, Truth
+from tests.sim.world.configs import differing_files
 from tests.sim.world.engine import Violated
 from tests.sim.world.network import Port
 from tests.sim.world.replicas import PartitionProcess, ReplicaProcess
@@ -175,6 +176,8 @@ def drawn(seed: int) -> Settings:
         if settings.stranded:
             # Who is cut off is soon replaced.
             settings.heartbeat_s, settings.session_s, settings.election_s = 0.2, 0.6, 0.4
+    if min_isr > 1 and chance.random() < 0.4:
+        settings.files = differing_files(chance, nodes)
     return settings
 
 

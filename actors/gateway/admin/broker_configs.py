@@ -14,6 +14,7 @@ import msgspec
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 
 from ...metadata.image import MetadataImage
+from ...metadata.safety import described
 from ...rules.topic_names import REPLICAS
 from ...settings.config import Config, GroupsSection, advertised, show_address
 from ...settings.group_settings import group_defaults, group_ranges
@@ -25,6 +26,7 @@ from .config_rows import TYPES, ConfigSource, Layer, Row, broker_layers, default
 ADMIN_LISTENER = "logeion.admin.listener"
 REGISTRY_URL = "logeion.registry.url"
 BROKER_EPOCH = "logeion.broker.epoch"
+SAFETY = "logeion.safety"
 
 
 def broker_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
@@ -51,6 +53,13 @@ def broker_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
             [Layer(BROKER_EPOCH, str(mine.broker_epoch if mine else -1), ConfigSource.STATIC_BROKER)],
             TYPES["long"],
             "the epoch of this node's registration, which grows with each start",
+            True,
+        ),
+        Row(
+            SAFETY,
+            [Layer(SAFETY, described(cluster.image.safety), ConfigSource.STATIC_BROKER)],
+            TYPES["string"],
+            "the safety settings that all nodes use; empty until safety.version is finalised",
             True,
         ),
     ]

@@ -72,7 +72,7 @@ def topic_rows(image: MetadataImage, overrides: Mapping[str, str | None]) -> lis
         own = overrides.get(key)
         if own is None and key in VALIDATION_CONFIGS and key not in image.own_defaults:
             continue  # these ten rows would make every topic's description a quarter longer
-        layers = default_layers(image, key) if known.broker or key in image.own_defaults else []
+        layers = default_layers(image, key) if known.broker or key in image.defaults else []
         if own is not None:
             layers.insert(0, Layer(key, known.show(own), ConfigSource.TOPIC))
         # Logeion's own keys are shown as read-only, though they can be set: tools that copy topics to Kafka skip those.
@@ -90,6 +90,8 @@ def default_layers(image: MetadataImage, key: str) -> list[Layer]:
     layers = broker_layers(image, name, known)
     if key in image.own_defaults:
         layers.insert(-1, Layer(name, known.show(image.own_defaults[key]), ConfigSource.STATIC_BROKER))
+    if key in image.safety and image.safety[key].value != layers[0].value:
+        layers.insert(0, Layer(name, image.safety[key].value, ConfigSource.BROKERS))
     return layers
 
 

@@ -65,6 +65,7 @@ class Following:
         self.figures.note(image, record)
         if state.caught_up:
             self._on_news(image, record)
+        defaults = image.defaults
         image.apply(record)
         self._updates.note(record)
         match record:
@@ -82,5 +83,5 @@ class Following:
             case ConfigChanged(resource="topic") if (topic := image.topic(record.name)) is not None:
                 for number in topic.partitions:
                     self._updates.configure(state.locals.get((topic.topic_id, number)))
-            case ConfigChanged(resource="broker"):
+            case _ if image.defaults != defaults:
                 self._updates.configure_all()

@@ -23,11 +23,20 @@ DETOUR_S = 5.0
 class Heartbeats:
     """The heartbeats of one node; none is sent before ``start``.
 
-    ``voters`` are the other nodes whose Controllers may be asked, until the metadata log names others.
+    ``voters`` are the other nodes whose Controllers may be asked, until the metadata log names others. ``safety`` is
+    what this node's file says of the safety settings.
     """
 
-    def __init__(self, node: int, interval_s: float, voters: Sequence[int], emit: Callable[[AnyEffect], None]) -> None:
+    def __init__(
+        self,
+        node: int,
+        interval_s: float,
+        voters: Sequence[int],
+        emit: Callable[[AnyEffect], None],
+        safety: dict[str, str],
+    ) -> None:
         self.node = node
+        self._safety = safety
         self.interval_s = interval_s
         self._configured = list(voters)
         self.voters: list[int] = []
@@ -94,7 +103,9 @@ class Heartbeats:
         self._waiting = True
         self._attempt += 1
         self.due = now + PATIENCE_S
-        message = m.Heartbeat(node=self.node, broker_epoch=broker_epoch, applied=applied, stopping=self.stopping)
+        message = m.Heartbeat(
+            node=self.node, broker_epoch=broker_epoch, applied=applied, stopping=self.stopping, safety=self._safety
+        )
         voter = self.voters[self._route - 1] if self._route else None
         self._emit(Beat(attempt=self._attempt, message=message, voter=voter))
 

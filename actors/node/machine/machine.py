@@ -20,6 +20,7 @@ from logeion.wire.errors import KafkaStorageError, NotControllerError, StaleBrok
 from ... import messages as m
 from ...kinds import WITH_REPLICA, kind_of, placed
 from ...metadata.image import MetadataImage
+from ...metadata.safety import of_file
 from . import events
 from .adoption import ActorTable
 from .companions import COMPANIONS, Companions
@@ -54,7 +55,7 @@ class NodeMachine:
         self.state: NodeState = NodeState(node, image)
         self.outbox: Outbox = Outbox(first_incarnation)
         state, outbox = self.state, self.outbox
-        self.beats: Heartbeats = Heartbeats(node, heartbeat_s, voters, outbox.emit)
+        self.beats: Heartbeats = Heartbeats(node, heartbeat_s, voters, outbox.emit, of_file(state.image.own_defaults))
         self.pings: Pings = Pings(self._routine, self._answering, outbox.emit)
         self.gateways: Gateways = Gateways(state, outbox)
         self.companions: Companions = Companions(state, outbox, coordinators_max)

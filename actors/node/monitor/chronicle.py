@@ -18,6 +18,7 @@ from ... import messages as m
 from ...kinds import kind_of
 from ...messages.exit_codes import EXIT_LOST, EXIT_MOVED
 from ...metadata import image as md
+from ...metadata import safety
 from ...metadata.security import AclChanged, CredentialChanged, QuotaChanged
 from ...runtime.recent import Recent
 
@@ -47,6 +48,7 @@ class Chronicle:
         # The nodes that are not fenced, and their broker epochs.
         self._inside: dict[int, int] = {}
         self._quorum_leader = -1
+        self._safety = ""
         # The actors that have failed and do not run yet: the last incarnation, and the time of the first failure.
         self._failed: dict[str, tuple[int, float]] = {}
         self.counts: Counter[str] = Counter()
@@ -96,6 +98,15 @@ class Chronicle:
                 level: Level = "info" if node in image.shutting_down else "warning"
                 self._note(level, "node.fenced", f"node {node} is fenced", node=node)
         self._inside = inside
+        self._note_safety(image)
+
+    def _note_safety(self, image: md.MetadataImage) -> None:
+        """Note the cluster's safety settings when they change. Those of a single node are its own, and no news."""
+        text = safety.described(image.safety)
+        if text and text != self._safety and (self._safety or len(image.brokers) > 1):
+            self._safety = text
+            level: Level = "warning" if any(setting.overruled for setting in image.safety.values()) else "info"
+            self._note(level, "safety.adopted", f"all nodes use the safest settings that any node has: {text}")
 
     def record(self, image: md.MetadataImage, record: md.MetadataRecord) -> None:
         """Note a record that is about to be applied. Its event has no value of a setting, and no user's name."""
@@ -116,7 +127,7 @@ class Chronicle:
                 )
             case md.ConfigChanged(resource=md.LOSS, key=subject, value=str(text)):
                 self._note("error", "loss.found", text, logged, subject=subject)
-            case md.ConfigChanged(resource=md.HISTORY):
+            case md.ConfigChanged(resource=md.HISTORY | safety.SAFETY):
                 pass
             case md.ConfigChanged(resource=resource, name=name, key=key):
                 text = f"{key} of {resource} {name or '(default)'} is {'reset' if record.value is None else 'set'}"

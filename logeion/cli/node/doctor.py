@@ -27,12 +27,13 @@ from logeion.cli.kit.common import (
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import in_line, say, writing
 from logeion.cli.lifecycle.health import examine
-from logeion.cli.node import diagnosis
+from logeion.cli.node import diagnosis, differences
 from logeion.cli.node.diagnosis import Finding
+from logeion.client.admin.admin import Admin
 from logeion.client.admin.operations import Feature, Operations
 from logeion.client.net.cluster import Cluster
 from logeion.console.host_facts import HostFacts, host_facts
-from logeion.errors import ClusterAuthorizationFailedError, ConfigError, TopicAuthorizationFailedError
+from logeion.errors import ClusterAuthorizationFailedError, ConfigError, LogeionError, TopicAuthorizationFailedError
 
 HERE = "this host"
 COLOURS = {"ok": "green", "warning": "yellow", "problem": "red"}
@@ -49,8 +50,9 @@ COLOURS = {"ok": "green", "warning": "yellow", "problem": "red"}
 def doctor(file: Path | None, host_only: bool, output: str, bootstrap: str, timeout_s: float) -> int:
     """Check this host and the cluster, and say what to do.
 
-    The checks: settings, open files, disk, stray directories, load, certificates, clocks, health, addresses and
-    versions. The exit code is 10 if there is a problem, and 0 if there are only warnings.
+    The checks: settings, open files, disk, stray directories, load, certificates, clocks, health, addresses,
+    versions, and differences between the nodes' files. The exit code is 10 if there is a problem, and 0 if there are
+    only warnings.
     """
     found = findings(file, "" if host_only else bootstrap, timeout_s)
     verdicts = [finding.verdict for finding in found]
@@ -88,6 +90,7 @@ def _of_cluster(bootstrap: str, timeout_s: float, versions: dict[str, str]) -> I
         found = list(diagnosis.of_addresses(nodes, silent, [address.host for address in cluster.bootstrap]))
         if nodes and len(silent) == len(nodes):
             return found, None  # the other checks would wait for these addresses
+        found += await _of_settings(cluster, [node.node for node in nodes if node.node not in silent])
         return [await _of_health(cluster), *found], await operations.features()
 
     try:
@@ -111,6 +114,19 @@ async def _of_health(cluster: Cluster) -> Finding:
     except (ClusterAuthorizationFailedError, TopicAuthorizationFailedError) as error:
         refusal = as_cli_error(error)
         return Finding("cluster", "health", "warning", f"not checked: {refusal.message}", refusal.hint)
+
+
+async def _of_settings(cluster: Cluster, nodes: list[int]) -> list[Finding]:
+    found, described = [], {}
+    for node in nodes:
+        try:
+            described[node] = {row.name: row.value or "" for row in await Admin(cluster).broker_configs(node)}
+        except LogeionError as error:
+            failure = as_cli_error(error)
+            found.append(
+                Finding(f"node {node}", "settings", "warning", f"not checked: {failure.message}", failure.hint)
+            )
+    return [*found, *differences.of_settings(described)]
 
 
 def _of_node(node: AdminNode, versions: dict[str, str]) -> Iterator[Finding]:

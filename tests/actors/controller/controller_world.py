@@ -68,7 +68,8 @@ class World:
     def of_first_release(self) -> World:
         """As a cluster that 0.1.0 has founded."""
         changes = [
-            m.FeatureChange(name=f"{name}.version", level=0, upgrade=3) for name in ("transaction", "journal", "share")
+            m.FeatureChange(name=f"{name}.version", level=0, upgrade=3)
+            for name in ("transaction", "journal", "share", "safety")
         ]
         assert isinstance(self.ask(m.UpdateFeatures(changes=changes)), m.Recorded)
         return self

@@ -20,7 +20,7 @@ class Sender:
 
     def __init__(self, *voters: int) -> None:
         self.effects: list[AnyEffect] = []
-        self.beats = Heartbeats(1, 0.1, voters, self.effects.append)
+        self.beats = Heartbeats(1, 0.1, voters, self.effects.append, {})
         self.now = 0.0
         self.beats.start(self.now)
 

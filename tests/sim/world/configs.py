@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -35,10 +36,23 @@ GROUPS = config.GroupsSection(
 )
 
 
+def differing_files(chance: random.Random, nodes: int) -> dict[int, dict[str, str | None]]:
+    """Some nodes, but not all, get a less safe file."""
+    lines = (
+        ("min.insync.replicas", None),
+        ("min.insync.replicas", "1"),
+        ("logeion.flush", "os"),
+        ("unclean.leader.election.enable", "true"),
+    )
+    some = chance.sample(range(1, nodes + 1), chance.randint(1, nodes - 1))
+    return {node: dict(chance.sample(lines, chance.randint(1, 2))) for node in some}
+
+
 def config_of(on: Host) -> config.Config:
     """Of this host's node."""
     world = on.world
     settings = world.settings
+    defaults = {**settings.topic_defaults, **settings.files.get(on.number, {})}
     return config.Config(
         node=config.NodeSection(
             id=on.number,
@@ -67,6 +81,6 @@ def config_of(on: Host) -> config.Config:
         ),
         scrub=config.ScrubSection(interval_ms=settings.scrub_ms, bytes_per_s=1 << 28),
         storage=config.StorageSection(metadata_snapshot_bytes=settings.snapshot_bytes),
-        topics=config.TopicsSection(configs=dict(settings.topic_defaults)),
+        topics=config.TopicsSection(configs={key: value for key, value in defaults.items() if value is not None}),
         gateway=config.GatewaySection(failover_wait_ms=settings.failover_wait_ms),
     )

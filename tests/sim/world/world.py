@@ -71,6 +71,8 @@ class Settings(msgspec.Struct, kw_only=True):
     # min.insync.replicas is changed now and then. That clears the ELR (KIP-966), so no storage may be lost there: the
     # only one left in the ISR could be the one that has lost it, and nobody leads until people decide (``unclean``).
     moves_min_isr: bool = False
+    # By node: the defaults of topics in which its file is less safe than these settings. None: the line is missing.
+    files: dict[int, dict[str, str | None]] = {}
     # Leaders come and go so fast that their logs part, and clients never hear what became of their batches.
     seesaw: bool = False
     # Few things happen, and each at the worst moment: whoever is left to follow a new leader has lost all it had.

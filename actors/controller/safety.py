@@ -1,0 +1,92 @@
+"""The records that keep the cluster's safety settings (see ``metadata.safety``), and what they do to partitions. Pure.
+
+A node reports its file with each heartbeat, and not when it registers. In a rolling upgrade, nodes register with a
+Controller of the older release, which would drop the report.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from logeion.log.config import validate
+from logeion.wire import errors
+
+from ..messages import FeatureChange
+from ..metadata import safety
+from ..metadata.image import ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged
+from ..metadata.safety import FLUSH, MIN_ISR, RANKS, SAFETY, SAFETY_VERSION
+from . import configs, elections
+from .features import UNSAFE_DOWNGRADE
+
+
+def founded(voters: int) -> list[ConfigChanged]:
+    """The defaults of a new cluster."""
+    defaults = safety.defaults_for(voters)
+    return [ConfigChanged(resource=SAFETY, name="", key=key, value=value) for key, value in defaults.items()]
+
+
+def reported(image: MetadataImage, node: int, file: Mapping[str, str]) -> list[MetadataRecord]:
+    """Note what this node's file says. An empty ``file`` removes the note. Raises ``InvalidConfigError``."""
+    changes = _changes(image, node, file)
+    try:
+        for change in changes:
+            if change.value:
+                validate(change.key, change.value)
+    except errors.ConfigError as error:
+        raise errors.InvalidConfigError(f"node {node}: {error}") from error
+    return [*changes, *configs.under_defaults(image, image.defaults_with(changes))] if changes else []
+
+
+def _changes(image: MetadataImage, node: int, file: Mapping[str, str]) -> list[ConfigChanged]:
+    known = image.configs_of(SAFETY, str(node))
+    return [
+        ConfigChanged(resource=SAFETY, name=str(node), key=key, value=file.get(key))
+        for key in RANKS
+        if file.get(key) != known.get(key)
+    ]
+
+
+def before_level(image: MetadataImage, change: FeatureChange) -> list[MetadataRecord]:
+    """The records that precede this change of a feature. Raises a ``KafkaError`` if the change would be unsafe."""
+    if change.name != SAFETY_VERSION or change.level == image.features.get(SAFETY_VERSION, 0):
+        return []
+    if not change.level:
+        if change.upgrade != UNSAFE_DOWNGRADE:
+            _check_files(image)
+        return [*configs.under_defaults(image, image.defaults_with((), shared=False))]
+    known = {int(name) for name in image.configured(SAFETY) if name}
+    if unknown := sorted(image.brokers.keys() - known):
+        raise errors.FeatureUpdateFailedError(
+            f"{SAFETY_VERSION} needs the settings of {safety.named(unknown)}: start all nodes, then try again"
+        )
+    # A Controller of an older release leaves the note of a node that it unregisters.
+    stale = [record for node in sorted(known - image.brokers.keys()) for record in _changes(image, node, {})]
+    return [*stale, *_without_doubtful_elr(image)]
+
+
+def _check_files(image: MetadataImage) -> None:
+    """Raises ``InvalidUpdateVersionError`` if a node would go back to a value that is not the cluster's."""
+    for key, adopted in image.safety.items():
+        if others := [node for node, value in image.safety_by_node(key).items() if value != adopted.value]:
+            command = "" if key == FLUSH else f", or run `logeion cluster config --set {key}={adopted.value}`"
+            raise errors.InvalidUpdateVersionError(
+                f"without {SAFETY_VERSION}, {safety.named(others)} would no longer use {key}={adopted.value}: "
+                f"put it into topics.configs there and restart{command}"
+            )
+
+
+def _without_doubtful_elr(image: MetadataImage) -> Iterator[PartitionChanged]:
+    """A leader with a lower ``min.insync.replicas`` than the Controller's may have acknowledged records that the ELR
+    lacks. Only the ISR surely has them, or else the last leader."""
+    needs = {node: int(value) for node, value in image.safety_by_node(MIN_ISR).items()}
+    lower = {node for node, value in needs.items() if value < max(needs.values())}
+    for topic in image.topics.values():
+        for state in topic.partitions.values() if MIN_ISR not in image.configs_of("topic", topic.name) else ():
+            sure = [] if state.isr else [node for node in state.elr if node in state.last_known] or state.elr
+            if sure == state.elr or lower.isdisjoint(state.replicas):
+                continue
+            narrowed = replace(state, elr=sure, restarted=tuple(node for node in state.restarted if node in sure))
+            rules = elections.Rules(max(needs.values()), unclean=False)
+            yield elections.change(image, narrowed, rules) or elections.bumped(narrowed)

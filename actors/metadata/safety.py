@@ -1,0 +1,80 @@
+"""The safety settings: the defaults of topics on which leaders, followers and the Controller must agree. Pure.
+
+The metadata log has what each node's file says of them, as the resource ``safety`` with the node's id. An empty value
+means that the file has none. The name "" has the cluster's defaults, which it got when it was created. From
+``safety.version`` 1 on, all nodes use the safest value that any node has (docs/internals/replication.md, C9).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+from logeion.log.config import TOPIC_CONFIGS
+
+SAFETY, SAFETY_VERSION = "safety", "safety.version"
+MIN_ISR, UNCLEAN, FLUSH = "min.insync.replicas", "unclean.leader.election.enable", "logeion.flush"
+
+# For each safety setting, the rank of a value: the higher, the safer.
+RANKS: dict[str, Callable[[str], int]] = {
+    MIN_ISR: int,
+    UNCLEAN: ("true", "false").index,
+    FLUSH: ("os", "interval", "ack").index,
+}
+
+# The keys that are set, by the kind and the name of their resource.
+Configs = Mapping[tuple[str, str], Mapping[str, str]]
+
+
+class Adopted(NamedTuple):
+    """The cluster's value of a setting, the nodes that have this value, and those that have a less safe one."""
+
+    value: str
+    nodes: list[int]
+    overruled: list[int]
+
+    def __str__(self) -> str:
+        if not self.overruled:
+            return self.value
+        return f"{self.value} (from {named(self.nodes)}; less safe on {named(self.overruled)})"
+
+
+def named(nodes: list[int]) -> str:
+    """Such as "node 1" and "nodes 1, 2"."""
+    return f"node{'s' * (len(nodes) > 1)} {', '.join(map(str, nodes))}"
+
+
+def defaults_for(nodes: int) -> dict[str, str]:
+    """The defaults of a cluster that begins with so many nodes, where they are safer than Kafka's."""
+    return {MIN_ISR: "2"} if nodes >= 3 else {}
+
+
+def of_file(defaults: Mapping[str, str]) -> dict[str, str]:
+    """What a node with these defaults of topics reports."""
+    return {key: TOPIC_CONFIGS[key].show(defaults[key]) if key in defaults else "" for key in RANKS}
+
+
+def by_node(configs: Configs, key: str, default: str = "") -> dict[int, str]:
+    """Each node's own value: set at run time, or in its file, or ``default``, or Kafka's default."""
+    row, found = TOPIC_CONFIGS[key], {}
+    for (resource, name), file in configs.items():
+        if resource == SAFETY and name and key in file:
+            run_time = {**configs.get(("broker", ""), {}), **configs.get(("broker", name), {})}
+            found[int(name)] = row.show(run_time.get(row.broker) or file[key] or default or row.default)
+    return dict(sorted(found.items()))
+
+
+def adopted(configs: Configs) -> dict[str, Adopted]:
+    """The safest value of each setting. There is none before the first node has reported its file."""
+    found = {}
+    for key, rank in RANKS.items():
+        if values := by_node(configs, key, configs.get((SAFETY, ""), {}).get(key, "")):
+            safest = max(values.values(), key=rank)
+            nodes = [node for node, value in values.items() if value == safest]
+            found[key] = Adopted(safest, nodes, [node for node in values if node not in nodes])
+    return found
+
+
+def described(settings: Mapping[str, Adopted]) -> str:
+    """One line for operators."""
+    return ", ".join(f"{key}={setting}" for key, setting in settings.items())

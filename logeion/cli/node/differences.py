@@ -1,0 +1,55 @@
+"""The rules of ``logeion doctor`` for settings in which the nodes' files differ. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+
+from logeion.actors.metadata.safety import FLUSH, MIN_ISR, RANKS, SAFETY_VERSION, named
+from logeion.actors.settings.as_typed import plain
+from logeion.cli.node.diagnosis import Finding
+from logeion.log.config import TOPIC_CONFIGS
+
+# Besides the defaults of topics: the settings that decide how many copies data has, how long it stays, and who gets it.
+COMPARED = (
+    "topics.replication_factor",
+    "groups.offsets_replication_factor",
+    "groups.offsets_retention_ms",
+    "transactions.state_replication_factor",
+    "transactions.state_min_isr",
+    "acls.enabled",
+    "acls.allow_if_no_acl",
+)
+TOPIC_DEFAULTS, ADOPTED = "logeion.topics.configs", "logeion.safety"
+
+
+def of_settings(described: Mapping[int, Mapping[str, str]]) -> Iterator[Finding]:
+    """``described`` has each node's answer to DescribeConfigs. Brokers other than Logeion's are left out."""
+    files = {node: _file(rows) for node, rows in sorted(described.items()) if TOPIC_DEFAULTS in rows}
+    adopted = next((rows[ADOPTED] for rows in described.values() if rows.get(ADOPTED)), "")
+    if adopted:
+        yield Finding("cluster", "safety", "ok", f"all nodes use {adopted}")
+    for key in (*TOPIC_CONFIGS, *COMPARED):
+        nodes: dict[str, list[int]] = defaultdict(list)
+        for node, file in files.items():
+            if key in file:
+                nodes[file[key]].append(node)
+        if len(nodes) < 2:
+            continue
+        values = "; ".join(f"{value or 'empty'} on {named(some)}" for value, some in nodes.items())
+        found = f"the files differ in {key}: {values}"
+        advice = "give all nodes the same value, and restart those that you change"
+        # A value that was set at run time may hide the difference.
+        if key in RANKS and not adopted and len({described[node].get(key, files[node][key]) for node in files}) > 1:
+            advice += f"; or adopt the safest value: `logeion cluster features --set {SAFETY_VERSION}=1`"
+            yield Finding("cluster", "settings", "problem", f"{found}. Acknowledged records can be lost", advice)
+        else:
+            yield Finding("cluster", "settings", "warning", found, advice)
+
+
+def _file(rows: Mapping[str, str]) -> dict[str, str]:
+    """What a node was started with. The default of ``min.insync.replicas`` depends on the cluster."""
+    given = {MIN_ISR: "not set", FLUSH: rows["logeion.storage.flush"]}
+    given |= plain("configs", dict[str, str], rows[TOPIC_DEFAULTS])
+    of_topics = {key: row.show(given.get(key, row.default)) for key, row in TOPIC_CONFIGS.items()}
+    return of_topics | {key: rows[f"logeion.{key}"] for key in COMPARED if f"logeion.{key}" in rows}
