@@ -20,6 +20,9 @@ from .state import GatewayState
 
 log: logging.Logger = logging.getLogger(__name__)
 
+# How long clients are refused after a ``DiskHangs``. Node repeats that message sooner.
+REFUSE_S = 1.0
+
 
 class GatewayShell(Shell):
     """Binds the Kafka port, follows the metadata log, and dials the partitions that Node names."""
@@ -118,6 +121,10 @@ class GatewayShell(Shell):
             self.dialler.node_said(message)
         elif isinstance(message, m.QueueRefused):
             self.gateway.queues.links.refused(message)
+        elif isinstance(message, m.DiskHangs):
+            # This host's Controller may wait for the disk. Clients would then get old metadata here, again and again.
+            if hasattr(self, "port"):
+                self.port.refuse(REFUSE_S, "the node's disk hangs")
         elif isinstance(message, m.DescribeLogs) and self.node_lane is not None:
             self.node_lane.reply(request, self._counters(message))
         else:

@@ -93,6 +93,10 @@ class DiskFull(Message, frozen=True, kw_only=True):
     epoch: int
 
 
+class DiskHangs(Message, frozen=True, kw_only=True):
+    """Node to a Gateway, in place of each heartbeat: the disk hangs, so clients should use other nodes."""
+
+
 class AwaitReady(Message, frozen=True, kw_only=True):
     """The command to Node: answer with Ready once clients can be served and ``nodes`` nodes are unfenced."""
 
@@ -122,6 +126,7 @@ AnyHostMessage = (
     | LogLevels
     | Suspect
     | DiskFull
+    | DiskHangs
     | InjectActorFault
     | AwaitReady
     | Ready

@@ -320,8 +320,9 @@ class NodeShell(Shell):
 
     def _beat(self, effect: events.Beat) -> None:
         if self._disk.hung:
-            return  # the Controller fences this node
-        if effect.voter is None or self._detours is None:
+            # Without heartbeats, the Controller fences this node.
+            self._do(events.ToGateways(message=m.DiskHangs()))
+        elif effect.voter is None or self._detours is None:
             self._controller_lane.beat(effect)
         else:
             on_reply = partial(self._controller_lane.on_beaten, effect.attempt)

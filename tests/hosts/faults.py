@@ -224,7 +224,15 @@ class HostFaults(Faults):
             # A node that gets no metadata may happen to lead nothing under load.
             until(lambda: self._all_miss(number), TAKEN_OVER_S, f"all other nodes know that node {number} is fenced")
             self._taken_over(name)
+            if disk:
+                until(lambda: not self._is_listed_by_itself(number), TAKEN_OVER_S, "clients get no old metadata")
         return Injected(began, note=f"host {number}")
+
+    def _is_listed_by_itself(self, number: int) -> bool:
+        try:
+            return number in self.cluster.view(number).brokers
+        except OSError:
+            return False
 
     def _all_miss(self, number: int) -> bool:
         try:

@@ -1,4 +1,4 @@
-"""The slice of ``make chaos`` in every test run: the controls, and seven faults of hosts under load."""
+"""The slice of ``make chaos`` in every test run: the controls, and eight faults of hosts under load."""
 
 from __future__ import annotations
 
@@ -15,7 +15,16 @@ from tests.hosts import chaos, controls, results, sandbox
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.timeout(600)]
 
-SLICE = ("clock_jump", "power_one", "split_halves", "disk_sync_error", "split_one_way", "power_all", "damage")
+SLICE = (
+    "clock_jump",
+    "power_one",
+    "split_halves",
+    "disk_sync_error",
+    "split_one_way",
+    "power_all",
+    "damage",
+    "voter_disk_hangs",
+)
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -39,6 +40,16 @@ def test_a_broker_without_a_vote_leaves_a_voter_whose_disk_hangs() -> None:
 
 def test_a_leader_whose_disk_hangs_is_replaced_and_returns_with_its_disk() -> None:
     outlast(Stage(nodes=4, assigned=[4, 1, 2], **DEFAULT_TIMEOUTS), "disk", 4)
+
+
+def test_a_node_whose_disk_hangs_has_its_gateways_refuse_clients_without_a_gap() -> None:
+    stage = Stage(gateways=1, **DEFAULT_TIMEOUTS)
+    spans: list[tuple[float, float]] = []
+    stage.a_gateway(1).shell.port.refuse = lambda seconds, _: spans.append((now := stage.engine.time, now + seconds))
+    over = stage.hosts[1].disk.hangs_until = stage.engine.time + 8.0
+    stage.pause(10.0)
+    assert spans[0][0] < over - 2.5 and over < spans[-1][1] < over + 1.1
+    assert all(begins < ends for (_, ends), (begins, _) in pairwise(spans))
 
 
 def test_a_second_hung_voter_does_not_cost_the_timeout_of_a_handshake() -> None:

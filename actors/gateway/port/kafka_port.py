@@ -40,6 +40,7 @@ class Port:
         self._sockets = sockets
         self._addresses: Counter[str] = Counter()
         self.connections: set[Connection] = set()
+        self._refuses_until = 0.0
         self._log_limit = LogLimit(cluster.loop.time)
         self._authentication: Authentication | None = None
         if cluster.config.listeners.secured:
@@ -57,6 +58,12 @@ class Port:
         """Where clients can connect to the first listener, as ``host:port``."""
         listeners, bound = self._cluster.config.listeners, [sock.getsockname()[:2] for sock in self._sockets]
         return [show_address(host, port) for host, port in bound if listeners.at(port) is listeners]
+
+    def refuse(self, seconds: float, reason: str) -> None:
+        """End every connection, and close new ones for this time."""
+        self._refuses_until = self._cluster.loop.time() + seconds
+        for connection in list(self.connections):
+            connection.close(reason)
 
     def _listen(self, sock: socket.socket) -> None:
         if sock.fileno() >= 0:
@@ -88,7 +95,7 @@ class Port:
                 )
                 sock.close()
                 continue
-            if self._too_fast(host):
+            if self._cluster.loop.time() < self._refuses_until or self._too_fast(host):
                 sock.close()
                 continue
             self._addresses[host] += 1

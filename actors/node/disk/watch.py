@@ -17,6 +17,8 @@ log: logging.Logger = logging.getLogger(__name__)
 NAME = "disk-probe"
 # The pause between two probes is this part of the limit.
 PAUSE = 0.25
+# The limit is split into so many waits. A time in which the whole process was stopped then uses up only one.
+WAITS = 4
 
 
 class DiskWatch:
@@ -44,12 +46,15 @@ class DiskWatch:
             if not self._needed():
                 continue
             began, probe = loop.time(), loop.run_in_executor(thread, self._probe)
-            await asyncio.wait([probe], timeout=self._limit_s)
-            if not probe.done():
+            for _ in range(WAITS):
+                await asyncio.wait([probe], timeout=self._limit_s / WAITS)
+                if probe.done():
+                    break
+            else:
                 self.hung = True
                 log.error(
                     "the disk of %s hangs: a sync has run for %.1f s (node.disk_hung_ms). This node sends no "
-                    "heartbeats until the sync ends, so that other nodes lead its partitions",
+                    "heartbeats and takes no clients until the sync ends, so that other nodes lead its partitions",
                     self._path.parent.parent,
                     self._limit_s,
                 )

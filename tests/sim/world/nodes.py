@@ -27,6 +27,9 @@ class NoPort:
     def when_asked(self, loop: object, serve: object) -> None:
         """Never."""
 
+    def refuse(self, seconds: float, reason: str) -> None:
+        """Simulated clients do not come by this port."""
+
     def close(self) -> None:
         """Nothing is open."""
 

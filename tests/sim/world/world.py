@@ -327,7 +327,7 @@ class World:
         if not host.up or (client, host.number) in blocked or (host.number, client) in blocked:
             return None
         if host.hang_s and host.number in self.judge.image.fenced:
-            return None  # the other hosts no longer name this one to clients
+            return None  # its gateways refuse clients
         node = host.processes.get("node")
         if not isinstance(node, NodeProcess) or node.frozen or not node.serves:
             return None
