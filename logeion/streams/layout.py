@@ -11,6 +11,7 @@ from logeion.client.admin.admin import Admin
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
 from logeion.wire.errors import (
+    InvalidPartitionsError,
     LogeionError,
     TopicAlreadyExistsError,
     TopicAuthorizationFailedError,
@@ -28,6 +29,8 @@ EXCHANGE_CONFIGS = CHANGELOG_CONFIGS | {"cleanup.policy": "delete", "retention.m
 TOMBSTONES_KEPT_MS = 86_400_000
 # How long a new topic may take to become known, and how often the topics are looked at.
 APPEAR_S, WATCH_S = 2.0, 2.0
+# Inputs grow one after the other. A running processor without state waits so long for the last.
+UNEQUAL_S = 60.0
 
 
 async def existing(cluster: Cluster, topic: str, *, auto_create: bool = False) -> TopicInfo:
@@ -55,11 +58,7 @@ async def prepare(cluster: Cluster, processor: Processor) -> dict[str, TopicInfo
     topics = {name: await existing(cluster, name) for name in (*inputs, *everywhere)}
     first = topics[processor.first_input].partitions
     if any(len(topics[name].partitions) != len(first) for name in inputs):
-        counts = ", ".join(f"{name} has {len(topics[name].partitions)}" for name in inputs)
-        raise StreamsError(
-            f"the inputs of {processor!r} need equal numbers of partitions, but {counts}",
-            "copy one to a topic of the right size, or look a small topic up with table_of(…, everywhere=True)",
-        )
+        raise _unequal(processor, {name: len(topics[name].partitions) for name in inputs})
 
     def is_missing(name: str) -> bool:
         return isinstance(cluster.metadata.failed.get(name), UnknownTopicOrPartitionError)
@@ -86,6 +85,8 @@ async def prepare(cluster: Cluster, processor: Processor) -> dict[str, TopicInfo
                 f"logeion topic config {name} --set cleanup.policy=compact",
             )
         topics[name] = await cluster.retrying(lambda: cluster.topic(name), what=f"metadata of {name!r}")
+        if len(topics[name].partitions) < len(first) and not processor.has_state:
+            topics[name] = await _grown(cluster, name, len(first))
         if len(topics[name].partitions) != len(first):
             raise _resized(processor, processor.first_input, len(topics[name].partitions), len(first))
 
@@ -97,18 +98,54 @@ async def prepare(cluster: Cluster, processor: Processor) -> dict[str, TopicInfo
     return topics
 
 
+async def _grown(cluster: Cluster, topic: str, partitions: int) -> TopicInfo:
+    try:
+        with contextlib.suppress(InvalidPartitionsError):  # another process was faster
+            await Admin(cluster).grow_topic(topic, partitions)
+    except TopicAuthorizationFailedError as error:
+        raise StreamsError(
+            f"{topic} must grow with the inputs, which needs the right Alter",
+            f"grant it, or: logeion topic grow {topic} {partitions}",
+        ) from error
+
+    async def ask() -> TopicInfo:
+        info = await cluster.topic(topic, fresh=True)
+        if len(info.partitions) < partitions:
+            raise UnknownTopicOrPartitionError(f"topic {topic!r} has not got its new partitions yet")
+        return info
+
+    return await cluster.retrying(ask, what=f"metadata of {topic!r}")
+
+
+def _counts(cluster: Cluster, processor: Processor) -> dict[str, int]:
+    return {name: len(info.partitions) for name in processor.sources if (info := cluster.metadata.topics.get(name))}
+
+
+def has_grown(cluster: Cluster, processor: Processor, partitions: int) -> bool:
+    """Whether all inputs have grown to one size, by the metadata that ``changed`` keeps fresh."""
+    counts = set(_counts(cluster, processor).values())
+    return len(counts) == 1 and min(counts) > partitions
+
+
 async def changed(cluster: Cluster, processor: Processor, topics: Mapping[str, TopicInfo]) -> LogeionError:
-    """Waits until one of these topics has grown or was made again, and returns the error for that."""
+    """Waits until one of these topics has changed so that the run must end, and returns that error."""
     everywhere = [lookup.topic.name for lookup in processor.everywhere]
+    equal_at = clock.now()
     while True:
         await clock.sleep(WATCH_S)
         with contextlib.suppress(LogeionError):  # fetches and commits meet the same trouble, and report it
             await cluster.refresh(topics)
+        if len(set((counts := _counts(cluster, processor)).values())) <= 1:
+            equal_at = clock.now()
+        elif clock.now() > equal_at + UNEQUAL_S:
+            return _unequal(processor, counts)
         for name, before in topics.items():
             now = cluster.metadata.topics.get(name, before)
             if now.topic_id == before.topic_id and len(now.partitions) <= len(before.partitions):
                 continue
             if now.topic_id == before.topic_id and name not in everywhere:
+                if not processor.has_state:
+                    continue
                 return _resized(processor, name, len(before.partitions), len(now.partitions))
             # No StreamsError: the next start decides whether the processor can go on.
             return LogeionError(f"topic {name!r} has grown or was made again: start {processor!r} again")
@@ -125,6 +162,16 @@ async def _setting(cluster: Cluster, topic: str, name: str) -> str | None:
     except TopicAuthorizationFailedError:
         return None
     return next((setting.value for setting in settings if setting.name == name), None)
+
+
+def _unequal(processor: Processor, counts: Mapping[str, int]) -> StreamsError:
+    sizes = ", ".join(f"{name} has {count}" for name, count in counts.items())
+    return StreamsError(
+        f"the inputs of {processor!r} need equal numbers of partitions, but {sizes}",
+        "copy one to a topic of the right size, or look a small topic up with table_of(…, everywhere=True)"
+        if processor.has_state
+        else "give the smaller ones more with `logeion topic grow`",
+    )
 
 
 def _resized(processor: Processor, topic: str, before: int, now: int) -> StreamsError:

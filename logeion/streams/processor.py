@@ -258,6 +258,11 @@ class Processor:
         return {name: source for name, source in self.sources.items() if source.handlers} | self.routes
 
     @property
+    def has_state(self) -> bool:
+        """Whether its tasks keep more than their offsets."""
+        return bool(self.states or self.routes)
+
+    @property
     def changelogs(self) -> list[str]:
         """The topics that hold the state, that of the checkpoints included."""
         return [*(state.topic.name for state in self.states), self.checkpoints]

@@ -16,7 +16,7 @@ import msgspec
 
 from logeion.client import clock
 from logeion.client.blocking.background import background
-from logeion.client.consumer.group_offsets import CommittedOffset, GroupOffsets
+from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.errors import TransactionFailedError, said
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.retries import backoff_s
@@ -25,7 +25,7 @@ from logeion.client.producer.deliveries import Delivery
 from logeion.client.registry.readers import Readers, SchemaNeededError
 from logeion.wire import errors
 
-from . import layout
+from . import layout, own_offsets
 from .changelogs import looked_up_rows, rows_of
 from .copies import Copy, log, wall_ms
 from .errors import DamagedError, ProcessingError, StreamsError
@@ -39,7 +39,7 @@ from .reader import Reader, Span
 from .repartitioning import Repartitioning
 from .store import Store
 from .tails import Tails
-from .tasks import OWN_OFFSET, OwnedTask
+from .tasks import OwnedTask
 from .writer import Writer
 
 T = TypeVar("T")
@@ -167,10 +167,19 @@ class Runtime:
     async def _watch_topics(self) -> None:
         self._reader.fail(await layout.changed(self._cluster, self._processor, self._topics))
 
+    async def _grow(self) -> None:
+        self._topics = await layout.prepare(self._cluster, self._processor)
+        self._partitions = len(self._topics[self._processor.first_input].partitions)
+        await self._writer.producer.prepare(self._processor.checkpoints)
+
     def _turn(self) -> bool:
         """All from one commit to the next. Returns whether a run to the end is over."""
         claims, assigned = self._wait(self._group.claims())
-        self._follow(claims)
+        if not self._processor.has_state and layout.has_grown(self._cluster, self._processor, self._partitions):
+            self._forget_all()
+            self._wait(self._grow())
+        # The group may know of new partitions earlier than this process.
+        self._follow({number: claim for number, claim in claims.items() if number < self._partitions})
         starting = not assigned or len(self._machines()) < len(self._tasks)
         self._fetch(0 if self._busy else STARTING_WAIT_S if starting else WAIT_S)
         until = clock.now() + COMMIT_S
@@ -415,7 +424,7 @@ class Runtime:
         Unchanged offsets count too. By them the coordinator refuses an expelled member, and makes the next owner wait.
         """
         offsets = {
-            TopicPartition(topic, machine.partition): CommittedOffset(offset, OWN_OFFSET)
+            TopicPartition(topic, machine.partition): own_offsets.own(offset)
             for machine in self._machines()
             for topic, offset in machine.offsets.items()
         }

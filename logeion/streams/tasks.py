@@ -8,6 +8,7 @@ from logeion.client.consumer.group_offsets import CommittedOffset
 from logeion.client.positions import Position, TopicPartition
 from logeion.client.registry.readers import Read
 
+from . import own_offsets
 from .changelogs import Checkpoint, checkpoint_of, start_anew
 from .copies import Copy
 from .errors import StreamsError
@@ -15,9 +16,6 @@ from .machine import Machine
 from .processor import Processor
 from .reader import Span
 from .store import Store
-
-# The metadata of the offsets that a processor commits. Any other offset of its group was set by a person.
-OWN_OFFSET = "logeion.streams"
 
 
 class OwnedTask:
@@ -51,7 +49,7 @@ class OwnedTask:
         offsets = {tp: self._offset(checkpoint, tp, span) for tp, span in self.inputs.items()}
         checkpoint.topic_ids |= {tp.topic: span.topic_id for tp, span in self.inputs.items()}
         for tp, offset in offsets.items():
-            if self._group_offsets.get(tp) != CommittedOffset(offset, OWN_OFFSET):
+            if self._group_offsets.get(tp) != own_offsets.own(offset):
                 checkpoint.offsets.pop(tp.topic, None)  # so that a commit follows, which tells the group
         starts = {tp.topic: (offset, reads[tp.topic]) for tp, offset in offsets.items()}
         stores = self.copy.store, everywhere
@@ -59,20 +57,42 @@ class OwnedTask:
         return offsets
 
     def _offset(self, checkpoint: Checkpoint, tp: TopicPartition, span: Span) -> int:
-        """The checkpoint decides, since a group's offsets expire. They count only where a person has moved them on."""
+        """The checkpoint decides, since a group's offsets expire. They count where someone else has set them."""
+        processor, where = self._processor, f"{tp.topic}[{tp.partition}]"
+        reset = f"logeion group reset {processor.name} -t {tp.topic}:{tp.partition}"
         offset, of_group = checkpoint.offsets.get(tp.topic), self._group_offsets.get(tp)
-        chosen = -1 if of_group is None or of_group.metadata == OWN_OFFSET else of_group.offset
-        if offset is None:
+        if of_group is not None and not own_offsets.is_own(of_group.offset, of_group.metadata):
+            if offset is None or checkpoint.topic_ids.get(tp.topic) == span.topic_id:
+                self._check_reset(tp, span, offset, of_group.offset)
+            offset = of_group.offset
+        elif offset is None:
             return span.start
-        if checkpoint.topic_ids.get(tp.topic) != span.topic_id:
-            offset, why = chosen, "the topic was made again"
-        else:
-            offset = max(offset, chosen)
-            why = f"it is at offset {offset}, but the partition goes from {span.start} to {span.end}"
+        elif (topic_id := checkpoint.topic_ids.get(tp.topic, "")) != span.topic_id:
+            offset = None if of_group is None else own_offsets.translated(of_group.metadata, topic_id, offset)
+            if offset is None:
+                raise StreamsError(
+                    f"{processor!r} cannot go on in {where}: the topic was made again, or restored alone",
+                    "name the first unprocessed record with --to-offset; if all records are new: "
+                    f"{reset} --to-earliest --yes",
+                )
         if not span.start <= offset <= span.end:
+            nearest = "latest" if offset > span.end else "earliest"
             raise StreamsError(
-                f"{self._processor!r} cannot go on in {tp.topic}[{tp.partition}]: {why}",
-                f"to go on without the lost records: logeion group reset {self._processor.name} "
-                f"-t {tp.topic}:{tp.partition} --to-earliest --yes",
+                f"{processor!r} cannot go on in {where}: it is at offset {offset}, but the partition goes from "
+                f"{span.start} to {span.end}",
+                f"to go on without the lost records: {reset} --to-{nearest} --yes",
             )
         return offset
+
+    def _check_reset(self, tp: TopicPartition, span: Span, reached: int | None, wanted: int) -> None:
+        processor, source = self._processor, self._processor.sources[tp.topic]
+        what = f"the group of {processor!r} was set to offset {wanted} of {tp.topic}[{tp.partition}]"
+        reset = f"logeion group reset {processor.name} -t {tp.topic}"
+        if reached is None:
+            if wanted > span.start and any(each.is_table for each in (source, *source.routes.values())):
+                raise StreamsError(f"{what}, but a new table_of needs all records", f"{reset} --to-earliest --yes")
+        elif wanted < reached <= span.end and processor.has_state:
+            raise StreamsError(
+                f"{what}, but its state has the records before {reached} already, and would count them twice",
+                f"to replay, {start_anew(processor)}. To undo the reset: logeion group delete {processor.name} --yes",
+            )

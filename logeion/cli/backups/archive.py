@@ -78,6 +78,7 @@ class SavedTopic(msgspec.Struct, frozen=True):
     partitions: Annotated[list[SavedPartition], msgspec.Meta(min_length=1)]
     offsets: list[SavedOffset]
     queues: list[SavedProgress] = []
+    topic_id: str = ""  # older back-ups lack it
 
     @property
     def size(self) -> int:

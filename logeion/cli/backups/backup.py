@@ -124,6 +124,7 @@ def restore(
     from msgspec.structs import replace
 
     from logeion.cli.backups import archive, contents
+    from logeion.cli.backups.processors import Processors
     from logeion.cli.backups.restore import Restore, existing
     from logeion.cli.backups.shared import new_users
     from logeion.client.admin.admin import Admin
@@ -148,7 +149,7 @@ def restore(
             if topic.name not in there
         ]
         shared = replace(manifest.shared, **{part: [] for part in SHARED if topics or part in skip})
-        job = Restore(cluster, folder, wanted, shared)
+        job = Restore(cluster, folder, wanted, shared, processors)
         await job.check()
         users = [user for user in await new_users(Admin(cluster), shared) if user.name in known]
         if not dry_run:
@@ -161,6 +162,7 @@ def restore(
         manifest = archive.read_manifest(folder)
         chosen = _chosen(manifest, topics) if topics else manifest.topics
         largest = contents.check(folder, chosen, skip_unreadable="unreadable" in skip)
+        processors = Processors(folder, manifest, chosen)
         _warn(manifest)
         run_client(bootstrap, timeout_s, work)
 

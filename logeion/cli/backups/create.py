@@ -158,7 +158,7 @@ async def _described(cluster: Cluster, number: int, topic: TopicInfo, replicas: 
             own[config.name] = config.value
         elif config.name in INHERITED:
             inherited[config.name] = config.value
-    return SavedTopic(number, topic.name, replicas, own, inherited, [], [])
+    return SavedTopic(number, topic.name, replicas, own, inherited, [], [], topic_id=topic.topic_id)
 
 
 async def _rounds(source: SourceCluster, copies: dict[TopicPartition, Copy]) -> tuple[Positions, list[str]]:

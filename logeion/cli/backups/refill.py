@@ -36,10 +36,13 @@ async def new_producer(cluster: Cluster) -> tuple[int, int]:
 
 
 class Refill:
-    """The records get the offsets 0, 1, 2 and so on. ``marks`` are the old offsets that ``moved`` is asked for."""
+    """The records get the offsets 0, 1, 2 and so on. ``marks`` are the old offsets that ``moved`` is asked for.
 
-    def __init__(self, path: Path, saved: archive.SavedPartition, marks: set[int]) -> None:
-        self._path, self._saved = path, saved
+    ``values`` replaces the values at some old offsets.
+    """
+
+    def __init__(self, path: Path, saved: archive.SavedPartition, marks: set[int], values: dict[int, bytes]) -> None:
+        self._path, self._saved, self._values = path, saved, values
         self._marks = sorted(marks, reverse=True)
         self._moved: dict[int, int] = {}
         self.count: int = 0
@@ -60,6 +63,7 @@ class Refill:
         codec, size = 0, BATCH_OVERHEAD
         for header, saved, _ in contents.decoded(self._path, self._saved):
             for record in saved:
+                record.value = self._values.get(record.offset, record.value)
                 more = size_bound(record.key, record.value, record.headers)
                 if records and size + more > limit:
                     yield codec, records

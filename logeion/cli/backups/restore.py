@@ -25,7 +25,8 @@ from logeion.wire import apis
 from logeion.wire.errors import GroupIdNotFoundError, InvalidReplicationFactorError, TopicAlreadyExistsError
 
 from . import archive, queues, shared
-from .archive import SavedOffset, SavedTopic, Shared
+from .archive import SavedTopic, Shared
+from .processors import Processors
 from .refill import Refill, new_producer
 
 BATCH_BYTES = 512 * 1024
@@ -56,9 +57,12 @@ async def existing(cluster: Cluster, topics: list[SavedTopic]) -> set[str]:
 class Restore:
     """``topics`` and ``of_cluster`` are what the cluster shall get, with the names and settings that it shall have."""
 
-    def __init__(self, cluster: Cluster, folder: Path, topics: list[SavedTopic], of_cluster: Shared) -> None:
+    def __init__(
+        self, cluster: Cluster, folder: Path, topics: list[SavedTopic], of_cluster: Shared, processors: Processors
+    ) -> None:
         self._cluster, self._folder, self._topics, self._shared = cluster, folder, topics, of_cluster
         self._admin, self._groups = Admin(cluster), Groups(cluster)
+        self._processors = processors
 
     async def check(self) -> None:
         """Raises an error for what would stop the restore half-way."""
@@ -74,6 +78,7 @@ class Restore:
                 raise CliError(
                     f"{topic.name} needs {topic.replicas} nodes", "start more nodes, or add --replicas N"
                 ) from error
+        self._processors.check(self._topics, {topic.name: topic.topic_id for topic in await self._admin.topics()})
         groups = {offset.group for topic in self._topics for offset in topic.offsets}
         await for_each(groups, self._check_group)
         await queues.check(self._cluster, {saved.group for topic in self._topics for saved in topic.queues}, groups)
@@ -90,8 +95,9 @@ class Restore:
         ``largest`` has the size of each topic's largest record.
         """
         await shared.write_settings(self._admin, self._shared)
-        # The schemas come first, so that each restored record can be read at once.
-        for topic in sorted(self._topics, key=lambda topic: topic.name != SCHEMAS_TOPIC):
+        # The schemas come first, so that each restored record can be read at once. Checkpoints name other topics.
+        comes_last = self._processors.has_checkpoints
+        for topic in sorted(self._topics, key=lambda topic: (topic.name != SCHEMAS_TOPIC, comes_last(topic))):
             await self._restore(topic, largest[topic.name])
         # Quotas come last, because they could slow the restore down.
         for user in await shared.write_access(self._admin, self._shared, passwords):
@@ -133,6 +139,8 @@ class Restore:
         )
         try:
             refills = await self._fill(topic, limit)
+            info = await self._cluster.retrying(lambda: self._cluster.topic(name), what=f"metadata of {name}")
+            self._processors.note_restored(name, info.topic_id, refills)
             await self._commit(topic, refills)
             await queues.write(self._cluster, name, topic.queues, [refill.moved for refill in refills])
             await self._admin.alter_topic(name, set_values=final, unset=filling.keys() - final.keys())
@@ -148,7 +156,12 @@ class Restore:
         for queue in topic.queues:
             marks[queue.partition].update(queues.marks(queue))
         refills = [
-            Refill(archive.records_file(self._folder, topic.number, index), saved, marks[index])
+            Refill(
+                archive.records_file(self._folder, topic.number, index),
+                saved,
+                marks[index] | self._processors.marks(topic, index),
+                self._processors.new_values(topic, index),
+            )
             for index, saved in enumerate(topic.partitions)
         ]
         producer = await new_producer(self._cluster)
@@ -162,15 +175,12 @@ class Restore:
         return refills
 
     async def _commit(self, topic: SavedTopic, refills: list[Refill]) -> None:
-        saved: dict[str, dict[TopicPartition, SavedOffset]] = defaultdict(dict)
-        for offset in topic.offsets:
-            saved[offset.group][TopicPartition(topic.name, offset.partition)] = offset
-
-        async def commit(group: str) -> None:
-            offsets = {tp: refills[tp.partition].moved(offset.offset) for tp, offset in saved[group].items()}
-            await self._groups.commit(group, offsets, {tp: offset.metadata for tp, offset in saved[group].items()})
-
-        await for_each(saved, commit)
+        offsets: dict[str, dict[TopicPartition, int]] = defaultdict(dict)
+        metadata: dict[str, dict[TopicPartition, str]] = defaultdict(dict)
+        for saved in topic.offsets:
+            tp, refill = TopicPartition(topic.name, saved.partition), refills[saved.partition]
+            offsets[saved.group][tp], metadata[saved.group][tp] = self._processors.group_offset(topic, saved, refill)
+        await for_each(offsets, lambda group: self._groups.commit(group, offsets[group], metadata[group]))
 
 
 def _report(topic: SavedTopic, refills: list[Refill], settings: dict[str, str]) -> None:

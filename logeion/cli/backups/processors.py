@@ -1,0 +1,114 @@
+"""Translates the checkpoints of stream processors, which name offsets and topic ids of the saved cluster.
+
+A checkpoint is saved in one transaction with its state and outputs. The group's offsets may be older.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from logeion.cli.kit.common import CliError
+from logeion.streams import own_offsets
+from logeion.streams.changelogs import CHECKPOINT_KEY, Checkpoint
+
+from . import archive, contents
+from .archive import SavedOffset, SavedTopic
+from .refill import Refill
+
+SUFFIX = "-checkpoints"
+
+
+class Newest(NamedTuple):
+    """A task's last checkpoint, and the offset of its record."""
+
+    offset: int
+    checkpoint: Checkpoint
+
+
+class Processors:
+    """The checkpoints among ``topics``. Those are verified, and include the topics that the restore skips."""
+
+    def __init__(self, folder: Path, manifest: archive.Manifest, topics: list[SavedTopic]) -> None:
+        self._saved_ids = {topic.name: topic.topic_id for topic in manifest.topics}
+        self._saved = {topic.name: topic for topic in topics}
+        self._tasks = {topic.name: dict(_newest(folder, topic)) for topic in topics if topic.name.endswith(SUFFIX)}
+        self._restored: dict[str, tuple[str, list[Refill]]] = {}
+
+    def has_checkpoints(self, topic: SavedTopic) -> bool:
+        """Whether this topic must be restored after the others."""
+        return bool(self._tasks.get(topic.name))
+
+    def check(self, topics: list[SavedTopic], present_ids: Mapping[str, str]) -> None:
+        """Raises CliError if old checkpoints would meet newer state: the processor would count records twice."""
+        for topic in topics:
+            if topic.name not in self._saved_ids:  # a copy under a new name
+                continue
+            tasks = self._tasks.get(topic.name, {}).values()
+            for name in sorted({name for task in tasks for name in task.checkpoint.written}):
+                if name in present_ids and present_ids[name] == self._saved_ids.get(name):
+                    raise CliError(
+                        f"the state in {name} may be newer than the saved {topic.name}",
+                        "delete the processor's changelogs, and restore them together with its checkpoints",
+                    )
+
+    def marks(self, topic: SavedTopic, partition: int) -> set[int]:
+        """The offsets at which processors go on in this partition."""
+        return {offset for name in self._tasks if (offset := self._offset(name, topic, partition)) is not None}
+
+    def note_restored(self, name: str, topic_id: str, refills: list[Refill]) -> None:
+        """Notes a topic that is filled."""
+        self._restored[name] = topic_id, refills
+
+    def new_values(self, topic: SavedTopic, partition: int) -> dict[int, bytes]:
+        """The translated checkpoint of this partition by its saved offset, if it has one."""
+        if (newest := self._tasks.get(topic.name, {}).get(partition)) is None:
+            return {}
+        old = newest.checkpoint
+        offsets, topic_ids, written = dict(old.offsets), dict(old.topic_ids), dict(old.written)
+        for name in offsets.keys() & self._restored.keys():
+            if (offset := self._offset(topic.name, self._saved[name], partition)) is not None:
+                topic_ids[name], refills = self._restored[name]
+                offsets[name] = refills[partition].moved(offset)
+        for name in written.keys() & self._saved.keys():
+            saved = self._saved[name].partitions
+            # A changelog that had lost state before the back-up is still refused.
+            if partition < len(saved) and saved[partition].end >= written[name]:
+                filled = self._restored.get(name)
+                written[name] = filled[1][partition].count if filled else min(saved[partition].size, 1)
+        new = msgspec.structs.replace(old, offsets=offsets, topic_ids=topic_ids, written=written)
+        return {newest.offset: msgspec.json.encode(new)}
+
+    def group_offset(self, topic: SavedTopic, saved: SavedOffset, refill: Refill) -> tuple[int, str]:
+        """The new offset and metadata of any group."""
+        if not own_offsets.is_own(saved.offset, saved.metadata):
+            return refill.moved(saved.offset), saved.metadata
+        exact = self._offset(saved.group + SUFFIX, topic, saved.partition)
+        old, partition = saved.offset if exact is None else exact, topic.partitions[saved.partition]
+        new = refill.moved(old)
+        if not topic.topic_id or old < partition.start:
+            return new, own_offsets.own(new).metadata
+        return new, own_offsets.restored(new, refill.count, topic.topic_id, old, partition.end)
+
+    def _offset(self, checkpoints: str, topic: SavedTopic, partition: int) -> int | None:
+        """None also if the processor had lost its place before the back-up. It must then refuse after the restore."""
+        newest = self._tasks.get(checkpoints, {}).get(partition)
+        if newest is None or partition >= len(topic.partitions):
+            return None
+        offset, saved = newest.checkpoint.offsets.get(topic.name, -1), topic.partitions[partition]
+        is_same_topic = topic.topic_id in ("", newest.checkpoint.topic_ids.get(topic.name))
+        return offset if is_same_topic and saved.start <= offset <= saved.end else None
+
+
+def _newest(folder: Path, topic: SavedTopic) -> Iterator[tuple[int, Newest]]:
+    for partition, saved in enumerate(topic.partitions):
+        last = None
+        for _, records, _ in contents.decoded(archive.records_file(folder, topic.number, partition), saved):
+            last = next((record for record in reversed(records) if record.key == CHECKPOINT_KEY), last)
+        if last is not None and last.value:
+            with contextlib.suppress(ValueError, RecursionError):  # another program's topic with such a name
+                yield partition, Newest(last.offset, msgspec.json.decode(last.value, type=Checkpoint))
