@@ -27,7 +27,8 @@ class RegistrySettings(TypedDict, total=False):
 
     Without ``schema_registry_url`` the brokers are asked for their own registry. ``basic_auth_user_info`` is
     ``user:password``, and ``basic_auth_credentials_source="SASL_INHERIT"`` takes the brokers' login instead. With
-    ``auto_register_schemas=False`` a producer uses only schemas that are registered already.
+    ``auto_register_schemas=False`` a producer uses only schemas that are registered already. With
+    ``use_latest_version=True`` it writes in the newest schema of each subject, in place of its class's own.
     """
 
     schema_registry_url: str | Sequence[str]
@@ -41,6 +42,7 @@ class RegistrySettings(TypedDict, total=False):
     basic_auth_credentials_source: str
     bearer_auth_token: str | TokenProvider | None
     auto_register_schemas: bool
+    use_latest_version: bool
 
 
 class ClientSettings(SecuritySettings, RegistrySettings, total=False):

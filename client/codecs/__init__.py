@@ -32,6 +32,16 @@ class Source(NamedTuple):
     imports: tuple[tuple[str, Source], ...] = ()
 
 
+class Rewriter(NamedTuple):
+    """``rewrite`` turns a payload of ``encode`` into one of another schema, or raises ValueError.
+
+    It depends only on the two schemas. ``indexes`` is the path to the Protobuf message in the other schema.
+    """
+
+    rewrite: Callable[[bytes], bytes] | None
+    indexes: Sequence[int] | None = None
+
+
 class SchemaCodec(ABC):
     """Converts between the objects of one type and payloads. ``source`` is the type's own schema.
 
@@ -53,6 +63,10 @@ class SchemaCodec(ABC):
     @abstractmethod
     def decoder(self, writer: Source) -> Callable[[bytes], Any]:
         """A function from what follows the id of the writer's schema to an object. Both raise ValueError."""
+
+    @abstractmethod
+    def rewriter(self, subject: Source) -> Rewriter:
+        """How to write in a subject's schema of the same format. Raises ValueError if the type does not fit it."""
 
 
 def schema_codec(kind: Any, codec: str) -> SchemaCodec:

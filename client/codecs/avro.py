@@ -10,8 +10,9 @@ from typing import Any
 from logeion.schemas.avro.schema import AvroSchema
 from logeion.wire.errors import ConfigError
 
-from . import SchemaCodec, Source, parsed
+from . import Rewriter, SchemaCodec, Source, parsed
 from .avro_reader import decoder
+from .avro_rewriter import rewriter
 from .avro_schema import schema_of
 from .avro_writer import encoder
 from .shapes import shape_of
@@ -42,3 +43,8 @@ class AvroCodec(SchemaCodec):
         schema = parsed(writer)
         assert isinstance(schema, AvroSchema)
         return decoder(schema.root, self._shape)
+
+    def rewriter(self, subject: Source) -> Rewriter:
+        schema = parsed(subject)
+        assert isinstance(schema, AvroSchema)
+        return Rewriter(None if schema.text == parsed(self.source).text else rewriter(self._shape, schema.root))

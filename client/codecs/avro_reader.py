@@ -25,7 +25,7 @@ _unpack_float, _unpack_double = struct.Struct("<f").unpack_from, struct.Struct("
 
 def decoder(written: Type, shape: Shape) -> Callable[[bytes], Any]:
     """A function from the bytes of the ``written`` type to an object. The function raises ValueError."""
-    read = _Readers().of(written, shape)
+    read = Readers().of(written, shape)
 
     def decode(data: bytes) -> Any:
         try:
@@ -80,7 +80,7 @@ def _boolean(data: bytes, at: int) -> tuple[bool, int]:
     return data[at] == 1, at + 1
 
 
-_PLAIN: dict[str, Read] = {
+PLAIN: dict[str, Read] = {
     "null": lambda data, at: (None, at),
     "boolean": _boolean,
     "int": _long,
@@ -106,9 +106,9 @@ _PROMOTIONS: dict[tuple[str, str], Convert | None] = {
 def _plain(written: Type) -> Read:
     """The reader of a type without parts. An enum gives its symbol."""
     if written.kind == "enum":
-        return _numbered([_constant(symbol) for symbol in written.symbols], f"{written.name} has no symbol")
+        return numbered([_constant(symbol) for symbol in written.symbols], f"{written.name} has no symbol")
     if written.kind != "fixed":
-        return _PLAIN[written.kind]
+        return PLAIN[written.kind]
     size = written.size
 
     def read(data: bytes, at: int) -> tuple[bytes, int]:
@@ -123,14 +123,14 @@ def _constant(value: object) -> Read:
     return lambda data, at: (value, at)
 
 
-def _refusing(reason: str) -> Read:
+def refusing(reason: str) -> Read:
     def read(data: bytes, at: int) -> tuple[Any, int]:
         raise ValueError(reason)
 
     return read
 
 
-def _converted(plain: Read, convert: Convert | None) -> Read:
+def converted(plain: Read, convert: Convert | None) -> Read:
     if convert is None:
         return plain
 
@@ -141,7 +141,7 @@ def _converted(plain: Read, convert: Convert | None) -> Read:
     return read
 
 
-def _numbered(readers: list[Read], lacks: str) -> Read:
+def numbered(readers: list[Read], lacks: str) -> Read:
     """Reads a number, and goes on with the reader of that number."""
 
     def read(data: bytes, at: int) -> tuple[Any, int]:
@@ -192,9 +192,9 @@ def _longs(data: bytes, at: int, count: int, items: list[Any]) -> int:
     raise IndexError
 
 
-def _blocks(read_item: Read) -> Read:
+def blocks(read_item: Read) -> Read:
     # A call for each number would take most of the time. These add a block's items, and return the next position.
-    at_once = _doubles if read_item is _PLAIN["double"] else _longs if read_item is _long else None
+    at_once = _doubles if read_item is PLAIN["double"] else _longs if read_item is _long else None
 
     def read(data: bytes, at: int) -> tuple[list[Any], int]:
         items: list[Any] = []
@@ -224,14 +224,14 @@ def _entries(read_item: Read) -> Read:
         item, at = read_item(data, at)
         return (key, item), at
 
-    return _converted(_blocks(read), dict)
+    return converted(blocks(read), dict)
 
 
 def _scalar(written: Type, shape: Scalar) -> Read | None:
     base = written.kind
     if shape.logical:
         convert = from_plain(written, shape)
-        return None if convert is None else _converted(_plain(written), convert)
+        return None if convert is None else converted(_plain(written), convert)
     if base != shape.avro and (base, shape.avro) not in _PROMOTIONS:
         return None
 
@@ -240,19 +240,19 @@ def _scalar(written: Type, shape: Scalar) -> Read | None:
             raise ValueError(f"{value!r} is not one of {', '.join(map(repr, shape.choices))}")
         return value
 
-    read = _converted(_plain(written), _PROMOTIONS.get((base, shape.avro)))
-    return _converted(read, chosen if shape.choices else shape.kind if shape.is_text else None)
+    read = converted(_plain(written), _PROMOTIONS.get((base, shape.avro)))
+    return converted(read, chosen if shape.choices else shape.kind if shape.is_text else None)
 
 
 def _enum(written: Type, shape: Enum) -> Read:
     members = [shape.members.get(symbol, shape.members.get(shape.default or "")) for symbol in written.symbols]
     readers = [
-        _refusing(f"{shape.kind.__name__} has no member for {symbol!r}: add it, or a member called UNKNOWN")
+        refusing(f"{shape.kind.__name__} has no member for {symbol!r}: add it, or a member called UNKNOWN")
         if member is None
         else _constant(member)
         for symbol, member in zip(written.symbols, members, strict=True)
     ]
-    return _numbered(readers, f"{written.name} has no symbol")
+    return numbered(readers, f"{written.name} has no symbol")
 
 
 def _closeness(written: Type, branch: Branch) -> tuple[bool, bool]:
@@ -264,7 +264,7 @@ def _closeness(written: Type, branch: Branch) -> tuple[bool, bool]:
     return False, own != branch.avro
 
 
-class _Readers:
+class Readers:
     """Makes the readers for one writer's schema. The reader of a record is made once, so it may call itself."""
 
     def __init__(self) -> None:
@@ -283,7 +283,7 @@ class _Readers:
 
     def of(self, written: Type, shape: Shape | None) -> Read:
         if written.kind == "union":
-            return _numbered([self.of(branch, shape) for branch in written.inner], "the union has no branch")
+            return numbered([self.of(branch, shape) for branch in written.inner], "the union has no branch")
         if shape is None:
             return self._passing(written)
         branches = shape.branches if isinstance(shape, Choice) else [shape]
@@ -293,16 +293,22 @@ class _Readers:
         wanted = " or ".join(branch.kind.__name__ for branch in branches)
         if written.kind in ("record", "enum") and any(isinstance(each, Record | Enum) for each in branches):
             remedy = f"if the class is meant, give it __avro_name__ = {written.name!r}"
-            return _refusing(f"the writer's {written.kind} {written.name} is no {wanted}; {remedy}")
+            return refusing(f"the writer's {written.kind} {written.name} is no {wanted}; {remedy}")
         given = written.properties.get("logicalType", written.kind)
-        return _refusing(f"the writer's {given} cannot be read as {wanted}")
+        return refusing(f"the writer's {given} cannot be read as {wanted}")
+
+    def branch_for(self, written: Type, shape: Shape) -> Branch | None:
+        """The branch as which ``of`` reads a type that is no union."""
+        branches = shape.branches if isinstance(shape, Choice) else [shape]
+        closest = sorted(branches, key=lambda branch: _closeness(written, branch))
+        return next((branch for branch in closest if self._resolved(written, branch) is not None), None)
 
     def _passing(self, written: Type) -> Read:
         match written.kind:
             case "record":
                 return self._record(written, None)
             case "array":
-                return _blocks(self.of(written.inner[0], None))
+                return blocks(self.of(written.inner[0], None))
             case "map":
                 return _entries(self.of(written.inner[0], None))
         return _plain(written)
@@ -318,7 +324,7 @@ class _Readers:
             case Record() as record, "record" if same_name:
                 return self._record(written, record)
             case Array(kind, item), "array":
-                return _converted(_blocks(self.of(written.inner[0], item)), None if kind is list else kind)
+                return converted(blocks(self.of(written.inner[0], item)), None if kind is list else kind)
             case Map(item), "map":
                 return _entries(self.of(written.inner[0], item))
         return None
@@ -327,14 +333,14 @@ class _Readers:
         if (known := self._records.get((written.name, shape))) is not None:
             return known
         if self._values_without_bytes(written) > VALUES_WITHOUT_BYTES_MAX and shape is not None:
-            return _refusing(f"the writer's {written.name} has too many values that hold no data")
+            return refusing(f"the writer's {written.name} has too many values that hold no data")
         wanted = {}
         for field in shape.fields if shape is not None else ():
             name = next((name for name in (field.name, *field.aliases) if name in written.fields), None)
             if name is not None:
                 wanted[name] = field
             elif not field.optional:
-                return _refusing(f"the writer's {written.name} has no {field.name}: give that field a default")
+                return refusing(f"the writer's {written.name} has no {field.name}: give that field a default")
         make = dict if shape is None else shape.make
         fields: list[tuple[str, Read]] = []
 

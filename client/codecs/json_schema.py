@@ -11,7 +11,7 @@ import msgspec
 
 from logeion.wire.errors import ConfigError
 
-from . import SchemaCodec, Source
+from . import Rewriter, SchemaCodec, Source, parsed
 from .hints import has_model
 from .plain import Writer
 
@@ -52,6 +52,15 @@ class JsonSchemaCodec(SchemaCodec):
 
     def decoder(self, writer: Source) -> Callable[[bytes], Any]:
         return self.decode
+
+    def rewriter(self, subject: Source) -> Rewriter:
+        schema = parsed(subject)
+
+        def checked(payload: bytes) -> bytes:
+            schema.check(payload)
+            return payload
+
+        return Rewriter(checked)
 
 
 def _check_aliases(written: dict[str, Any], read: dict[str, Any]) -> None:

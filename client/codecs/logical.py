@@ -75,6 +75,19 @@ def _unscaled(precision: int, scale: int, number: Decimal) -> bytes:
     return whole.to_bytes(whole.bit_length() // 8 + 1, "big", signed=True)
 
 
+def rescaled(scale: int, theirs: Type) -> Convert:
+    """Converts the bytes of a decimal with this scale to those of another decimal type. Both raise ValueError."""
+    digits, places = theirs.properties.get("precision"), theirs.properties.get("scale", 0)
+    if type(digits) is not int or not 0 <= places <= digits or max(places, theirs.size) > DECIMAL_BYTES_MAX:
+        raise ValueError(f"a decimal with precision {digits} and scale {places} cannot be written")
+
+    def convert(data: bytes) -> bytes:
+        unscaled = _unscaled(digits, places, _scaled(-scale, data))
+        return unscaled.rjust(theirs.size, b"\xff" if unscaled[0] > 0x7F else b"\0")
+
+    return convert
+
+
 def from_plain(written: Type, shape: Scalar) -> Convert | None:
     """Converts a plain value of the ``written`` type to the logical type of ``shape``; None if the types differ.
 

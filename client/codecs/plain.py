@@ -12,7 +12,7 @@ import enum
 import functools
 import keyword
 from collections import abc
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from types import CodeType, MemberDescriptorType, NoneType
@@ -32,7 +32,7 @@ def encode(value):
     try:
         if {test}:
             return write(value)
-    except AttributeError:
+    except (AttributeError, TypeError):
         pass
     return otherwise(value)
 """
@@ -54,7 +54,15 @@ _SCALARS: dict[Any, str] = {
 }
 _OF_JSON = (NoneType, bool, int, float, str)
 _COLLECTIONS = {list: list, abc.Sequence: list, set: set, frozenset: frozenset, tuple: tuple}
-_CONSTRAINTS = ("gt", "ge", "lt", "le", "multiple_of", "pattern", "min_length", "max_length", "tz")
+# The constraints that have a test here, with the types for which it is exact.
+_BOUNDS: dict[str, tuple[str, set[type]]] = {
+    "gt": ("{} > {}", {int, float}),
+    "ge": ("{} >= {}", {int, float}),
+    "lt": ("{} < {}", {int, float}),
+    "le": ("{} <= {}", {int, float}),
+    "min_length": ("len({}) >= {}", {str, list}),
+    "max_length": ("len({}) <= {}", {str, list}),
+}
 _HARMLESS_CONFIG = {
     *("title", "frozen", "extra", "from_attributes", "json_schema_extra", "validate_assignment", "alias_generator"),
     *("populate_by_name", "validate_by_name", "validate_by_alias", "serialize_by_alias", "protected_namespaces"),
@@ -103,8 +111,15 @@ class _Tests:
         notes: list[Any] = []
         kinds = sorted(branches(hint, notes), key=lambda kind: kind is not NoneType)
         self._left -= 1
-        if self._left < 0 or len(self._open) > _DEPTH_MAX or not all(map(self._is_harmless, notes)):
+        if self._left < 0 or len(self._open) > _DEPTH_MAX:
             return "False"
+        test = self._union(kinds, value)
+        bounds = [bound for note in notes for bound in self._bounds(note, kinds, value)]
+        if not bounds or "False" in bounds:
+            return "False" if bounds else test
+        return f"{test} and ({value} is None or {' and '.join(bounds)})"
+
+    def _union(self, kinds: list[Any], value: str) -> str:
         if self._writer == "avro" and all(kind in (NoneType, bool, int, str) for kind in kinds):
             return "True"  # this writer refuses all else
         if not self._are_distinct([kind for kind in kinds if kind is not NoneType]):
@@ -117,10 +132,21 @@ class _Tests:
             self._open.pop()
         return tests[0] if len(tests) == 1 else f"({' or '.join(tests)})"
 
-    def _is_harmless(self, note: Any) -> bool:
+    def _bounds(self, note: Any, kinds: list[Any], value: str) -> Iterator[str]:
+        """The tests for an argument of ``Annotated``."""
         if isinstance(note, msgspec.Meta):
-            return self._writer == "avro" or all(getattr(note, name) is None for name in _CONSTRAINTS)
-        return isinstance(note, str)
+            names = [] if self._writer == "avro" else [*_BOUNDS, "multiple_of", "pattern", "tz"]
+        elif type(note).__module__ == "annotated_types" and dataclasses.is_dataclass(note):  # pydantic's constraints
+            names = [field.name for field in dataclasses.fields(note)]
+        else:
+            yield from () if isinstance(note, str) else ["False"]
+            return
+        classes = {get_origin(kind) or kind for kind in kinds} - {NoneType}
+        for name in names:
+            test, exact_for = _BOUNDS.get(name, ("", set()))
+            if (limit := getattr(note, name)) is not None or not isinstance(note, msgspec.Meta):
+                is_exact = classes <= exact_for and type(limit) in (int, float) and abs(limit) <= 2**53
+                yield test.format(value, self._name(limit)) if is_exact else "False"
 
     def _are_distinct(self, kinds: list[Any]) -> bool:
         """Whether a reader is sure to choose the writer's branch. msgspec demands tags of Structs in a union."""
@@ -172,6 +198,8 @@ class _Tests:
     def _loop(self, value: str, variables: str, items: str, test: str) -> str:
         if test in ("True", "True and True"):
             return "True"
+        if test == _SCALARS[float].format("item"):  # faster than a loop; an item of another type raises TypeError
+            return f"sum(map(float.conjugate, {value})) * 0.0 == 0.0"
         name = self._name(None)
         self.functions.append(_LOOP.format(name=name, variables=variables, items=items, test=test))
         return f"{name}({value})"

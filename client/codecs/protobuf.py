@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from google.protobuf import descriptor_pb2, message
 
@@ -12,7 +12,10 @@ from logeion.schemas.framing import Framed
 from logeion.schemas.protobuf.built_in import is_built_in
 from logeion.wire.errors import ConfigError
 
-from . import SchemaCodec, Source
+from . import Rewriter, SchemaCodec, Source
+
+# Protobuf writes deeper messages than it reads. Each level takes at least two bytes.
+_DEPTH_READ = 100
 
 
 class ProtobufCodec(SchemaCodec):
@@ -30,15 +33,24 @@ class ProtobufCodec(SchemaCodec):
         self.source: Source = _source(file, {})
         paths = _paths(descriptor_pb2.FileDescriptorProto.FromString(file.serialized_pb))
         self.indexes: Sequence[int] | None = next(path for path, name in paths.items() if name == self._name)
+        level = {self._kind.DESCRIPTOR}
+        for _ in range(_DEPTH_READ):
+            level = {field.message_type for each in level for field in each.fields if field.message_type}
+        self._may_be_deep = bool(level)
         self.encode: Callable[[Any], bytes] = self._encode
 
     def _encode(self, value: Any) -> bytes:
         if not isinstance(value, self._kind):
             raise TypeError(f"the topic's type is {self._kind.__name__}, not {type(value).__name__}")
         try:
-            return bytes(value.SerializeToString())
+            payload = bytes(value.SerializeToString())
+            if self._may_be_deep and len(payload) >= 2 * _DEPTH_READ:
+                self._kind.FromString(payload)
         except message.EncodeError as cause:
             raise ValueError(str(cause)) from None
+        except message.DecodeError as cause:
+            raise ValueError(f"the message is nested too deeply to be read again: {cause}") from None
+        return payload
 
     def decode(self, payload: bytes) -> Any:
         try:
@@ -62,6 +74,56 @@ class ProtobufCodec(SchemaCodec):
             return self.decode(payload)
 
         return decode
+
+    def rewriter(self, subject: Source) -> Rewriter:
+        files = _files(subject)
+        indexes = next((path for path, name in _paths(files[0]).items() if name == self._name), None)
+        if indexes is None:
+            raise ValueError(f"the subject has no message {self._name}")
+        ours, theirs, used = _members(_files(self.source)), _members(files), [f".{self._name}"]
+        for name in used:
+            for member in ours.get(name, ()):  # Google's own files are not among the imports
+                if member not in theirs.get(name, ()):
+                    raise ValueError(f"the subject's {name[1:]} has no {member.name} = {member.number} of this type")
+                if member.type_name not in used:
+                    used.append(member.type_name)
+        return Rewriter(None, indexes)
+
+
+class _Member(NamedTuple):
+    """A field of a message, or a value of an enum."""
+
+    name: str
+    number: int
+    type: int = 0
+    type_name: str = ""
+    label: int = 0
+
+
+def _files(source: Source) -> list[Any]:
+    """The descriptors of a file and of all that it imports. Raises ValueError."""
+    sources, names = [source], set()
+    for each in sources:
+        sources += [imported for name, imported in each.imports if name not in names]
+        names.update(name for name, _ in each.imports)
+    try:
+        return [descriptor_pb2.FileDescriptorProto.FromString(b64decode(each.text, validate=True)) for each in sources]
+    except (ValueError, message.DecodeError):
+        raise ValueError("the registry gives no descriptor of the file, as ?format=serialized asks") from None
+
+
+def _members(files: list[Any]) -> dict[str, list[_Member]]:
+    """The members of each message and enum, by the name under which a field refers to it."""
+    found = {}
+    levels = [(f".{file.package}".rstrip("."), file.message_type, file.enum_type) for file in files]
+    for outer, messages, enums in levels:
+        for each in enums:
+            found[f"{outer}.{each.name}"] = [_Member(value.name, value.number) for value in each.value]
+        for each in messages:
+            name = f"{outer}.{each.name}"
+            found[name] = [_Member(*(getattr(field, part) for part in _Member._fields)) for field in each.field]
+            levels.append((name, each.nested_type, each.enum_type))
+    return found
 
 
 def _source(file: Any, known: dict[str, Source]) -> Source:

@@ -180,14 +180,15 @@ class Registry:
 
     async def register(self, subject: str, body: dict[str, Any]) -> int:
         """Registers a schema, unless the subject has it already. Returns the schema's id."""
-        return _with_id(await self.call("POST", f"{subject_path(subject)}/versions", Stored, body)).id
+        return with_id(await self.call("POST", f"{subject_path(subject)}/versions", Stored, body)).id
 
     async def find(self, subject: str, body: dict[str, Any]) -> Stored:
         """The version of the subject that has this schema."""
-        return _with_id(await self.call("POST", subject_path(subject), Stored, body))
+        return with_id(await self.call("POST", subject_path(subject), Stored, body))
 
 
-def _with_id(stored: Stored) -> Stored:
+def with_id(stored: Stored) -> Stored:
+    """The same answer. Raises RegistryError if a record could not name its id."""
     if not 0 < stored.id < 2**31:
         raise RegistryError("the schema registry's answer has no valid id", _CHECK_URL)
     return stored

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from ..codecs import SchemaCodec, Source
+from ..codecs import Rewriter, SchemaCodec, Source
 from ..errors import ClientError, RegistryError
 from ..net.cluster import Cluster
 from ..topics import Topic
 from .errands import Errands, keep
 
 if TYPE_CHECKING:
-    from .api import Registry
+    from .api import Registry, Stored
+
+log: logging.Logger = logging.getLogger("logeion.client")
 
 # (topic, part, schema, path to a Protobuf message)
 Entry = tuple[str, str, Source, object]
@@ -27,8 +32,10 @@ class Registered:
 
     def __init__(self, cluster: Cluster, deadline_s: float) -> None:
         self._may_register: bool = cluster.settings.get("auto_register_schemas", True)
+        self._uses_latest: bool = cluster.settings.get("use_latest_version", False)
         self._errands = Errands(cluster, deadline_s)
-        self._prefixes: dict[Entry, bytes] = {}
+        # Each function takes a payload of the type's own schema, and returns the bytes of the record.
+        self._framers: dict[Entry, Callable[[bytes], bytes]] = {}
 
     def encode(self, topic: Topic[Any, Any], value: Any, key: Any) -> tuple[bytes | None, bytes | None]:
         """(value, key) in Confluent's wire format. Raises what the codec raises, and then UnregisteredError."""
@@ -37,24 +44,24 @@ class Registered:
     def framed(
         self, topic: Topic[Any, Any], value: bytes | None, key: bytes | None
     ) -> tuple[bytes | None, bytes | None]:
-        """The result of ``Topic.encode`` with the ids of its schemas. Raises UnregisteredError."""
+        """The result of ``Topic.encode`` with the ids of its schemas. Raises UnregisteredError, ValueError."""
         for part, codec in topic.schemas.items():
-            prefix = self._prefixes.get((topic.name, part, codec.source, codec.indexes))
-            if prefix is None:
+            frame = self._framers.get((topic.name, part, codec.source, codec.indexes))
+            if frame is None:
                 raise UnregisteredError(
                     f"the schemas of topic {topic.name!r} are not prepared", "await producer.prepare(topic)"
                 )
             if part == "value":
-                value = None if value is None else prefix + value
+                value = None if value is None else frame(value)
             elif key is not None:
-                key = prefix + key
+                key = frame(key)
         return value, key
 
     async def register(self, topic: Topic[Any, Any]) -> None:
         """Gets the ids of the topic's schemas. Raises RegistryError, ConfigError."""
         entries = {(topic.name, part, codec.source, codec.indexes): codec for part, codec in topic.schemas.items()}
         # The entry of one part may be dropped from a full cache while the other part is registered.
-        while entry := next((entry for entry in entries if entry not in self._prefixes), None):
+        while entry := next((entry for entry in entries if entry not in self._framers), None):
             await self._errands.run(entry, partial(self._register, entry, entries[entry]))
 
     async def _register(self, entry: Entry, codec: SchemaCodec, registry: Registry) -> None:
@@ -62,18 +69,85 @@ class Registered:
 
         subject = f"{entry[0]}-{entry[1]}"
         try:
-            body = await registry.body_of(codec.source, register=self._may_register)
-            if self._may_register:
-                schema_id = await registry.register(subject, body)
+            if self._uses_latest and (latest := await _latest(registry, subject)) is not None:
+                schema_id, (rewrite, indexes) = latest.id, await _rewriter(registry, latest, codec)
             else:
-                schema_id = (await registry.find(subject, body)).id
+                schema_id, rewrite, indexes = await self._own_id(registry, subject, codec.source), None, codec.indexes
         except RegistryError as error:
             hint = error.hint
             if error.code // 100 == 404 and not self._may_register:
                 hint = "auto_register_schemas is off, so register the class with `logeion schema register`"
+                hint += "" if self._uses_latest else ", or write in the subject's schema with use_latest_version=True"
             raise type(error)(f"subject {subject!r}: {error.message}", hint, error.status, error.code) from None
-        keep(self._prefixes, entry, prefix(schema_id, codec.indexes))
+        start = prefix(schema_id, indexes)
+        keep(self._framers, entry, start.__add__ if rewrite is None else partial(_rewritten, subject, start, rewrite))
+
+    async def _own_id(self, registry: Registry, subject: str, source: Source) -> int:
+        body = await registry.body_of(source, register=self._may_register)
+        if not self._may_register:
+            return (await registry.find(subject, body)).id
+        if not (change := await unit_change(registry, subject, source)):
+            return await registry.register(subject, body)
+        try:
+            return (await registry.find(subject, body)).id  # a version that the subject has changes nothing
+        except RegistryError as error:
+            if error.status != 404:
+                raise
+        raise RegistryError(
+            change,
+            "write in the subject's schema with use_latest_version=True, "
+            "or make the change on purpose with `logeion schema register`",
+        )
 
     def close(self) -> None:
         """Ends all requests."""
         self._errands.close()
+
+
+async def unit_change(registry: Registry, subject: str, source: Source) -> str:
+    """Says which scales and units of the subject's newest version a schema changes; empty if none."""
+    if source.format != "AVRO":
+        return ""
+    from ..codecs.avro_units import changed_units
+
+    try:
+        latest = await _latest(registry, subject)
+        if latest is None or latest.format != "AVRO" or latest.text == source.text:
+            return ""
+        changes = await asyncio.to_thread(changed_units, await registry.source(latest), source)
+    except (RegistryError, ValueError) as error:
+        if isinstance(error, RegistryError) and error.status != 403:
+            raise
+        log.warning("the scales and units of subject %r cannot be compared with the class's: %s", subject, error)
+        return ""
+    text = f"the class changes {', and '.join(changes)}; readers of version {latest.version} may get wrong numbers"
+    return text if changes else ""
+
+
+async def _latest(registry: Registry, subject: str) -> Stored | None:
+    try:
+        return await registry.version(subject, serialized=True)
+    except RegistryError as error:
+        if error.status != 404:
+            raise
+        return None
+
+
+async def _rewriter(registry: Registry, latest: Stored, codec: SchemaCodec) -> Rewriter:
+    from .api import with_id
+
+    if with_id(latest).format != codec.source.format:
+        raise RegistryError(f"its schema is {latest.format}, not {codec.source.format}", "change the Topic's codec")
+    source = await registry.source(latest)
+    try:
+        return await asyncio.to_thread(codec.rewriter, source)
+    except (ValueError, RecursionError) as cause:
+        hint = "change the class, or register it with `logeion schema register`"
+        raise RegistryError(f"the class cannot be written in version {latest.version}: {cause}", hint) from cause
+
+
+def _rewritten(subject: str, start: bytes, rewrite: Callable[[bytes], bytes], payload: bytes) -> bytes:
+    try:
+        return start + rewrite(payload)
+    except ValueError as cause:
+        raise ValueError(f"the record does not fit the schema of subject {subject!r}: {cause}") from None

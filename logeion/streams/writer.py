@@ -52,7 +52,10 @@ class Writer:
         place, last = self.producer.place, {}
         for topic, value, key, headers, partition, timestamp_ms in map(msgspec.structs.astuple, outputs):
             if not isinstance(topic, str):
-                value, key = self._registered.framed(topic, value, key)
+                try:
+                    value, key = self._registered.framed(topic, value, key)
+                except ValueError as error:
+                    raise StreamsError(str(error), "mend the handler, or register a schema that fits") from error
                 topic = topic.name
             if partition == EVERY_PARTITION:
                 every = range(self._partitions[topic])

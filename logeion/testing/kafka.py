@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import uuid
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
@@ -11,11 +12,14 @@ from logeion.client import clock
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import GroupInfo, Groups
 from logeion.client.blocking.background import background
+from logeion.client.codecs.difference import difference
 from logeion.client.consumer.consumer import Consumer
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import Start, TopicPartition
 from logeion.client.producer.producer import Producer, RecordMetadata
+from logeion.client.registry.readers import Readers, SchemaNeededError
 from logeion.client.security import PLAINTEXT
+from logeion.client.topics import Topic
 from logeion.wire.errors import KafkaError, LogeionError, UnknownTopicOrPartitionError
 
 # Faults do not apply to the requests of this client.
@@ -94,50 +98,60 @@ class Kafka:
 
     def produce(
         self,
-        topic: str,
-        value: bytes | str | None = None,
-        key: bytes | str | None = None,
+        topic: str | Topic[Any, Any],
+        value: Any = None,
+        key: Any = None,
         *,
         headers: Iterable[tuple[str, bytes | None]] | Mapping[str, bytes | None] = (),
         partition: int | None = None,
     ) -> RecordMetadata:
         """Publishes one record and waits until it is acknowledged: topic, partition, offset, timestamp_ms."""
+        types = topic.types if isinstance(topic, Topic) else (bytes, bytes)
+        key, value = _as(types[0], key), _as(types[1], value)
 
         async def work(cluster: Cluster) -> RecordMetadata:
+            if isinstance(topic, Topic) and not cluster.metadata.brokers:
+                await cluster.start()  # the brokers name their registry
             if self._producer is None:
                 self._producer = await Producer(cluster, linger_ms=0).__aenter__()
             return await self._producer.send(
                 topic,
-                _bytes(value),
-                _bytes(key),
+                value,
+                key,
                 headers=headers if isinstance(headers, Mapping) else list(headers),
                 partition=partition,
             )
 
         return self._call(work)
 
-    def records(self, topic: str) -> list[Read]:
+    def records(self, topic: str | Topic[Any, Any]) -> list[Read]:
         """All records that the topic has now, sorted by partition and offset. Raises UnknownTopicOrPartitionError."""
         return self._call(lambda cluster: _records(cluster, topic, Start("start")))
 
-    def tail(self, topic: str, count: int) -> list[Read]:
+    def tail(self, topic: str | Topic[Any, Any], count: int) -> list[Read]:
         """The last ``count`` records of each partition."""
         return self._call(lambda cluster: _records(cluster, topic, Start("last", count)), 5.0)
 
     def assert_produced(
         self,
-        topic: str,
+        topic: str | Topic[Any, Any],
         count: int = 1,
         *,
-        value: bytes | str | None = None,
-        key: bytes | str | None = None,
+        value: object = None,
+        key: object = None,
         timeout_s: float = 5.0,
     ) -> list[Read]:
         """Waits until the topic has ``count`` records with this value and key (None: any), and returns them.
 
+        With a ``Topic``, value and key are objects of its types; the returned records still hold bytes.
         After ``timeout_s`` raises AssertionError, which shows the topic's records.
         """
-        wanted_value, wanted_key = _bytes(value), _bytes(key)
+        typed: Topic[Any, Any] = topic if isinstance(topic, Topic) else Topic(topic)
+        wanted = {
+            part: _as(kind, given)
+            for part, given, kind in (("key", key, typed.types[0]), ("value", value, typed.types[1]))
+            if given is not None
+        }
 
         async def work(cluster: Cluster) -> list[Read]:
             seen: list[Read] = []
@@ -145,19 +159,16 @@ class Kafka:
             async def enough() -> list[Read] | None:
                 nonlocal seen
                 try:
-                    seen = await _records(cluster, topic, Start("start"))
+                    seen = await _records(cluster, typed.name, Start("start"))
                 except UnknownTopicOrPartitionError:
                     return None  # the program under test may be about to create it
-                found = [
-                    record
-                    for record in seen
-                    if wanted_value in (None, record.value) and wanted_key in (None, record.key)
-                ]
+                found = [record for record in seen if await _has(readers, typed, record, wanted)]
                 return found if len(found) >= count else None
 
-            return await _until(
-                enough, timeout_s, lambda: f"{count} such records in {topic!r}; there are: {_shown(seen)}"
-            )
+            with contextlib.closing(Readers(cluster)) as readers:
+                return await _until(
+                    enough, timeout_s, lambda: f"{count} such records in {typed.name!r}; there are: {_shown(seen)}"
+                )
 
         return self._call(work, timeout_s + CALL_S)
 
@@ -230,7 +241,8 @@ class Kafka:
             await cluster.close()
 
 
-async def _records(cluster: Cluster, topic: str, start: Start) -> list[Read]:
+async def _records(cluster: Cluster, topic: str | Topic[Any, Any], start: Start) -> list[Read]:
+    topic = topic.name if isinstance(topic, Topic) else topic
     await cluster.topic(topic, fresh=True)
     found = []
     async with Consumer(cluster, fetch_max_wait_ms=50) as consumer:
@@ -238,6 +250,26 @@ async def _records(cluster: Cluster, topic: str, start: Start) -> list[Read]:
         async for (_, partition), r in consumer:
             found.append(Read(partition, r.offset, r.key, r.value, r.headers, r.timestamp))
     return sorted(found, key=lambda record: record[:2])
+
+
+async def _has(readers: Readers, topic: Topic[Any, Any], record: Read, wanted: dict[str, object]) -> bool:
+    """Whether the record's "key" and "value" decode as those that are wanted."""
+    for part, given in wanted.items():
+        if (data := getattr(record, part)) is None:
+            return False
+        try:
+            if part in topic.schemas:
+                found = readers.part(part, topic.schemas[part])(data, record.headers)
+            else:
+                found = topic.decode_key(data) if part == "key" else topic.decode_value(data)
+        except SchemaNeededError as needed:
+            await readers.fetch(needed)
+            return await _has(readers, topic, record, wanted)
+        except ValueError:
+            return False
+        if difference(given, found, []) is not None:
+            return False
+    return True
 
 
 async def _names(cluster: Cluster) -> list[str]:
@@ -257,8 +289,8 @@ async def _until(
         await clock.sleep(POLL_S)
 
 
-def _bytes(value: bytes | str | None) -> bytes | None:
-    return value.encode() if isinstance(value, str) else value
+def _as(kind: Any, given: object) -> object:
+    return given.encode() if kind is bytes and isinstance(given, str) else given
 
 
 def _shown(records: list[Read]) -> str:

@@ -35,6 +35,8 @@ def faults(seed: int, counts: Counter[str]) -> Iterator[str]:
             if not is_odd:
                 yield f"seed {seed}, {codec}: {error}"
             continue
+        if codec == "json" and spec.family == "model":
+            yield from (f"seed {seed}: {fault}" for _, value in values for fault in _of_default_json(topic, value))
         for place, (encode_key, encode_value, decode) in (("topic", topic.coders), ("state", topic.state_coders)):
             for encode, read in [(encode_value, decode)] + [(encode_key, topic.decode_key)] * (codec == "json"):
                 for odd, value in values:
@@ -55,6 +57,21 @@ def faults(seed: int, counts: Counter[str]) -> Iterator[str]:
                     counts["equal" if is_equal else "changed"] += 1
                     if not is_equal and (is_typed or place == "state"):
                         yield f"{where}: {value!r} comes back as {back!r}"
+
+
+def _of_default_json(topic: Topic[Any, Any], value: Any) -> Iterator[str]:
+    """Earlier releases wrote a model's default JSON. What came back from that still does, and a key keeps it."""
+    try:
+        data = value.model_dump_json().encode()
+        if plain(topic.types[0].model_validate_json(data)) != plain(value):
+            return
+    except (TypeError, ValueError, AttributeError):
+        return
+    try:
+        if plain(topic.decode_value(data)) != plain(value) or topic.encode(None, value)[1] != data:
+            yield f"{data!r} is read or written in another way"
+    except (TypeError, ValueError) as error:
+        yield f"{data!r} is no longer taken: {error}"
 
 
 def run(seeds: range) -> tuple[list[str], Counter[str]]:

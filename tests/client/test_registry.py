@@ -262,7 +262,7 @@ async def test_asyncio_goes_on_while_the_registry_is_silent(
         waiting.cancel()
         front.speaks.set()
         assert [record.value.id for record in await consumer.batch(21, WAIT_S)] == list(range(21))
-    assert [method for method, _, _ in front.asked] == ["POST", "GET"]
+    assert [method for method, _, _ in front.asked] == ["GET", "POST", "GET"]
 
 
 @pytest.mark.second_tier

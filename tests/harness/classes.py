@@ -56,6 +56,8 @@ LEAVES: dict[str, tuple[Any, list[Any], list[Any]]] = {
     "dict": (dict, [{}, {"a": [1]}], [{200: 1}, {"a": (1,)}, {1: 1, "1": 2}]),
     "url": (pydantic.HttpUrl, [_URL], []),
     "address": (ipaddress.IPv4Address, [ipaddress.IPv4Address("127.0.0.1")], []),
+    "bounded": (Annotated[float, pydantic.Field(ge=0, lt=2)], [0.0, 1.5], [2.0, -1]),
+    "short": (Annotated[str, pydantic.Field(min_length=1, max_length=2)], ["a", "é😀"], ["", "abc"]),
     "secret": (pydantic.SecretStr, [pydantic.SecretStr("")], [pydantic.SecretStr("word")]),
     "doubled": (Annotated[int, pydantic.AfterValidator(lambda number: 2 * number)], [0], [1]),
     "rounded": (Annotated[float, pydantic.PlainSerializer(lambda number: number // 1)], [1.0], [1.5]),

@@ -225,6 +225,7 @@ def register(
     found = source_of(source, codec, subject)
 
     async def work(registry: Registry) -> Stored:
+        await _warn_of_units(registry, subject, source, found)
         body = await _body(registry, found, references, register=True)
         if level is not None:
             await registry.call("PUT", _config_path(subject), object, {"compatibility": level})
@@ -260,6 +261,7 @@ def check(
     found = source_of(source, codec, subject)
 
     async def work(registry: Registry) -> tuple[list[str], str]:
+        await _warn_of_units(registry, subject, source, found)
         return await _verdict(registry, subject, await _body(registry, found, references, register=False))
 
     reasons, verdict = run_registry(bootstrap, timeout_s, work)
@@ -270,6 +272,15 @@ def check(
             say(line)
     if reasons:
         sys.exit(UNHEALTHY)
+
+
+async def _warn_of_units(registry: Registry, subject: str, source: str, found: Source) -> None:
+    """A file shows its scales and units. A class gets them by default, so its author may not know them."""
+    from logeion.cli.kit.user_code import NAMED
+    from logeion.client.registry.registered import unit_change
+
+    if NAMED.fullmatch(source) and (change := await unit_change(registry, subject, found)):
+        note(f"warning: {change}")
 
 
 async def _verdict(registry: Registry, subject: str, body: dict[str, Any]) -> tuple[list[str], str]:

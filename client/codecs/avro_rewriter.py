@@ -1,0 +1,183 @@
+"""Rewrites a payload from a class's own Avro schema to the schema that a subject has. Pure.
+
+Each part is a reader of the class's bytes whose value is the subject's bytes. A part fits only if the class could
+read it again. Floats and times lose the digits that the subject does not declare; nothing else is rounded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from uuid import UUID
+
+from logeion.schemas.avro.types import Type
+from logeion.schemas.avro.writing import Writer
+from logeion.wire.varints import uvarint
+
+from .avro_reader import PLAIN, Read, Readers, blocks, converted, numbered, refusing
+from .logical import Convert, rescaled
+from .shapes import Array, Branch, Choice, Enum, Map, Record, Scalar, Shape
+
+_FROM_MICROSECONDS: dict[str, Convert] = {
+    "millis": lambda number: number // 1000,
+    "nanos": lambda number: number * 1000,
+}
+
+
+def rewriter(shape: Shape, theirs: Type) -> Callable[[bytes], bytes]:
+    """Raises ValueError if no value of the shape fits. The function raises it for a value that does not."""
+    read = _Rewriters().of(shape, theirs)
+
+    def rewrite(payload: bytes) -> bytes:
+        try:
+            return bytes(read(payload, 0)[0])
+        except RecursionError:
+            raise ValueError("the object is nested too deeply") from None
+
+    return rewrite
+
+
+def _count(number: int) -> bytes:
+    return uvarint(2 * number)
+
+
+def _joined(items: list[bytes]) -> bytes:
+    return _count(len(items)) + b"".join(items) + b"\0" if items else b"\0"
+
+
+def _first_fit(tries: list[tuple[bytes, Read]]) -> Read:
+    def read(data: bytes, at: int) -> tuple[bytes, int]:
+        for number, rewrite in tries:
+            try:
+                part, end = rewrite(data, at)
+                return number + part, end
+            except ValueError as cause:
+                reason = str(cause)
+        raise ValueError(reason)
+
+    return read
+
+
+def _whole(number: float) -> int | float:
+    return int(number) if number.is_integer() else number
+
+
+def _conversion(shape: Scalar, theirs: Type) -> Convert | None:
+    """From the plain value of the class's schema to that of the subject's."""
+    if shape.logical == "decimal":
+        return rescaled(shape.scale, theirs)
+    if shape.logical.endswith("-micros"):
+        return _FROM_MICROSECONDS.get(theirs.properties["logicalType"].rpartition("-")[2])
+    conversions: dict[tuple[str, str], Convert] = {
+        ("string", "fixed"): lambda text: UUID(text).bytes,
+        ("string", "bytes"): str.encode,
+        ("bytes", "string"): bytes.decode,
+        ("double", "int"): _whole,
+        ("double", "long"): _whole,
+    }
+    return conversions.get((shape.avro, theirs.kind))
+
+
+class _Rewriters:
+    """Makes the parts for one subject. That of a record is made once, so it may call itself."""
+
+    def __init__(self) -> None:
+        self._readers = Readers()
+        self._records: dict[tuple[Record, Type], Read] = {}
+        self._misfits: dict[tuple[Record, Type], str] = {}
+
+    def of(self, shape: Shape, theirs: Type) -> Read:
+        if not isinstance(shape, Choice):
+            return self._branch(shape, shape, theirs)
+        parts, reasons = [], []
+        for branch in shape.branches:
+            try:
+                parts.append(self._branch(branch, shape, theirs))
+            except ValueError as cause:
+                parts.append(refusing(str(cause)))
+                reasons += [] if branch.avro == "null" else [str(cause)]
+        if len(reasons) == sum(branch.avro != "null" for branch in shape.branches):
+            raise ValueError(reasons[0])
+        return numbered(parts, "the union has no branch")
+
+    def _branch(self, branch: Branch, whole: Shape, theirs: Type) -> Read:
+        is_union = theirs.kind == "union"
+        offered = theirs.inner if is_union else [theirs]
+        fitting = [each for each in offered if self._readers.branch_for(each, whole) is branch]
+        fitting = [each for each in fitting if each.name == branch.avro] or fitting
+        if isinstance(branch, Record | Enum) and len(fitting) > 1:
+            fitting = []  # the subject has this name in several namespaces
+        fitting.sort(key=lambda each: each.kind != branch.avro)
+        tries = [(_count(offered.index(each)), self._part(branch, each)) for each in fitting]
+        if tries:
+            return _first_fit(tries) if is_union else tries[0][1]
+        names = " or ".join(str(each.properties.get("logicalType", each.label)) for each in offered)
+        is_named = isinstance(branch, Record | Enum) and any(each.name for each in offered)
+        remedy = "; if the class is meant, give it that name as __avro_name__" if is_named else ""
+        raise ValueError(f"{branch.kind.__name__} cannot be written as the subject's {names}{remedy}")
+
+    def _part(self, shape: Branch, theirs: Type) -> Read:
+        match shape:
+            case Scalar():
+                return _written(converted(PLAIN[shape.avro], _conversion(shape, theirs)), theirs)
+            case Enum():
+                return _written(converted(PLAIN["int"], list(shape.members).__getitem__), theirs)
+            case Array():
+                return converted(blocks(self.of(shape.item, theirs.inner[0])), _joined)
+            case Map():
+                return converted(blocks(_entry(self.of(shape.item, theirs.inner[0]))), _joined)
+            case Record():
+                if (shape, theirs) not in self._records:
+                    try:
+                        self._add_record(shape, theirs)
+                    except ValueError as cause:
+                        self._misfits[shape, theirs] = str(cause)
+                if (shape, theirs) in self._misfits:
+                    raise ValueError(self._misfits[shape, theirs])
+                return self._records[shape, theirs]
+
+    def _add_record(self, shape: Record, theirs: Type) -> None:
+        fields: dict[str, tuple[str, Read]] = {}
+        defaults: dict[str, bytes] = dict.fromkeys(theirs.fields, b"")
+
+        def read(data: bytes, at: int) -> tuple[bytes, int]:
+            if (shape, theirs) in self._misfits:  # a record inside this one got the function before that was known
+                raise ValueError(self._misfits[shape, theirs])
+            parts = defaults.copy()
+            for name, (place, rewrite) in fields.items():
+                try:
+                    parts[name], at = rewrite(data, at)
+                except ValueError as cause:
+                    raise ValueError(f"{place}: {cause}") from None
+            return b"".join(parts.values()), at
+
+        self._records[shape, theirs] = read
+        for field in shape.fields:
+            place = f"{shape.kind.__name__}.{field.attribute}"
+            name = next((name for name in (field.name, *field.aliases) if name in theirs.fields), None)
+            if name is None or name in fields:
+                raise ValueError(f"{place}: the subject has no field {field.name}")
+            try:
+                fields[name] = place, self.of(field.shape, theirs.fields[name].type)
+            except ValueError as cause:
+                raise ValueError(f"{place}: {cause}") from None
+        for name, lacking in theirs.fields.items():
+            if name not in fields:
+                if "default" not in lacking.properties:
+                    raise ValueError(f"{shape.kind.__name__} lacks the subject's field {name}, which has no default")
+                defaults[name] = Writer().write(lacking.type, lacking.properties["default"], plain=True)
+
+
+def _written(read: Read, theirs: Type) -> Read:
+    """Writes the plain value that ``read`` gives. Without its logical type, the writer takes a value as it is."""
+    return converted(read, partial(Writer().write, replace(theirs, properties={})))
+
+
+def _entry(rewrite: Read) -> Read:
+    def read(data: bytes, at: int) -> tuple[bytes, int]:
+        after_key = PLAIN["bytes"](data, at)[1]
+        item, end = rewrite(data, after_key)
+        return data[at:after_key] + item, end
+
+    return read

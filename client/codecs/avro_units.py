@@ -1,0 +1,56 @@
+"""Finds the fields whose scale or unit of time differs between two Avro schemas. Pure.
+
+No registry compares logical types, and Java's readers apply their own scale and unit to the numbers that they read.
+"""
+
+from __future__ import annotations
+
+from logeion.schemas.avro.schema import AvroSchema
+from logeion.schemas.avro.types import Type
+
+from . import Source, parsed
+
+# The kinds that a reader may take for each other.
+_FAMILIES = {"int": "number", "long": "number", "float": "number", "double": "number", "string": "bytes"}
+
+
+def changed_units(old: Source, new: Source) -> list[str]:
+    """One phrase for each such field. Raises SchemaError."""
+    before, after = parsed(old), parsed(new)
+    assert isinstance(before, AvroSchema) and isinstance(after, AvroSchema)
+    changes, seen, pairs = [], set(), [("", before.root, after.root)]
+    for path, theirs, ours in pairs:
+        if (theirs, ours) in seen:
+            continue
+        seen.add((theirs, ours))
+        if "union" in (theirs.kind, ours.kind):
+            pairs += [(path, each, match) for each in _branches(theirs) for match in _matches(each, ours)]
+        elif _unit(theirs) != _unit(ours):
+            was, becomes = _unit(theirs) or theirs.kind, _unit(ours) or ours.kind
+            changes.append(f"{path.lstrip('.') or 'the value'} from {was} to {becomes}")
+        elif theirs.kind == ours.kind:
+            pairs += [(f"{path}[]", *items) for items in zip(theirs.inner, ours.inner, strict=True)]
+            known = {alias: field for field in theirs.fields.values() for alias in field.aliases} | theirs.fields
+            for name, field in ours.fields.items():
+                if found := next((known[each] for each in (name, *field.aliases) if each in known), None):
+                    pairs.append((f"{path}.{name}", found.type, field.type))
+    return changes
+
+
+def _branches(node: Type) -> list[Type]:
+    return node.inner if node.kind == "union" else [node]
+
+
+def _matches(theirs: Type, ours: Type) -> list[Type]:
+    """Our branch with the same name, else those that could read the same bytes."""
+    family = _FAMILIES.get(theirs.kind, theirs.kind), theirs.short_name
+    return [each for each in _branches(ours) if each.label == theirs.label] or [
+        each for each in _branches(ours) if (_FAMILIES.get(each.kind, each.kind), each.short_name) == family
+    ]
+
+
+def _unit(node: Type) -> str:
+    logical = str(node.properties.get("logicalType"))
+    if logical == "decimal":
+        return f"a decimal with scale {node.properties.get('scale', 0)}"
+    return logical if logical == "date" or logical.endswith(("-millis", "-micros", "-nanos")) else ""

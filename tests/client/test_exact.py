@@ -1,0 +1,204 @@
+"""What a topic or a processor's state writes comes back equal, or is refused."""
+
+import dataclasses
+import math
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from ipaddress import IPv4Address
+from typing import Annotated, Any, Generic, NamedTuple, TypedDict, TypeVar
+
+import msgspec
+import pydantic
+import pytest
+from pydantic import BaseModel, Field, create_model
+
+from logeion import Topic, streams
+from logeion.client.codecs.exact import Coding, exact
+from tests.client import round_trips
+from tests.harness.protos import message_class
+
+T = TypeVar("T")
+
+
+class Reading(msgspec.Struct):
+    celsius: float | None
+
+
+class Page(msgspec.Struct, Generic[T]):
+    items: list[T]
+    more: Any = None
+
+
+class Readings(Page[float | None]):
+    pass
+
+
+class Row(TypedDict):
+    id: int
+
+
+class Pair(NamedTuple):
+    left: float | None
+
+
+class Stats(BaseModel):
+    order_count: int = Field(0, alias="orderCount")
+
+
+class Early(BaseModel):
+    later: "Later" = Field(alias="Later")
+
+
+EARLY = Topic("t", key=Early, value=Early)
+
+
+class Later(Stats):
+    pass
+
+
+class Square(BaseModel, extra="forbid"):
+    side: int
+
+    @pydantic.computed_field
+    def area(self) -> int:
+        return self.side**2
+
+
+class Login(BaseModel):
+    word: pydantic.SecretStr
+
+
+class Chain(BaseModel):
+    next: "Chain | None" = None
+
+
+def back(kind: Any, value: Any, codec: Any = "json") -> Any:
+    topic = Topic("t", value=kind, codec=codec)
+    return topic.decode_value(topic.encode(value, None)[0])
+
+
+def test_generated_classes_come_back_equal_or_are_refused() -> None:
+    faults, counts = round_trips.run(range(200))
+    assert not faults
+    assert counts["equal"] > counts["refused"] > 1000
+
+
+@pytest.mark.release
+@pytest.mark.timeout(1800)
+def test_ten_thousand_generated_classes() -> None:
+    assert not round_trips.run(range(10_000))[0]
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "said"),
+    [
+        (float, math.inf, "JSON has no NaN"),
+        (Reading, Reading(math.nan), "Reading.celsius: nan would come back as None; JSON has no NaN"),
+        (Reading, Reading("1"), r"got `str` - at `\$.celsius`"),
+        (Page[float | None], Page([1.0, math.nan], (1,)), r"items\[1\]: nan"),
+        (Readings, Readings([math.nan]), r"items\[0\]: nan"),
+        (Pair, Pair(math.nan), "Pair.left"),
+        (Row, {"id": 1, "more": 2}, "would come back as {'id': 1}"),
+        (Sequence[int], (1,), "reads only as tuple"),
+        (Login, Login(word="hidden"), "hides a secret"),
+        (set, {(1, 2)}, "does not fit"),
+    ],
+)
+def test_a_refusal_names_the_place_and_the_repair(kind: Any, value: Any, said: str) -> None:
+    with pytest.raises(TypeError, match=said):
+        back(kind, value)
+
+
+@pytest.mark.parametrize("codec", ["msgpack", "avro"])
+def test_binary_codecs_keep_nan(codec: str) -> None:
+    assert math.isnan(back(Reading, Reading(math.nan), codec).celsius)
+
+
+def test_an_aliased_model_writes_what_its_class_reads_and_its_keys_keep_their_bytes() -> None:
+    topic, stats = Topic("t", key=Stats, value=Stats | None), Stats(orderCount=5)
+    assert topic.encode(stats, stats) == (b'{"orderCount":5}', b'{"order_count":5}')
+    assert topic.decode_value(b'{"order_count":5}') == topic.decode_key(b'{"order_count":5}') == stats
+    assert topic.decode_value(None) is None
+    by_name = create_model("ByName", __base__=Stats, __cls_kwargs__={"populate_by_name": True})
+    assert Topic("t", value=by_name).encode(by_name(orderCount=5), None)[0] == b'{"order_count":5}'
+    early = Early(Later=Later(orderCount=5))
+    assert [EARLY.decode_value(data) for data in EARLY.encode(early, early)] == [early, early]
+
+
+def test_special_fields_of_models_come_back() -> None:
+    nested = create_model("Nested", n=(int, Field(0, validation_alias=pydantic.AliasPath("a", 0))))
+    text = create_model("Text", numbers=(pydantic.Json[list[int]], ...))
+    for value in (Square(side=2), nested(a=[5]), text(numbers="[1]"), pydantic.RootModel[list[int]]([1])):
+        assert back(type(value), value) == value
+
+
+def test_avro_takes_addresses() -> None:
+    pytest.importorskip("email_validator")
+
+    class Contact(BaseModel):
+        mail: pydantic.EmailStr
+        site: pydantic.HttpUrl | None
+        host: IPv4Address = IPv4Address("127.0.0.1")
+
+    contact = Contact(mail="ada@example.org", site="https://example.org")
+    assert back(Contact, contact, "avro") == contact
+
+
+def test_what_is_too_deep_for_its_reader_is_refused() -> None:
+    node = message_class("Node", {"node.proto": "message Node { Node next = 1; }"})
+    chain, first = Chain(), node()
+    last = first
+    for _ in range(220):
+        chain, last = Chain(next=chain), last.next
+    last.SetInParent()
+    for value, codec in ((chain, "json"), (first, "protobuf")):
+        with pytest.raises((TypeError, ValueError)):
+            Topic("t", value=type(value), codec=codec).encode(value, None)
+
+
+def test_excluded_fields_and_own_codecs_are_exempt() -> None:
+    class User(BaseModel):
+        word: str = Field("", exclude=True)
+        _seen: int = 0
+
+    class Own(Stats):
+        def model_dump_json(self) -> str:
+            return "{}"
+
+    user = User(word="hidden")
+    user._seen = 1
+    assert [back(User, user, codec) for codec in ("json", "avro", "json-schema")] == [User()] * 3
+    assert back(Own, Own(orderCount=1)) == Own()
+
+
+def test_a_topic_converts_only_what_has_no_type() -> None:
+    assert back(dict, {1: (2, math.nan)}) == {"1": [2, None]}
+    compared = Page[Annotated[int, msgspec.Meta(multiple_of=1)]]
+    assert back(compared, Page([1], {1: (2,)})) == Page([1], {"1": [2]})
+
+
+@pytest.mark.parametrize("place", ["value", "key", "window"])
+def test_state_refuses_what_a_topic_would_convert(place: str) -> None:
+    codes, processor = Topic("codes", key=str, value=int), streams.Processor("codes")
+    if place == "window":
+        window = processor.window("w", codes, streams.Tumbling(10), start={}, value=dict, to=lambda window, task: None)
+        window(lambda total, code: {code: 1})
+    else:
+        table = processor.table("counts", key=dict, value=dict)
+        pair = ({}, {200: 1}) if place == "value" else ({200: 1}, {})
+        processor.on(codes)(lambda record, task: table.__setitem__(*pair))
+    with pytest.raises(streams.ProcessingError, match="200 would come back as '200'"):
+        streams.Driver(processor).send(codes, 200, key="a")
+
+
+def test_a_plain_value_is_not_decoded() -> None:
+    fields = [("at", datetime), ("price", float), ("tip", float | None), ("tags", dict[str, list[int]])]
+    given = {"at": datetime.now(UTC), "price": 1.5, "tip": None, "tags": {"a": [1]}}
+    for kind, writer in (
+        (msgspec.defstruct("Plain", fields), "json"),
+        (dataclasses.make_dataclass("Plain", fields, frozen=True, slots=True), "msgpack"),
+        (create_model("Plain", __base__=Stats, **dict(fields)), "pydantic"),
+    ):
+        for each in (writer, "avro"):
+            coding = Coding(lambda value: b"written", lambda data: pytest.fail("decoded"), each)
+            assert exact(kind, coding, converts=False)(kind(**given)) == b"written"

@@ -1,0 +1,26 @@
+"""What mypy sees of a typed topic."""
+
+from pathlib import Path
+
+import pytest
+from mypy import api
+
+PROGRAM = """
+from typing import Literal, assert_type
+from logeion.client.topics import Topic
+
+class Order: ...
+
+assert_type(Topic("t", key=str, value=Order), Topic[str, Order])
+assert_type(Topic("t", key=str, value=Order | None), Topic[str, Order | None])
+assert_type(Topic("t", value=Order | None, codec="avro"), Topic[bytes, Order | None])
+assert_type(Topic("t", key=Literal["a", "b"]), Topic[Literal["a", "b"], bytes])
+Topic("t", value=Order())  # type: ignore[call-overload]
+"""
+
+
+@pytest.mark.second_tier
+def test_a_union_is_a_topics_type(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(Path(__file__).parents[2])
+    said, errors, status = api.run(["--strict", "--follow-imports=silent", "-c", PROGRAM])
+    assert not status, said + errors
