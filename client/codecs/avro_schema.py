@@ -63,7 +63,7 @@ def _field(record: Record, field: Field, defined: set[str]) -> dict[str, Any]:
 def _default(shape: Shape, value: Any) -> Any:
     match shape:
         case Scalar():
-            plain = to_plain(shape)(value) if shape.logical else str(value) if shape.is_text else value
+            plain: Any = to_plain(shape)(value) if shape.logical else str(value) if shape.is_text else value
             if shape.avro == "double" and not math.isfinite(plain):
                 raise _UnsayableError
             return bytes(plain).decode("latin-1") if shape.avro == "bytes" else plain

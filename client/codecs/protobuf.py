@@ -102,7 +102,7 @@ class _Member(NamedTuple):
 
 def _files(source: Source) -> list[Any]:
     """The descriptors of a file and of all that it imports. Raises ValueError."""
-    sources, names = [source], set()
+    sources, names = [source], set[str]()
     for each in sources:
         sources += [imported for name, imported in each.imports if name not in names]
         names.update(name for name, _ in each.imports)

@@ -6,7 +6,7 @@ import contextlib
 import inspect
 import re
 from collections.abc import Callable
-from typing import Any, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
 import msgspec
 
@@ -28,6 +28,9 @@ from .windows import (
     Window,
     check_span,
 )
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeForm
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -102,7 +105,9 @@ class Processor:
 
         return add
 
-    def table(self, name: str, *, key: type[K], value: type[V], ttl: int | None = None) -> Table[K, V]:
+    def table(
+        self, name: str, *, key: type[K] | TypeForm[K], value: type[V] | TypeForm[V], ttl: int | None = None
+    ) -> Table[K, V]:
         """A table of the handlers. A key is deleted ``ttl`` milliseconds of stream time after its last assignment."""
         if ttl is not None:
             check_span("ttl", ttl)
@@ -170,7 +175,7 @@ class Processor:
         *,
         start: A,
         to: Topic[K, A] | Callable[[Window[K, A], Task], object],
-        value: type[A] | None = None,
+        value: type[A] | TypeForm[A] | None = None,
         merge: Callable[[A, A], A] | None = None,
         late: Topic[K, V] | None = None,
         time: EventTime[K, V] | None = None,

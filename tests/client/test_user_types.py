@@ -8,6 +8,7 @@ from mypy import api
 PROGRAM = """
 from typing import Literal, assert_type
 from logeion.client.topics import Topic
+from logeion.streams import Processor
 
 class Order: ...
 
@@ -15,6 +16,8 @@ assert_type(Topic("t", key=str, value=Order), Topic[str, Order])
 assert_type(Topic("t", key=str, value=Order | None), Topic[str, Order | None])
 assert_type(Topic("t", value=Order | None, codec="avro"), Topic[bytes, Order | None])
 assert_type(Topic("t", key=Literal["a", "b"]), Topic[Literal["a", "b"], bytes])
+assert_type(Processor("p").table("t", key=str, value=Order | None)["a"], Order | None)
+assert_type(Processor("p").table("t", key=str, value=list[Order])["a"], list[Order])
 Topic("t", value=Order())  # type: ignore[call-overload]
 """
 
