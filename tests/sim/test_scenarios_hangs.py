@@ -65,9 +65,11 @@ def test_a_second_hung_voter_does_not_cost_the_timeout_of_a_handshake() -> None:
 def test_a_voter_that_is_slow_to_dial_is_reached(monkeypatch: pytest.MonkeyPatch) -> None:
     stage, dial = Stage(nodes=4, **DEFAULT_TIMEOUTS), SimSystem.dial_host
 
-    async def slowly(*arguments: Any, **named: Any) -> Any:
-        await asyncio.sleep(3.0)
-        return await dial(*arguments, **named)
+    async def slowly(system: SimSystem, *arguments: Any, **named: Any) -> Any:
+        connected = asyncio.Event()
+        system.process.later(3.0, connected.set)
+        await connected.wait()
+        return await dial(system, *arguments, **named)
 
     old = subscription(stage, 4)
     monkeypatch.setattr(SimSystem, "dial_host", slowly)
