@@ -21,19 +21,19 @@ from tests.hosts.host import Rack, proc_number
 
 # All time-outs are the defaults. The scrubber comes every few seconds instead of every day.
 CONFIG = """
-node = {{ id = {host.number}, data_dir = "{host.disk.path}/data"{node} }}
+node = {{ id = {host.number}, data_dir = "{host.disk.path}/data", workers = {workers} }}
 listeners = {{ bind = ["{host.address}"], more = [{{ protocol = "SSL", bind = ["{host.address}"], port = 9093 }}] }}
 tls = {{ cert_file = "{mine.cert_file}", key_file = "{mine.key_file}" }}
 http = {{ bind = ["{host.address}"] }}
 cluster = {{ voters = {voters}, bind = "{host.address}", secret_file = "{secret}"{between} }}
-topics = {{ auto_create = false{topics} }}
-storage = {{ flush = "ack" }}
+topics = {{ auto_create = false, configs = {{ "min.insync.replicas" = "{min_isr}" }} }}
+storage = {{ flush = "{flush}" }}
 scrub = {{ interval_ms = 4_000, bytes_per_s = 200_000_000 }}
 chaos = {{ enabled = true }}
 """
-# What most files have, and what the odd one has in its place.
-USUAL = {"node": "", "topics": ', configs = { "min.insync.replicas" = "2" }'}
-ODD = {"node": ", workers = 1", "topics": ""}
+# What most files have, and what the odd one has in its place. All nodes must obey the safer values.
+USUAL = {"workers": 0, "min_isr": 2, "flush": "ack"}
+ODD = {"workers": 1, "min_isr": 1, "flush": "os"}
 
 
 def _certificates(rack: Rack, name: str) -> tuple[str, dict[int, certificates.Issued]]:
