@@ -20,6 +20,7 @@ from logeion.streams.store import Store
 from logeion.wire.records import Record as RawRecord
 from tests.harness.polling import until
 from tests.streams.scene import WAIT_S, Scene
+from tests.streams.test_life import delete, restore, save
 
 TASKS = 3
 IN, OUT = Topic("in", key=str, value=int), Topic("out", key=str, value=int)
@@ -374,3 +375,22 @@ def test_avro_keys_of_two_schema_ids_meet_after_the_repair_also_if_nothing_may_b
             join(lambda _, topic: topic)
         join(Processor.repartition)
     assert sorted(seen) == list(range(12)) and "needs the right Delete" in caplog.text
+
+
+@pytest.mark.second_tier
+def test_a_restore_keeps_the_records_that_were_on_their_way(scene: Scene) -> None:
+    stock, broken = Stock(scene.name), Stock(scene.name)
+    broken.processor.on(broken.orders)(lambda order, task: 1 / (task.time_ms < 150))
+    records, right = stock.load(random.Random(2), 300)
+    scene.create(*stock.topics, partitions=TASKS)
+    fill(scene, records[:100])
+    scene.run(stock.processor)
+    fill(scene, records[100:200])
+    with pytest.raises(streams.ProcessingError):
+        scene.run(broken.processor)
+    save(scene)
+    delete(scene)
+    restore(scene)
+    fill(scene, records[200:])
+    scene.run(stock.processor)
+    assert sorted(scene.values(stock.out, len(right))) == right
