@@ -40,8 +40,8 @@ class Acceptor:
         self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._sock.setblocking(False)
         self._inode = bind_path(self._sock, path, backlog=1024)
-        loop.add_reader(self._sock.fileno(), self._accept)
         self._inbox = Inbox(loop, path.with_suffix(".in"), self._handed_over)
+        loop.add_reader(self._sock.fileno(), self._accept)
 
     def _accept(self) -> None:
         try:

@@ -11,6 +11,7 @@ import errno
 import os
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import TypeVar
 
 from logeion.log.files import Data, Files
@@ -19,8 +20,6 @@ from . import reserve
 
 T = TypeVar("T")
 
-# How many pieces of the reserve one operation may take. Another program may be quicker to use a piece.
-DRAWS = 4
 LARGE_BYTES = 8 * 1024 * 1024
 # So many files are freed at a time. The caller itself waits for any further file.
 _places = threading.Semaphore(32)
@@ -64,15 +63,7 @@ class LargeFiles(Files):
     data_dir: str | None = None
 
     def _with_reserve(self, operation: Callable[..., T], *arguments: object, buffers: Sequence[Data] = ()) -> T:
-        for _ in range(DRAWS):
-            try:
-                return operation(*arguments)
-            except OSError as error:
-                if error.errno != errno.ENOSPC or self.data_dir is None:
-                    raise
-                if not reserve.draw(self.data_dir, sum(map(len, buffers))):
-                    raise
-        return operation(*arguments)
+        return reserve.retrying(self.data_dir, partial(operation, *arguments), sum(map(len, buffers)))
 
     def open(self, path: str, flags: int, mode: int = 0o644) -> int:
         return self._with_reserve(super().open, path, flags, mode)
@@ -90,6 +81,12 @@ class LargeFiles(Files):
 
     def rename(self, source: str, target: str) -> None:
         self._with_reserve(super().rename, source, target)
+
+    def link(self, source: str, target: str) -> None:
+        self._with_reserve(super().link, source, target)
+
+    def lock(self, path: str) -> int:
+        return self._with_reserve(super().lock, path)
 
     def close(self, fd: int) -> None:
         _close(fd)

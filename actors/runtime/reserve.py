@@ -2,30 +2,57 @@
 
 A start, a deletion and a decision of the Controller each write a few blocks. If the disk has none, the writer cuts a
 piece off this file. The pieces are small, because the program that has filled the disk takes what is left of each.
-The file begins with its full size. The rest is random, so that no file system compresses it.
+A start after a crash also copies the journals into the segments, so the file has a part for each worker's journal.
+The file begins with its full size without these parts. The rest is allocated, or else random, so that no file system
+compresses it.
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import os
-from collections.abc import Iterator
+import shutil
+from collections.abc import Callable, Iterator
+from functools import cache
+from typing import TypeVar
 
+from logeion import host
 from logeion.log.files import Files
+from logeion.log.journal import FULL_BYTES, STEP_BYTES
+
+from ..settings.config import Config
+
+T = TypeVar("T")
 
 NAME = "reserve.space"
 # The file's full size: a base, and a part for each entry of the data directory.
 BASE, EACH = 2 * 1024 * 1024, 16 * 1024
 PIECE = 64 * 1024
-# How often a running node fills the file up, and by how much at most.
+# How often a running node fills the file up, and how much it writes at most.
 FILL_S, FILL_MAX = 5.0, 4 * 1024 * 1024
 HEAD = 8
+# How many pieces one operation may take. Another program may be quicker to use a piece, and XFS wants several free
+# pieces before it makes a file or a socket.
+DRAWS = 12
+# With less free space than this, a start tries whether it can make files. XFS shows free blocks that it does not give.
+DOUBTFUL = 16 * 1024 * 1024
+
+_allowance = cache(host.allowance)
 
 
 def headroom(setting: int, disk_bytes: int) -> int:
     """The free space that producers must leave: ``storage.reserve_bytes``, or less on a small disk."""
     return min(setting, disk_bytes // 16)
+
+
+def for_journal(config: Config, disk_bytes: int) -> int:
+    """The size of a worker's journal at most. All journals together get up to three quarters of the largest file."""
+    if not config.storage.reserve_bytes:
+        return FULL_BYTES
+    share = headroom(config.storage.reserve_bytes, disk_bytes) * 3 // 8 // config.workers(*_allowance())
+    return min(share, FULL_BYTES) // STEP_BYTES * STEP_BYTES
 
 
 @contextlib.contextmanager
@@ -38,22 +65,39 @@ def _locked(data_dir: str, flags: int = 0) -> Iterator[int]:
         os.close(fd)
 
 
-def fill(data_dir: str, setting: int) -> None:
+def fill(data_dir: str, config: Config) -> None:
     """Bring the file nearer to its full size, if the disk has room. After an error the next call tries again."""
     with contextlib.suppress(OSError), _locked(data_dir, os.O_CREAT) as fd:
-        free, disk_bytes = Files().space(data_dir)
-        half = headroom(setting, disk_bytes) // 2
-        full = min(BASE + EACH * len(os.listdir(data_dir)), half) // PIECE * PIECE
-        size = os.fstat(fd).st_size
-        more = min(full - size, FILL_MAX, free - half)
+        files = Files()
+        free, disk_bytes = files.space(data_dir)
+        half = headroom(config.storage.reserve_bytes, disk_bytes) // 2
+        base = min(BASE + EACH * len(os.listdir(data_dir)), half) // PIECE * PIECE
+        full = min(base + config.workers(*_allowance()) * for_journal(config, disk_bytes), half) // PIECE * PIECE
+        status = os.fstat(fd)
+        # ``cp`` makes holes of the allocated blocks. ZFS counts written blocks late, but they are no zeros.
+        sparse = status.st_blocks * 512 < status.st_size // 2 and not any(os.pread(fd, HEAD, status.st_size // 2))
+        size = 0 if sparse else status.st_size
+        end = min(full, size + free - half) // PIECE * PIECE
         if size > full:
             os.ftruncate(fd, full)
-        elif more > 0:
-            os.pwrite(fd, os.urandom(more), size)
+        elif end > size:
+            os.ftruncate(fd, size)
+            _grow(fd, size, end)
         else:
             return
         if full:
-            os.pwrite(fd, full.to_bytes(HEAD), 0)
+            os.pwrite(fd, base.to_bytes(HEAD), 0)
+        fcntl.flock(fd, fcntl.LOCK_UN)  # a writer that needs space must not wait for the device
+        files.fdatasync(fd)
+        files.sync_dir(data_dir)
+
+
+def _grow(fd: int, size: int, end: int) -> None:
+    # Piece by piece: btrfs frees only whole extents.
+    while size < end and host.allocate(fd, size, min(PIECE, end - size)):
+        size += PIECE
+    if size < end:
+        os.pwrite(fd, os.urandom(min(end - size, FILL_MAX)), size)
 
 
 def draw(data_dir: str, needed: int = 0) -> bool:
@@ -61,20 +105,49 @@ def draw(data_dir: str, needed: int = 0) -> bool:
     with contextlib.suppress(OSError), _locked(data_dir) as fd:
         size = os.fstat(fd).st_size
         if 2 * needed < size:
-            os.ftruncate(fd, max(size - max(needed, PIECE), 0))
+            os.ftruncate(fd, max(size - max(needed, PIECE), 0) // PIECE * PIECE)
             return True
     return False
+
+
+def retrying(data_dir: str | None, operation: Callable[[], T], needed: int = 0) -> T:
+    """The result of an operation that can be repeated. Each time that it finds no space, it gets a further piece."""
+    for _ in range(DRAWS):
+        try:
+            return operation()
+        except OSError as error:
+            if error.errno != errno.ENOSPC or data_dir is None or not draw(data_dir, needed):
+                raise
+    return operation()
 
 
 def draw_for_start(data_dir: str) -> None:
     """On a full disk, free space for the folders, sockets and notes that a start makes."""
     with contextlib.suppress(OSError):
-        if Files().space(data_dir)[0] < PIECE:
-            draw(data_dir, 2 * PIECE) or draw(data_dir)
+        size = os.stat(f"{data_dir}/{NAME}").st_size
+        if Files().space(data_dir)[0] >= DOUBTFUL:
+            return
+        for _ in range(4):
+            if _has_room(data_dir) or not (draw(data_dir, min(max(size // 16, 2 * PIECE), BASE)) or draw(data_dir)):
+                return
+
+
+def _has_room(data_dir: str) -> bool:
+    trial = f"{data_dir}/{NAME}.trial"
+    try:
+        os.makedirs(trial, exist_ok=True)
+        with open(f"{trial}/piece", "wb") as file:
+            file.write(bytes(PIECE))
+        os.mkdir(f"{trial}/folder")
+    except OSError as error:
+        return error.errno != errno.ENOSPC
+    finally:
+        shutil.rmtree(trial, ignore_errors=True)
+    return True
 
 
 def above_half(data_dir: str, files: Files) -> int:
-    """By how many bytes the file is larger than half of its full size; negative if it is smaller."""
+    """By how many bytes the file is larger than half of the size at its beginning; negative if it is smaller."""
     with contextlib.suppress(OSError):
         fd = files.open(f"{data_dir}/{NAME}", os.O_RDONLY)
         try:

@@ -41,6 +41,7 @@ from ..lanes.stream import Frame
 from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH
 from ..settings import log_levels
 from ..settings.config import Config
+from . import reserve
 from .debug_requests import Asked, DebugRequests, crash
 from .garbage import GarbageCollector
 from .supervisor_lane import SupervisorEnd
@@ -354,7 +355,8 @@ class ActorProcess(Actor):
             self._await_role()
             supervisor = SupervisorEnd(loop, self._spec.run_dir, self._hear)
             config = Config.decode(self._spec.config)
-            lane_table = LaneTable(loop, socket_path(self._spec.run_dir, self._spec.process), ClusterTls.of(config))
+            path, tls = socket_path(self._spec.run_dir, self._spec.process), ClusterTls.of(config)
+            lane_table = reserve.retrying(config.node.data_dir, lambda: LaneTable(loop, path, tls))
             system = System(loop, config, lane_table)
             self._shell = shell_class(self._spec.kind)(self._spec, loop, supervisor.tell, system)
             self._shell.debug_requests = DebugRequests(self._shell)

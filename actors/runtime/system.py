@@ -9,7 +9,7 @@ import time
 import uuid
 from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import ClassVar, NoReturn
 
@@ -24,6 +24,7 @@ from ..lanes.lane_table import LaneTable
 from ..lanes.stream import FrameStream
 from ..lanes.tls_stream import stream_over
 from ..settings.config import Config
+from . import reserve
 from .large_files import LargeFiles
 from .pacer import Pacer
 
@@ -79,7 +80,9 @@ class System:
         """Accept lanes at this path."""
         if self.lane_table is None:
             return LaneListener(self.loop, path, on_lane)
-        return self.lane_table.listen(path, on_lane, loop=self.loop)
+        return reserve.retrying(
+            self.config.node.data_dir, partial(self.lane_table.listen, path, on_lane, loop=self.loop)
+        )
 
     async def dial(self, path: Path, *, on_message: OnMessage | None = None, on_closed: OnClosed | None = None) -> Lane:
         """A lane to the actor of this host that listens at this path. Raises as ``lane.dial`` does."""

@@ -14,6 +14,7 @@ from logeion.log.log import Log
 from logeion.log.store import failed
 from logeion.wire.errors import StorageError
 
+from ..runtime import reserve
 from ..runtime.system import System
 from .sync_pace import LATE_S, LOOP_WAITS, SyncPace
 
@@ -21,6 +22,8 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # After a journal could not be written, the logs sync their segments for so long.
 PAUSE_S = 10.0
+# A journal ends at this age, so that the records of deleted topics and segments leave the disk.
+MAX_AGE_S = 30.0
 # The loop itself syncs a turn of at most this size, also while other actors have work: a thread would cost more.
 LOOP_BYTES = 262_144
 
@@ -42,7 +45,7 @@ class Member(Protocol):
 
 
 class JournalSyncs:
-    """Keeps the journal of one process, and begins a new one when it is full."""
+    """Keeps the journal of one process, and begins a new one when it is full or old."""
 
     def __init__(self, system: System, pace: SyncPace) -> None:
         self._system = system
@@ -67,10 +70,12 @@ class JournalSyncs:
             if self._journal is None or self._journal.closed:
                 if self._under_way is not None or system.loop.time() < self._paused_until:
                     return False
-                if not (size := size_for(system.files.space(directory)[0])):
+                free, disk_bytes = system.files.space(directory)
+                if not (size := size_for(free, reserve.for_journal(system.config, disk_bytes))):
                     return False
                 mark = hashlib.blake2b(system.new_id().encode(), digest_size=MARK_BYTES).digest()
                 self._journal = Journal(system.files, mark, size)
+                system.loop.call_at(system.loop.time() + MAX_AGE_S, self._expire, self._journal)
             of.links.join(self._journal, of.active.base)
         except (OSError, StorageError) as error:
             of.store.warn(f"{directory} is synced without the journal: {error}")
@@ -150,6 +155,10 @@ class JournalSyncs:
         log.warning("%s; for %g s each log syncs its segment", cause, PAUSE_S)
         self._paused_until = self._system.loop.time() + PAUSE_S
         self._end_journal()
+
+    def _expire(self, journal: Journal) -> None:
+        if journal is self._journal:
+            self._end_journal()
 
     def _end_journal(self) -> None:
         members, self._members, self._journal = self._members, {}, None

@@ -72,6 +72,8 @@ class LogSyncer:
         self._may_join = False
         self._small_syncs = 0
         self._waits_for_journal = False
+        # Whether the journal has ended during the sync that runs.
+        self._left_journal = False
 
     @property
     def runs(self) -> bool:
@@ -190,8 +192,8 @@ class LogSyncer:
 
     def _go_on(self, error: StorageError | None, *, urgent: bool) -> Callable[[], None]:
         """A sync has ended: ask for the next one, if one is due. Returns the callback that tells the actor."""
-        again = self._again
-        self._runs = self._again = False
+        again, left_journal = self._again, self._left_journal
+        self._runs = self._again = self._left_journal = False
         if error is not None:
             self._log.note_sync_failed(error)
         if self._drained is not None:
@@ -202,7 +204,7 @@ class LogSyncer:
         self._asked |= again
         if again and self._log.links.fits:
             self._add_entry()
-        elif again:
+        elif again or (left_journal and self._log.links.spent):
             self._add(urgent=True)
         elif self._log.config.flush == "os" and self._log.unsynced:
             # A segment was closed during this sync, and no further append may come to ask for the next one.
@@ -248,7 +250,8 @@ class LogSyncer:
         """See ``journal_syncs.Member``."""
         self._log.links.give_up()
         if self._runs or self._log.failed is not None:
-            return  # a later sync removes the link
+            self._left_journal = True
+            return
         if self._waits_for_journal or self._log.links.spent:
             # As urgent, so that one sync serves all logs of the journal.
             self._add(urgent=True)

@@ -104,6 +104,21 @@ def claim(directory: Path, fresh: bool, mark: str = META) -> Claim:
     return Claim(directory, lock, tree)
 
 
+def check_hard_links(directory: Path) -> None:
+    """Compaction and truncation need hard links. The directory must be claimed. Raises ``StartError``."""
+    link = directory / "run" / "link-trial"
+    try:
+        os.link(directory / LOCK, link)
+        link.unlink()
+    except OSError as error:
+        # Any other error says nothing about links. A full disk must not prevent the start.
+        if error.errno in (errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK):
+            raise StartError(
+                f"the file system of {directory} has no hard links: {error.strerror}",
+                "put the data directory on a file system such as ext4, XFS or btrfs",
+            ) from error
+
+
 def check_usable(directory: Path) -> bool:
     """Raise the ``StartError`` of a claim that lacks rights, but change nothing. Returns whether a node runs here."""
     try:

@@ -36,7 +36,7 @@ from ..runtime.thespian_traps import install as install_traps
 from ..runtime.thespian_traps import keep_open, own_logging
 from ..settings.config import Config, advertised
 from . import generation
-from .claim import Claim, StartError, check_usable, claim, clear_run, erase
+from .claim import Claim, StartError, check_hard_links, check_usable, claim, clear_run, erase
 from .hang_detector import DISK_MAX_S
 from .options import Options, check_cluster, check_guarded, check_kind, check_tie, held_by, located, settings
 from .ports import Ports
@@ -79,6 +79,7 @@ def run(
         check_tie(options.tied_to_fd)
         config, directory = _checked_settings(options, defaults)
         held = claim(directory, options.fresh)
+        check_hard_links(directory)
         # Imported only now, so that errors in the arguments are reported without delay.
         from .inspection import inspect
 
@@ -405,7 +406,7 @@ class Command:
     def _fill_reserve(self) -> None:
         if time.monotonic() >= self._fill_at:
             self._fill_at = time.monotonic() + reserve.FILL_S
-            reserve.fill(str(self.directory), self.config.storage.reserve_bytes)
+            reserve.fill(str(self.directory), self.config)
 
     def _endure(self, outage: node_faults.Outage) -> None:
         """Keep the tree suspended, or dead, for as long as the fault lasts."""

@@ -32,7 +32,7 @@ from ..runtime import stdio
 from ..runtime.processes import end_descendants, reap
 from ..runtime.thespian_traps import keep_open, own_logging
 from ..settings.config import Config, parse_address, show_address
-from .claim import NODES, Claim, StartError, claim, erase
+from .claim import NODES, Claim, StartError, check_hard_links, claim, erase
 from .command import (
     STOP_MAX_S,
     STOP_S,
@@ -77,6 +77,7 @@ def run(options: Options, count: int, announce: Announce, *, restart: bool = Tru
         base, directory = located(settings(options).config)
         check_kind(options, directory, count, held_by(directory))
         held = claim(directory, options.fresh, NODES)
+        check_hard_links(directory)
     except (ConfigError, StartError) as error:
         return complain(error, config_file=options.config_file)
     try:

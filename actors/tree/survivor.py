@@ -11,6 +11,7 @@ from pathlib import Path
 
 from logeion.log import names
 from logeion.log.at_rest import LogAtRest
+from logeion.log.files import Files
 from logeion.log.redo import Journals
 
 from ..controller.entries import pack_snapshot, read_records, unpack_records
@@ -84,6 +85,12 @@ class Survivor:
             snapshot = Snapshot(end, term, (self._node,), pack_snapshot(image.records(), _now_ms()))
             storage.carry_out([SaveVote(term, None), SaveSnapshot(snapshot, end, reset=True)])
         generation.write(self._directory, self.config.cluster.generation)
+
+    def mark_uncompared(self) -> None:
+        """Have the node set aside, not delete, the logs whose partitions have moved to other nodes."""
+        for partition in partitions(self._directory):
+            (partition.path / names.UNCOMPARED).touch()
+            Files().sync_dir(str(partition.path))
 
     def give_up_vote(self) -> None:
         """Set the metadata log aside, and enter the new generation. The partitions stay."""

@@ -70,7 +70,7 @@ def _strays(data: Path) -> dict[str, int]:
     with suppress(OSError):
         for path in sorted(entry for entry in data.iterdir() if entry.name.endswith(SET_ASIDE)):
             with suppress(OSError):
-                found[path.name] = sum(file.stat().st_size for file in path.iterdir())
+                found[path.name] = sum(file.stat().st_size for file in path.rglob("*") if file.is_file())
     return found
 
 

@@ -21,6 +21,7 @@ __all__ = [
     "MORE",
     "activity",
     "allowance",
+    "allocate",
     "any_below",
     "avoid_huge_pages",
     "begin_writing",

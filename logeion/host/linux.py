@@ -453,6 +453,14 @@ def _check_journal(fd: int) -> None:
         os.fsync(fd)
 
 
+def allocate(fd: int, at: int, size: int) -> bool:
+    """Give this part of a file blocks, without writing them. Returns False if the file has got no new blocks."""
+    before = os.fstat(fd).st_blocks
+    # Not ``os.posix_fallocate``, which falls back to zeros that a file system may compress.
+    failed = _libc.fallocate(fd, 0, ctypes.c_long(at), ctypes.c_long(size))
+    return not failed and os.fstat(fd).st_blocks > before
+
+
 def begin_writing(fd: int) -> None:
     """Let the kernel begin to write the file's bytes. This makes nothing durable and reports no error."""
     _libc.sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WRITE)

@@ -468,6 +468,11 @@ def sync_data(fd: int) -> None:
     os.fsync(fd)
 
 
+def allocate(fd: int, at: int, size: int) -> bool:
+    """Only a write gives a file blocks."""
+    return False
+
+
 def begin_writing(fd: int) -> None:
     """It begins with the sync."""
 

@@ -122,7 +122,7 @@ def decode_failure(data: bytes) -> Failure:
     """The marker of a failed sync. Never raises: a torn marker still says that a sync failed."""
     try:
         return msgspec.json.decode(data, type=Failure)
-    except msgspec.DecodeError:
+    except (msgspec.DecodeError, UnicodeDecodeError):
         return Failure(cause="unknown", synced_end=0, boot_id="")
 
 

@@ -206,11 +206,11 @@ class Durability:
                 break
             found = segment.locate(begin) if begin > segment.base else (0, None)
             if found is not None:
-                _write_again(segment, names.LOG, found[0])
+                write_again(segment, names.LOG, found[0])
             if segment is not segments.active:
                 # The active segment's indexes are not synced before it is sealed.
-                _write_again(segment, names.INDEX, 0)
-                _write_again(segment, names.TIME_INDEX, 0)
+                write_again(segment, names.INDEX, 0)
+                write_again(segment, names.TIME_INDEX, 0)
                 segments.note_written(segment)
         self.doubt = None
 
@@ -248,7 +248,8 @@ class Durability:
             pass  # the disk is failing; the marker may still be in the page cache, which survives this process
 
 
-def _write_again(segment: Segment, suffix: str, position: int) -> None:
+def write_again(segment: Segment, suffix: str, position: int) -> None:
+    """Make the next sync cover these bytes of a segment's file. Raises ``StorageError``."""
     store, name = segment.store, segment.name + suffix
     fd = store.open_write(name)
     try:

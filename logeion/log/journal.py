@@ -71,9 +71,9 @@ def places(mark: bytes, data: bytes) -> Iterator[tuple[int, int, int]]:
         at = data.find(mark, at + MARK_BYTES)
 
 
-def size_for(free: int) -> int:
+def size_for(free: int, limit: int) -> int:
     """At which size a new journal is full on a disk with so many free bytes; 0 if the disk has no room for one."""
-    return min(FULL_BYTES, free // SHARE) // STEP_BYTES * STEP_BYTES
+    return min(limit, free // SHARE) // STEP_BYTES * STEP_BYTES
 
 
 class Journal:

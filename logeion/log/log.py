@@ -18,7 +18,7 @@ from sortedcontainers import SortedDict
 from logeion.wire.batch import BatchHeader, iter_headers
 from logeion.wire.errors import FencedLeaderEpochError, LogeionError, StorageError, UnknownLeaderEpochError
 
-from . import checkpoints, names
+from . import checkpoints, gaps, names
 from .aborts import Aborts
 from .appender import Appender, AppendInfo
 from .config import LogConfig
@@ -175,6 +175,8 @@ class Log:
             # A marker that a power cut has torn does not say which records were acknowledged, so all of them stay.
             if failure.boot_id and failure.synced_end < self.end_offset:
                 self.truncate(max(failure.synced_end, self.start_offset))
+                if self.end_offset <= (gaps.recorded(store) or 0):
+                    self.roll()  # the log may end in a gap now, and then only a segment's name tells its end
             self.durability.dispel(self.segment_files)
             self.sync()
             store.unlink(names.FAILED)

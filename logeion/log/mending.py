@@ -6,21 +6,24 @@ and the new file has all sound batches of the old one. So a repair may be interr
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Iterable
+from itertools import product
 
 from logeion.wire.batch import BatchHeader, iter_headers, verify_crc
-from logeion.wire.errors import CorruptMessageError
+from logeion.wire.errors import CorruptMessageError, MalformedError, StorageError
 
 from . import checkpoints, gaps, names, redo
 from .config import LONG_MAX, LogConfig
+from .durability import write_again
 from .epochs import UNKNOWN
 from .files import Data
 from .opening import take_lock
 from .scrub import STEP_BYTES, Scrub
 from .segment import Segment
-from .store import Store
-from .survey import Hole, Survey
-from .swap import finish_swap
+from .store import DamageError, Store
+from .survey import INDEX_MAX, Hole, Survey
+from .swap import finish_swap, remove_replaced
 
 
 class Patch:
@@ -134,14 +137,27 @@ def begin(store: Store, config: LogConfig, cause: str) -> None:
     if not store.files.exists(store.path(names.DAMAGED)):
         store.replace(names.DAMAGED, cause.encode() + b"\n", durable=True)
         store.sync_names()
-    if links := redo.links_of(store):
-        redo.save_end(store, redo.apply(store, links, redo.Journals(), sync=True))
-        redo.remove(store, links)
+    redo.detach(store)
     survey = Survey(store, config)
     for base in survey.swaps:
-        finish_swap(store, base)
+        try:
+            finish_swap(store, base)
+        except DamageError:
+            _give_up_swap(store, config, base)
     if survey.start_wrong and survey.state is not None:
         store.replace(names.LOG_START, checkpoints.encode_offset(survey.state.log_start), durable=True)
+
+
+def _give_up_swap(store: Store, config: LogConfig, base: int) -> None:
+    """The new segment of a compaction is damaged. The old segments stay, unless it has begun to replace them."""
+    swap = names.stem(base) + names.LOG + names.SWAP
+    store.keep([swap], store.directory + names.CUT)
+    survey = Survey(store, config)
+    if survey.size(base):
+        survey.bases = [base]
+        sound = (found[2].last_offset for found in survey.walk(base) if not isinstance(found, Hole))
+        remove_replaced(store, base, max(sound, default=base))
+    store.unlink(swap)
 
 
 def cut(survey: Survey, hole: Hole) -> None:
@@ -206,10 +222,71 @@ def _begin_again(survey: Survey) -> None:
         survey.store.replace(names.STATE, b"", durable=True)
 
 
+def unusable_files(store: Store) -> list[str]:
+    """The files without records for which a start refuses the log: they cannot be read, or make no sense."""
+    found = []
+    for entry in store.list():
+        name, parts = entry.name, names.parse(entry.name)
+        if not entry.regular or not (name in names.SINGLE or (parts and parts.kind != names.LOG)):
+            continue
+        try:
+            data = store.read(name, INDEX_MAX if parts else 1 << 24 if name == names.EPOCHS else checkpoints.LIMIT)
+            if name == names.LOG_START and data is not None:
+                checkpoints.decode_offset(data)
+            elif name == names.METADATA and data and not checkpoints.is_torn_topic_id(data):
+                checkpoints.decode_topic_id(data)
+        except MalformedError:
+            found.append(name)
+        except StorageError as error:
+            if not isinstance(error.__cause__, OSError) or error.__cause__.errno not in (errno.EIO, errno.EFBIG):
+                raise
+            found.append(name)
+    return found
+
+
+def _remove_unusable(store: Store) -> None:
+    if unusable := unusable_files(store):
+        store.keep(unusable, store.directory + names.CUT)
+    for name in unusable:
+        if name in (names.FAILED, names.DAMAGED, names.GAPS_END, names.CLEANER):
+            store.replace(name, b"", durable=True)  # these say something by being there
+        elif name == names.LOG_START and (state := _state(store, unusable)) is not None:
+            store.replace(name, checkpoints.encode_offset(state.log_start), durable=True)
+        else:
+            store.unlink(name)
+
+
+def _state(store: Store, unusable: list[str]) -> checkpoints.State | None:
+    return None if names.STATE in unusable else store.decoded(names.STATE, checkpoints.State.decode)
+
+
+def _sync_past_gaps(scrub: Scrub) -> None:
+    """Raise the recovery point past the gaps between segments. Above it, recovery ends the log at such a gap."""
+    survey, store = scrub.survey, scrub.survey.store
+    point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
+    gaps_end = gaps.recorded(store) or 0
+    bases = [base for base in survey.bases_from(survey.recovery_point) if base <= gaps_end]
+    if point is None or not bases or bases[-1] <= point.offset:
+        return
+    index_anew(store, survey.config, bases[:-1])
+    for base, suffix in product(bases[:-1], names.SEGMENT_FILES):
+        write_again(Segment(store, base), suffix, 0)
+        fd = store.open_write(names.stem(base) + suffix)
+        try:
+            store.sync(fd, names.stem(base) + suffix)
+        finally:
+            store.files.close(fd)
+    store.replace(names.EPOCHS, scrub.epochs.encode(), durable=True)
+    store.sync_names()
+    raised = checkpoints.RecoveryPoint(offset=bases[-1], boot_id=point.boot_id)
+    store.replace(names.RECOVERY_POINT, checkpoints.encode_json(raised), durable=True)
+
+
 def accept_loss(store: Store, config: LogConfig) -> list[Hole]:
     """Remove the damaged batches, and keep all others at their offsets. Returns what is lost."""
     lock = take_lock(store)
     try:
+        _remove_unusable(store)
         begin(store, config, "an operator removes damaged batches")
         scrub = scrubbed(store, config)
         survey = scrub.survey
@@ -224,7 +301,9 @@ def accept_loss(store: Store, config: LogConfig) -> list[Hole]:
                 store.replace(names.stem(hole.end) + names.LOG, b"", durable=True)
             _leave_out(survey, hole)
         _begin_again(Survey(store, config))
-        finish(scrubbed(store, config))
+        scrub = scrubbed(store, config)
+        _sync_past_gaps(scrub)
+        finish(scrub)
         return lost
     finally:
         store.files.close(lock)

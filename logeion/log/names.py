@@ -36,6 +36,8 @@ DAMAGED = "damaged"
 GAPS_END = "gaps-end"
 LOCK = ".lock"
 QUORUM_STATE = "quorum-state"
+# ``logeion recover rejoin --discard`` marks each log until it is opened: it may have records that the cluster lacks.
+UNCOMPARED = "uncompared"
 TEMPORARY = ".tmp"
 
 SINGLE = frozenset(

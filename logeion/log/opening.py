@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-import msgspec
-
 from logeion.wire.errors import MalformedError, StorageError
 
 from . import checkpoints, names, redo
@@ -92,11 +90,6 @@ def _apply_journal(
     applied = redo.apply(store, links, journals, sync=sync, whole=failure is None)
     if not applied.synced:
         return links
-    if failure is not None and failure.synced_end < applied.end:
-        # The process whose sync failed had not synced yet what the process before it had left in the journal.
-        marker = msgspec.structs.replace(failure, synced_end=applied.end)
-        store.replace(names.FAILED, checkpoints.encode_json(marker), durable=True)
-        store.sync_names()
     redo.save_end(store, applied)
     if not replicated:
         # Recovery would take a hole for a torn write, and cut off the acknowledged records behind it.
@@ -164,6 +157,7 @@ def _check_topic_id(store: Store, topic_id: str | None) -> None:
     try:
         found = checkpoints.decode_topic_id(data)
     except MalformedError as error:
-        raise StorageError(f"{path}: {error}; the topic id of this log is unknown", path) from None
+        hint = f"if the log is this topic's, stop the node and run: logeion log accept-loss {store.directory}"
+        raise StorageError(f"{path}: {error}; the topic id of this log is unknown; {hint}", path) from None
     if topic_id is not None and found != topic_id:
         raise StorageError(f"{store.directory} belongs to topic id {found}, not to {topic_id} (KIP-516)", path)

@@ -170,7 +170,7 @@ class Recovery:
         path = self._store.path(name)
         if names.is_known(name):
             return
-        if name.endswith(names.TEMPORARY) and names.is_known(name.removesuffix(names.TEMPORARY)):
+        if name == names.UNCOMPARED or names.is_known(name.removesuffix(names.TEMPORARY)):
             listing.leftovers.append(name)
         elif names.looks_like_segment(name):
             raise StorageError(

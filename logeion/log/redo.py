@@ -17,6 +17,8 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
+import msgspec
+
 from . import checkpoints, journal, names
 from .files import Files
 from .journal import ENTRY_BYTES, Entry
@@ -133,9 +135,22 @@ def apply(store: Store, links: Sequence[names.Link], journals: Journals, *, sync
 
 def save_end(store: Store, applied: Applied) -> None:
     """Raise ``synced-end`` to the end of entries that are synced in their segments. Raises ``StorageError``."""
+    failure = store.decoded(names.FAILED, checkpoints.decode_failure)
+    if failure is not None and failure.synced_end < applied.end:
+        # The process whose sync failed had not synced yet what the process before it had left in the journal.
+        marker = msgspec.structs.replace(failure, synced_end=applied.end)
+        store.replace(names.FAILED, checkpoints.encode_json(marker), durable=True)
+        store.sync_names()
     if applied.end > (store.decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0):
         store.replace(names.SYNCED_END, checkpoints.encode_synced_end(applied.end), durable=True)
         store.sync_names()
+
+
+def detach(store: Store) -> None:
+    """Move all entries of a log at rest into its segments, and remove its links. Raises ``StorageError``."""
+    if links := links_of(store):
+        save_end(store, apply(store, links, Journals(), sync=True))
+        remove(store, links)
 
 
 def remove(store: Store, links: Sequence[names.Link]) -> None:
@@ -146,10 +161,13 @@ def remove(store: Store, links: Sequence[names.Link]) -> None:
 
 
 def stretches(entries: list[Entry]) -> list[tuple[int, bytearray]]:
-    """Position and bytes, with entries that follow each other joined."""
+    """Position and bytes, with entries that follow each other joined.
+
+    A stretch stays small, because on a full disk one write gets only a part of the reserve.
+    """
     found: list[tuple[int, bytearray]] = []
     for entry in entries:
-        if not found or found[-1][0] + len(found[-1][1]) != entry.position:
+        if not found or len(found[-1][1]) >= ENTRY_BYTES or found[-1][0] + len(found[-1][1]) != entry.position:
             found.append((entry.position, bytearray()))
         found[-1][1].extend(entry.data)
     return found

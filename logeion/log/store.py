@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable, Sequence
+from itertools import chain, count
 from typing import TypeVar
 
 from logeion.wire.errors import MalformedError, StorageError
@@ -162,27 +163,26 @@ class Store:
     def keep(self, names: Sequence[str], directory: str) -> None:
         """Give these files second names in another directory. No byte is copied.
 
-        If another file has such a name there, the new name ends in ``.1``, ``.2`` and so on.
+        If another file has such a name there, all go into its first free subdirectory ``2``, ``3`` and so on.
         The topic's id goes along, so that the files are removed with their topic.
         """
         try:
-            self.files.mkdir(directory)
-            for name in (METADATA, *names):
-                if self.files.exists(self.path(name)):
-                    self._link_once(self.path(name), f"{directory}/{name}")
-            self.files.sync_dir(directory)
-            self.files.sync_dir(self.parent)
+            files = self.files
+            kept = [name for name in (METADATA, *names) if files.exists(self.path(name))]
+            places = chain([directory], (f"{directory}/{number}" for number in count(2)))
+            place = next(place for place in places if not any(self._is_taken(place, name) for name in kept))
+            files.mkdir(place)
+            for name in kept:
+                if not files.exists(f"{place}/{name}"):
+                    files.link(self.path(name), f"{place}/{name}")
+            for changed in dict.fromkeys((place, directory, self.parent)):
+                files.sync_dir(changed)
         except OSError as error:
             raise failed(error, "keep files in", directory) from error
 
-    def _link_once(self, source: str, first_choice: str) -> None:
-        files, target, number = self.files, first_choice, 0
-        while files.exists(target):
-            if files.identity_at(target) == files.identity_at(source):
-                return
-            number += 1
-            target = f"{first_choice}.{number}"
-        files.link(source, target)
+    def _is_taken(self, directory: str, name: str) -> bool:
+        files, there = self.files, f"{directory}/{name}"
+        return files.exists(there) and files.identity_at(there) != files.identity_at(self.path(name))
 
     def unlink(self, name: str) -> None:
         """Remove a name; one that is gone already is fine."""

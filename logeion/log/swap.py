@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from logeion.wire.errors import CorruptMessageError, StorageError
+from logeion.wire.errors import CorruptMessageError
 
 from . import names
-from .store import Store
+from .store import DamageError, Store
 from .walk import Walk
 
 
@@ -26,6 +26,12 @@ def finish_swap(store: Store, base: int, last: int | None = None) -> None:
             store.rename(name + suffix + names.SWAP, name + suffix)
     # An index of aborted transactions goes after its records, for the sake of readers: see ``LogView.aborted``.
     store.unlink(name + names.TXN_INDEX)
+    remove_replaced(store, base, last)
+    store.unlink(swap)
+
+
+def remove_replaced(store: Store, base: int, last: int) -> None:
+    """Remove the old segments that begin within this new one, for good. Raises ``StorageError``."""
     for entry in store.list():
         parts = names.parse(entry.name)
         if (
@@ -36,7 +42,6 @@ def finish_swap(store: Store, base: int, last: int | None = None) -> None:
         ):
             store.unlink(entry.name)
     store.sync_names()
-    store.unlink(swap)
 
 
 def _last_offset(store: Store, base: int, swap: str) -> int:
@@ -51,6 +56,6 @@ def _last_offset(store: Store, base: int, swap: str) -> int:
         return last
     except (OSError, CorruptMessageError) as error:
         path = store.path(swap)
-        raise StorageError(f"cannot read {path}: {error}", path) from error
+        raise DamageError(f"cannot read {path}: {error}", path) from error
     finally:
         store.files.close(fd)

@@ -2,6 +2,7 @@
 
 A broker may be running on the directory. The batch that it is just writing looks incomplete, so an incomplete last
 batch is reported as a note, not as a problem. After a crash it is harmless too: the next start cuts it off.
+After a power cut the same holds for all that was not synced, and that the next start cuts off or writes again.
 """
 
 from __future__ import annotations
@@ -19,10 +20,15 @@ from logeion.wire.errors import CorruptMessageError, MalformedError, StorageErro
 from . import checkpoints, names, txn_index
 from . import index as indexes
 from .at_rest import LogAtRest, OfflineSegment
+from .config import LogConfig
 from .epochs import EpochCache
 from .files import Files
 from .producers import ProducerStates
+from .survey import Hole, Sieve
 from .verify_aborts import AbortsCheck
+
+# A power cut leaves zeros where blocks were not written. A batch header has no such run.
+_UNWRITTEN = bytes(48)
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,6 +62,9 @@ class Verifier:
         self._report = Report(directory=str(directory), segments=len(self._log.segments))
         self._epochs: list[tuple[int, int]] = []
         self._aborts = AbortsCheck()
+        self._survey = survey = self._log.survey(LogConfig())
+        # The segments that the next start checks and indexes anew.
+        self._unsynced = survey.bases_from(survey.recovery_point) if survey.crashed else []
 
     def run(self) -> Report:
         """The report; without ``problems`` all is well. Raises ``StorageError`` for a file that cannot be read."""
@@ -70,6 +79,8 @@ class Verifier:
                 )
             end = self._segment(segment, last=segment is self._log.segments[-1])
         report.end_offset = end
+        if self._unsynced and not report.problems and not self._survey.swaps:
+            self._check_complete()
         for producer, first in self._aborts.open.items():
             report.notes.append(f"producer {producer} has an open transaction from offset {first}")
         self._check_epochs(end)
@@ -84,8 +95,28 @@ class Verifier:
         # If the segment lacks these bytes too, that is a problem of the segment.
         notes += [f"{self._log.store.path(name)}: the journal has damaged entries" for name in files.damaged]
 
-    def _problem(self, name: str, position: int, what: str) -> None:
-        self._report.problems.append(Problem(path=self._log.store.path(name), position=position, what=what))
+    def _check_complete(self) -> None:
+        for found in self._survey.walk(self._survey.recovery_point):
+            if isinstance(found, Hole) and found.start < self._survey.certain:
+                self._problem(names.stem(found.segment) + names.LOG, found.position, found.what)
+
+    def _problem(self, name: str, position: int, what: str, *, harmless: bool = False) -> None:
+        path, parts = self._log.store.path(name), names.parse(name)
+        if harmless or (parts is not None and parts.kind != names.LOG and parts.base in self._unsynced):
+            self._report.notes.append(f"{path}: {what}; a power cut can cause this, and a start copes with it")
+        else:
+            self._report.problems.append(Problem(path=path, position=position, what=what))
+
+    def _is_torn(self, segment: OfflineSegment, offset: int) -> bool:
+        """Whether a power cut explains the bad bytes at this offset."""
+        if segment.base not in self._unsynced or offset < self._survey.certain:
+            return False
+        holes = (found for found in Sieve(self._survey, segment.base).run() if isinstance(found, Hole))
+        return all(
+            hole.stop >= segment.size
+            or _UNWRITTEN in self._log.read(segment, hole.position, min(hole.stop - hole.position, 1 << 26))
+            for hole in holes
+        )
 
     def _segment(self, segment: OfflineSegment, *, last: bool) -> int:
         name = names.stem(segment.base) + names.LOG
@@ -115,7 +146,7 @@ class Verifier:
             )
         elif walk.fault:
             what = "the last batch is incomplete" if walk.fault == "torn" else walk.fault
-            self._problem(name, walk.position, what)
+            self._problem(name, walk.position, what, harmless=self._is_torn(segment, end))
         elif walk.position < segment.size:
             self._problem(name, walk.position, "these bytes are not a batch")
         if not walk.fault or last:
@@ -197,7 +228,9 @@ class Verifier:
         try:
             cache = EpochCache.decode(data)
         except MalformedError as error:
-            self._problem(names.EPOCHS, -1, str(error))
+            self._problem(
+                names.EPOCHS, -1, str(error), harmless=self._survey.crashed and not self._survey.recovery_point
+            )
             return
         start = self._log_start()
         written = EpochCache(self._epochs)
@@ -205,7 +238,10 @@ class Verifier:
             epoch = written.epoch_at(offset)
             if start <= offset < end and 0 <= epoch != cache.epoch_at(offset):
                 self._problem(
-                    names.EPOCHS, -1, f"offset {offset} was written in epoch {epoch}, not {cache.epoch_at(offset)}"
+                    names.EPOCHS,
+                    -1,
+                    f"offset {offset} was written in epoch {epoch}, not {cache.epoch_at(offset)}",
+                    harmless=self._survey.crashed and offset >= self._survey.recovery_point,
                 )
                 return
 
@@ -221,15 +257,25 @@ class Verifier:
         for name, entry in sorted(self._log.entries.items()):
             parts = names.parse(name)
             if parts is not None and parts.kind == names.SNAPSHOT and not parts.state:
+                data = self._log.store.read(name, 1 << 30) or b""
                 try:
-                    ProducerStates.decode_snapshot(self._log.store.read(name, 1 << 30) or b"")
+                    ProducerStates.decode_snapshot(data)
                 except MalformedError as error:
-                    self._problem(name, -1, str(error))
+                    # Snapshots are never synced, and a start removes only those that it tries to read.
+                    self._problem(name, -1, str(error), harmless=self._survey.crashed or not any(data))
             elif parts is None and entry.regular and names.looks_like_segment(name) and not names.is_known(name):
                 self._problem(name, -1, "a foreign file: the name is similar to a segment's, but not valid")
         if self._log.size(names.FAILED) >= 0:
             failure = checkpoints.decode_failure(self._log.store.read(names.FAILED, checkpoints.LIMIT) or b"")
             self._problem(names.FAILED, -1, f"a sync of this log has failed: {failure.cause}")
+        if (mark := self._log.store.read(names.DAMAGED, checkpoints.LIMIT)) is not None:
+            self._problem(names.DAMAGED, -1, f"the log waits for its repair: {mark.decode(errors='replace').strip()}")
+        topic_id = self._log.store.read(names.METADATA, checkpoints.LIMIT)
+        if topic_id and not checkpoints.is_torn_topic_id(topic_id):
+            try:
+                checkpoints.decode_topic_id(topic_id)
+            except MalformedError as error:
+                self._problem(names.METADATA, -1, str(error))
         synced_end = self._log.store.read(names.SYNCED_END, checkpoints.LIMIT)
         if synced_end:
             try:

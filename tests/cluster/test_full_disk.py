@@ -14,10 +14,15 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
+from logeion import connect
 from logeion.actors.runtime import reserve
+from logeion.log import redo
+from logeion.log.files import Files
+from logeion.log.store import Store
 from tests.harness.broker import running_broker
 from tests.harness.cluster import running_cluster
 from tests.harness.histories import create_topic
+from tests.harness.in_process import values
 from tests.harness.polling import until
 from tests.harness.tools import missing, require_root, require_tool
 
@@ -26,18 +31,22 @@ pytestmark = pytest.mark.second_tier
 MIB = 1 << 20
 WAIT_S = 60
 RECORD = 100_000
+MKFS = {"ext4": ("e2fsprogs", "-F", "-m0", "-b4096"), "xfs": ("xfsprogs",), "btrfs": ("btrfs-progs",)}
 
 
 @contextlib.contextmanager
-def small_disk(place: Path, kind: str) -> Iterator[Path]:
-    """A file system of 32 MiB."""
+def small_disk(place: Path, kind: str, mib: int = 32) -> Iterator[Path]:
+    """A file system of its own."""
     require_root()
     place.mkdir(parents=True)
-    source = ["-o", "size=32m", "logeion-test"]
-    if kind == "ext4":
+    source = ["-o", f"size={mib}m", "logeion-test"]
+    if kind != "tmpfs":
         source = ["-o", "loop", f"{place}.image"]
-        mkfs = require_tool("mkfs.ext4", "apt-get install e2fsprogs")
-        subprocess.run([mkfs, "-qF", "-m0", "-b4096", source[-1], "32M"], check=True)
+        package, *flags = MKFS[kind]
+        mkfs = require_tool(f"mkfs.{kind}", f"apt-get install {package}")
+        with open(source[-1], "wb") as image:
+            image.truncate(mib * MIB)
+        subprocess.run([mkfs, "-q", *flags, source[-1]], check=True)
     done = subprocess.run(["mount", "-t", kind, *source, place], capture_output=True, text=True)
     if done.returncode:
         missing(f"cannot mount {kind} here: {done.stderr.strip()}")
@@ -47,7 +56,7 @@ def small_disk(place: Path, kind: str) -> Iterator[Path]:
         subprocess.run(["umount", "-l", place], check=True)
 
 
-def take_the_rest(disk: Path) -> None:
+def take_the_rest(disk: Path, shown: int = reserve.PIECE) -> None:
     """As another program would. The node may free space meanwhile, and that is taken too."""
 
     def full() -> bool:
@@ -57,7 +66,7 @@ def take_the_rest(disk: Path) -> None:
                     while file.write(bytes(size)):
                         pass
                 os.fsync(file.fileno())
-        return shutil.disk_usage(disk).free < reserve.PIECE
+        return shutil.disk_usage(disk).free < shown
 
     until(full, WAIT_S, "the disk is full")
 
@@ -141,6 +150,36 @@ def test_a_node_starts_serves_and_deletes_while_another_program_takes_all_space(
         clients.admin.delete_topics(["deleted"])["deleted"].result(WAIT_S)
         wait_for_room(disk, 4)
         clients.send("trimmed", 1)
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize(
+    "kind", ["xfs", *(pytest.param(kind, marks=pytest.mark.release) for kind in ("ext4", "btrfs"))]
+)
+def test_a_node_replays_its_journal_and_serves_on_a_full_disk(tmp_path: Path, kind: str) -> None:
+    sent = [b"%20000d" % number for number in range(200)]
+    with small_disk(tmp_path / "data", kind, 4096) as disk, running_broker(tmp_path) as broker:
+        create_topic(broker.bootstrap, "logs", 1, 1)
+        with connect(broker.bootstrap) as client:
+            producer = client.producer(linger_ms=0)
+            for value in sent:
+                producer.send("logs", value).result()
+        broker.stop(signal.SIGKILL)
+        # A power cut takes from the segment all that the journal has.
+        store = Store(Files(), str(disk / "logs-0"))
+        entries = [entry for link in redo.links_of(store) for entry in redo.Journals().entries(store, link)]
+        os.truncate(next(disk.glob("logs-0/*.log")), min(entry.position for entry in entries))
+        with (disk / "other").open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free - 16 * MIB)
+        take_the_rest(disk, shown=4 * MIB)
+        broker.start()
+        assert values(broker.bootstrap, "logs") == sent
+        take_the_rest(disk, shown=4 * MIB)
+        clients = Clients(broker.bootstrap)
+        assert clients.read_and_commit("logs") == 0
+        take_the_rest(disk, shown=4 * MIB)
+        clients.admin.delete_topics(["logs"])["logs"].result(WAIT_S)
+        until(lambda: not (disk / "logs-0").exists(), WAIT_S, "the topic is gone")
 
 
 def test_groups_commit_and_transactions_end_on_a_disk_without_a_free_block(tmp_path: Path) -> None:

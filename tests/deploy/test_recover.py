@@ -16,6 +16,7 @@ from logeion.actors.controller.storage import DIRECTORY
 from logeion.actors.metadata.image import MetadataImage, TopicCreated
 from logeion.cli.main import cli
 from logeion.errors import ConfigError
+from logeion.log import names
 from tests.client.transactions import committed
 from tests.harness.command import READY_S
 from tests.harness.in_process import run, values
@@ -202,16 +203,23 @@ def test_lost_voters_that_return_stay_out_until_they_rejoin(site: Site) -> None:
     for node in (2, 3):
         refusal = site.recover("rejoin", node, "-y", "-b", site.bootstrap, code=1)
         assert "orders-0: offsets" in refusal and "quiet" not in refusal
+    (site.folder / "data-2/orders-0" / names.STATE).write_bytes(b"")  # a power cut can take the high watermark
+    run("cluster", "reassign", "quiet:0", "--to", "1", "--wait", "-b", site.listener(1))
     site.recover("rejoin", 2, "-y", "--discard")
     shutil.rmtree(site.folder / "data-3/orders-0")
     site.recover("rejoin", 3, "-y", "-b", site.bootstrap)
     site.start(2, 3)
     until(lambda: (site.folder / "data-2/orders-0.cut").exists(), 30)
-    assert "orders-0 has lost the committed" in run("cluster", "losses", "--acknowledge", "-b", site.listener(2))
+    assert "which may have been acknowledged: node 2" in run(
+        "cluster", "losses", "--acknowledge", "-b", site.listener(2)
+    )
     site.wait_healthy()
     site.send("orders", b"after")
     assert values(site.bootstrap, "orders") == [b"before", b"after"]
     until(lambda: len(site.logs("orders")) == 1, 30)
+    assert "the old majority goes on" in run("log", "dump", "--records", site.folder / "data-2/orders-0.cut")
+    until(lambda: list(site.folder.glob("data-2/quiet.*.stray")), 30)
+    assert not (site.folder / "data-2/orders-0" / names.UNCOMPARED).exists()
 
 
 @pytest.mark.second_tier
@@ -278,7 +286,29 @@ def test_the_newest_copy_leads_whatever_the_metadata_says(
     findings = rewrite(recovered, [*reports, SurvivorReport(9, "c", 0, (1, 1), [])])
     [state] = recovered.partitions()
     assert state.elr == eligible and state.leader_epoch > 8 and held.keys() <= set(state.replicas)
-    assert [kind for kind, names in findings._asdict().items() if names] == ([finding] if finding else [])
+    assert [kind for kind, found in findings._asdict().items() if found] == ([finding] if finding else [])
+
+
+@pytest.mark.parametrize(
+    ("gap", "second_epoch", "committed", "leader"),
+    [
+        pytest.param((0, 3), (2, 30), 10, 1, id="in the epoch gap"),
+        pytest.param(None, (2, 10), 10, 1, id="parts from the member"),
+        pytest.param(None, (2, 30), 10, 3, id="continues the member"),
+        pytest.param(None, (2, 10), 11, 3, id="the member lacks committed records"),
+        pytest.param((0, 3), (4, 10), 10, 3, id="newer than the metadata"),
+    ],
+)
+def test_a_newer_epoch_outside_the_isr_wins_only_if_it_may_be_acknowledged(
+    gap: tuple[int, int] | None, second_epoch: tuple[int, int], committed: int, leader: int
+) -> None:
+    recovered, (epoch, start) = image(), second_epoch
+    recovered.apply(replace(recovered.partition("id", 0), epoch_gap=gap))
+    member = Copy("t", "id", 0, 0, 30, 0)
+    other = Copy("t", "id", 0, 0, start + 1, epoch, committed=committed, epochs=[(0, 0), second_epoch])
+    rewrite(recovered, [SurvivorReport(1, "c", 0, (1, 1), [member]), SurvivorReport(3, "c", 0, None, [other])])
+    [state] = recovered.partitions()
+    assert (state.elr, state.epoch_gap) == ([leader], gap)
 
 
 def test_no_unclean_election_lets_an_empty_host_lead() -> None:

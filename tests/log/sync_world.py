@@ -9,6 +9,7 @@ from concurrent.futures import Executor, Future
 from pathlib import Path
 from typing import Any
 
+from logeion.actors.settings.config import Config, NodeSection
 from logeion.actors.storage.shared_syncs import SharedSyncs
 from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.log import Log
@@ -78,6 +79,7 @@ class System:
     """What the syncs need of a system."""
 
     waits_for_disk = True
+    config = Config(node=NodeSection(workers=1))
 
     def __init__(self, disk: MemoryDisk) -> None:
         self.loop = Loop()

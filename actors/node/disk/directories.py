@@ -13,10 +13,14 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
+from logeion.log import redo
+from logeion.log.at_rest import LogAtRest
 from logeion.log.checkpoints import LIMIT, decode_topic_id
 from logeion.log.files import Files
-from logeion.log.names import DELETED, FAILED_LOG, LOG, METADATA, SET_ASIDE, STRAY
-from logeion.wire.errors import MalformedError
+from logeion.log.names import DELETED, FAILED_LOG, METADATA, SET_ASIDE, STRAY, UNCOMPARED
+from logeion.log.names import FAILED as SYNC_FAILED
+from logeion.log.store import Store
+from logeion.wire.errors import MalformedError, StorageError
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -50,9 +54,11 @@ def put_aside(
     path = data_dir / f"{topic}-{partition}"
     if not files.is_directory(str(path)) or (named := _topic_id(path, files)) not in (topic_id, None):
         return None
-    if suffix == DELETED and named is None and any(file.size for file in files.list(str(path)) if LOG in file.name):
+    if suffix == DELETED and named is None and not _is_empty(path, files):
         # These records may belong to a newer topic of the same name.
         topic_id, suffix = UNKNOWN_ID, STRAY
+    elif suffix == DELETED and files.exists(f"{path}/{UNCOMPARED}"):
+        suffix = STRAY
     aside = data_dir / f"{topic_id}-{partition}{suffix}"
     if suffix == STRAY:
         aside = data_dir / f"{topic[:_TOPIC_MAX]}.{aside.name}"
@@ -61,7 +67,20 @@ def put_aside(
     elif files.exists(str(aside)):
         remove(aside, files)
     files.rename(str(path), str(aside))
+    if suffix != DELETED and not files.exists(f"{aside}/{SYNC_FAILED}"):
+        try:
+            # The journal has records of other topics too, which must not outlast their deletion.
+            redo.detach(Store(files, str(aside)))
+        except StorageError as error:
+            log.warning("%s keeps its journal: %s", aside, error)
     return aside
+
+
+def _is_empty(path: Path, files: Files) -> bool:
+    try:
+        return LogAtRest(path, files).is_empty
+    except StorageError:
+        return False
 
 
 def remove(path: Path, files: Files = DISK) -> None:

@@ -20,13 +20,14 @@ from logeion.cli.kit.common import FAILED as FAILED_COMMAND
 from logeion.cli.kit.common import NOT_FOUND, CliError, confirm, output_option, print_json, yes_option
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import say, say_json
-from logeion.log import mending
+from logeion.log import mending, refusals
+from logeion.log.at_rest import LogAtRest
 from logeion.log.config import LogConfig
 from logeion.log.dump import dump as dump_batches
 from logeion.log.files import Files
 from logeion.log.log import Log
-from logeion.log.names import DAMAGED, FAILED
-from logeion.log.store import Store
+from logeion.log.names import DAMAGED, FAILED, QUORUM_STATE
+from logeion.log.store import DamageError, Store
 from logeion.log.verify import Report
 from logeion.log.verify import verify as verify_directory
 from logeion.wire.errors import StorageError
@@ -94,7 +95,7 @@ def verify(directory: Path, output: str) -> None:
         first = report.problems[0]
         raise CliError(
             f"damaged places: {len(report.problems)}; the first: {first.path}: {first.what}",
-            "restore the file from a replica; or delete all indexes and snapshots: the next start writes them again",
+            _way_out(directory),
         )
 
 
@@ -121,16 +122,25 @@ def accept_cut(directory: Path, yes: bool, output: str) -> None:
     try:
         # What is kept of a cut lies beside the directory, so "." does not do as its name.
         named = directory.resolve()
+        if not (named / QUORUM_STATE).exists():
+            _check_only_cut(LogAtRest(named))
         doubt_vote(named)
         opened = Log.open(named, LogConfig(), now_ms=time.time_ns() // 1_000_000, create=False, accept_cut=True)
         end = opened.end_offset
         opened.close()
     except StorageError as error:
-        raise CliError(str(error), "stop the broker if it runs, or restore the directory from a replica") from error
+        hint = "stop the broker if it runs" if isinstance(error.__cause__, BlockingIOError) else _way_out(directory)
+        raise CliError(str(error), hint) from error
     if output == "json":
         print_json({"directory": str(directory), "end": end})
     else:
         say(f"the log in {directory} now ends at offset {end}")
+
+
+def _check_only_cut(at_rest: LogAtRest) -> None:
+    """A replica fetches again what it cuts. The only copy must not lose sound records behind older damage."""
+    if not refusals.is_replicated(at_rest) and (hole := refusals.damage_before_cut(at_rest)) is not None:
+        raise DamageError(f"{at_rest.store.path(str(hole))}; a cut there would delete acknowledged records")
 
 
 @log.command("accept-loss")
@@ -142,12 +152,16 @@ def accept_loss(directory: Path, yes: bool, output: str) -> None:
 
     Use it when the event replica.unrestored says that no replica has these records. All other records keep their
     offsets. The broker may run: it takes the log back at its next attempt to restore it.
+
+    On a stopped node the command looks for damage itself. Use that if a start or accept-cut refuses the log.
     """
     _must_exist(directory)
-    if not (directory / DAMAGED).exists():
-        raise CliError(f"no broker has found damage in {directory}", f"`{_verify(directory)}` looks for damage")
-    confirm("Delete the damaged records for good?", yes, unattended=False)
+    if (directory / QUORUM_STATE).exists():
+        raise CliError(f"{directory} is a metadata log, which cannot have gaps", _way_out(directory))
     try:
+        if not (directory / DAMAGED).exists():
+            _check_damaged(directory.resolve())
+        confirm("Delete the damaged records for good?", yes, unattended=False)
         lost = mending.accept_loss(Store(Files(), str(directory.resolve())), LogConfig())
     except StorageError as error:
         raise CliError(str(error), "try again, or stop the broker first") from error
@@ -155,7 +169,40 @@ def accept_loss(directory: Path, yes: bool, output: str) -> None:
         print_json({"directory": str(directory), "lost": [{"start": gap.start, "end": gap.end} for gap in lost]})
     else:
         offsets = ", ".join(f"{gap.start} to {gap.end - 1}" for gap in lost if gap.end > gap.start)
-        say(f"the log in {directory} can be used again; lost offsets: {offsets or 'none'}")
+        state = (
+            f"still needs `{_command('accept-cut', directory)}`"
+            if (directory / FAILED).exists()
+            else "can be used again"
+        )
+        say(f"the log in {directory} {state}; lost offsets: {offsets or 'none'}")
+
+
+def _check_damaged(directory: Path) -> None:
+    """No node has marked this log. A node never looks at a log whose sync has failed."""
+    from logeion.actors.tree.claim import StartError, check_usable
+
+    at_rest, unmarked = LogAtRest(directory), f"no broker has found damage in {directory}"
+    if FAILED not in at_rest.entries:
+        try:
+            node_runs = check_usable(directory.parent)
+        except StartError as error:
+            raise CliError(str(error), error.hint) from error
+        if node_runs:
+            raise CliError(unmarked, f"if `{_verify(directory)}` finds damage, stop the node and try again")
+        if refusals.is_replicated(at_rest) and not mending.unusable_files(at_rest.store):
+            raise CliError(unmarked, "start the node, which restores damaged records from the other replicas")
+    if not refusals.damage(at_rest):
+        hint = f"`{_verify(directory)}` looks for other faults"
+        raise CliError(f"no record is damaged in {directory}", hint)
+
+
+def _way_out(directory: Path) -> str:
+    cut, loss = _command("accept-cut", directory), _command("accept-loss", directory)
+    if (directory / QUORUM_STATE).exists():
+        return "while the other voters have a leader, move this directory away and start the node"
+    if (directory / FAILED).exists():
+        return f"restore the directory from a replica; or run `{loss}` if files are damaged, and then `{cut}`"
+    return f"a running node mends the log from other replicas; without them, `{loss}` gives up what is damaged"
 
 
 def _must_exist(directory: Path) -> None:
@@ -220,4 +267,8 @@ def _print_report(report: Report) -> None:
 
 
 def _verify(directory: Path) -> str:
-    return shlex.join(["logeion", "log", "verify", str(directory)])
+    return _command("verify", directory)
+
+
+def _command(verb: str, directory: Path) -> str:
+    return shlex.join(["logeion", "log", verb, str(directory)])

@@ -122,7 +122,7 @@ def apply(files: tuple[Path, ...], lost: tuple[int, ...], config_file: Path, dat
 
 @recover.command()
 @_node_options
-@click.option("--discard", is_flag=True, help="Do not ask the cluster, and give up the records that it lacks.")
+@click.option("--discard", is_flag=True, help="Do not ask the cluster, and set aside the records that it lacks.")
 @yes_option
 @connection_options
 def rejoin(config_file: Path, data: Path | None, discard: bool, yes: bool, bootstrap: str, timeout_s: float) -> None:
@@ -134,7 +134,7 @@ def rejoin(config_file: Path, data: Path | None, discard: bool, yes: bool, boots
         _check_generation(survivor, survivor.generation)
         if not discard:
             _check_no_loss(survivor.report(), bootstrap, timeout_s)
-        _follow(survivor, yes)
+        _follow(survivor, yes, uncompared=discard)
 
 
 def _check_no_loss(report: SurvivorReport, bootstrap: str, timeout_s: float) -> None:
@@ -187,7 +187,9 @@ def _lead(survivor: Survivor, reports: list[SurvivorReport], lost: set[int], yes
     say(f"prepared: start this node. The old metadata log is in {survivor.old_metadata}")
 
 
-def _follow(survivor: Survivor, yes: bool) -> None:
+def _follow(survivor: Survivor, yes: bool, *, uncompared: bool = False) -> None:
     confirm("Give up this node's vote, and its records that the new leaders lack?", yes, unattended=False)
+    if uncompared:
+        survivor.mark_uncompared()
     survivor.give_up_vote()
     say("prepared: start this node")

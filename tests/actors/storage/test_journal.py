@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.actors.storage.journal_syncs import PAUSE_S
+from logeion.actors.storage.journal_syncs import MAX_AGE_S, PAUSE_S
 from logeion.actors.storage.sync_pace import LATE_S
 from logeion.actors.storage.syncer import JOIN_AFTER, JOIN_PAUSE_S
 from logeion.log import journal, mending, names, redo
@@ -128,6 +128,25 @@ def test_a_full_journal_goes_once_all_its_logs_are_synced_also_idle_ones(world):
     assert (len(idle.ends), len(never.ends)) == (JOINED + 1, JOINED)
     disk = after_power_cut(world)
     assert [reopen(disk, replica).end_offset for replica in (busy, idle)] == [busy.log.end_offset, JOINED + 1]
+
+
+@pytest.mark.parametrize("syncing", [False, True])
+def test_deleted_records_leave_the_journal_within_a_minute_and_the_others_stay_durable(world, syncing):
+    deleted, other = joined(world, 2)
+    produce(world, [deleted], b"secret")
+    deleted.syncer.close()
+    deleted.log.close(clean=False)
+    for path in [path for path in world.disk.names if path.startswith(deleted.directory)]:
+        world.disk.unlink(path)
+    world.system.loop.pass_time(MAX_AGE_S - LATE_S / 4)
+    world.system.waits_for_disk = not syncing
+    other.produce(b"stays")
+    world.system.loop.run()
+    assert other.syncer.runs == syncing and b"secret" in world.disk.names[links(world.disk)[0]].data
+    world.system.loop.pass_time(LATE_S / 2)
+    world.go_on()
+    assert world.system.loop.time() < 60 and not any(b"secret" in file.data for file in world.disk.names.values())
+    assert records_of(reopen(after_power_cut(world), other))[JOINED] == b"stays"
 
 
 @pytest.mark.parametrize("megabytes", [8, 40])

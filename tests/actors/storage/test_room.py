@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from pathlib import Path
 
+import pytest
+
+from logeion import host
 from logeion.actors.runtime import reserve
 from logeion.actors.runtime.system import System
-from logeion.actors.settings.config import Config, NodeSection
+from logeion.actors.settings.config import Config, NodeSection, StorageSection
 from logeion.actors.storage.compaction import Compaction
 from logeion.actors.storage.room import Room
 from logeion.log.config import LogConfig
@@ -21,6 +25,10 @@ MIB = 1 << 20
 SETTING = Config().storage.reserve_bytes
 
 
+def settings(reserve_bytes: int = SETTING, workers: int = 1) -> Config:
+    return Config(node=NodeSection(workers=workers), storage=StorageSection(reserve_bytes=reserve_bytes))
+
+
 class Told(Files):
     free, disk_bytes = 0, 1 << 40
 
@@ -30,13 +38,14 @@ class Told(Files):
 
 def test_the_reserve_file_follows_the_partitions_and_the_setting(tmp_path: Path) -> None:
     def filled(setting: int) -> int:
-        reserve.fill(str(tmp_path), setting)
+        for _ in range(3):
+            reserve.fill(str(tmp_path), settings(setting))
         return (tmp_path / reserve.NAME).stat().st_size
 
-    assert filled(SETTING) == 2 * MIB
+    assert filled(SETTING) == 10 * MIB
     for number in range(64):
         (tmp_path / f"logs-{number}").mkdir()
-    assert [filled(setting) for setting in (SETTING, 2 * MIB, 0)] == [3 * MIB, MIB, 0]
+    assert [filled(setting) for setting in (SETTING, 2 * MIB, 0)] == [11 * MIB, MIB, 0]
     assert not reserve.draw(str(tmp_path))
 
 
@@ -44,7 +53,8 @@ def test_the_reserve_file_follows_the_partitions_and_the_setting(tmp_path: Path)
 async def test_writers_stop_in_their_order_and_leave_half_of_the_reserve_file(tmp_path: Path) -> None:
     system = System(asyncio.get_running_loop(), Config(node=NodeSection(data_dir=str(tmp_path))))
     system.files = disk = Told()
-    reserve.fill(str(tmp_path), SETTING)
+    reserve.fill(str(tmp_path), settings())
+    os.truncate(tmp_path / reserve.NAME, 2 * MIB)  # a start has used the part for the journal
 
     def writers(free_mib: int) -> str:
         disk.free = free_mib * MIB
@@ -91,3 +101,18 @@ async def test_a_compaction_that_runs_out_of_room_removes_its_files_and_waits_fo
         assert (min(rooms) < free, log.size, copies(), errors) == (writes, left, [], [])
     work.close()
     log.close()
+
+
+@pytest.mark.parametrize("allocates", [True, False])
+@pytest.mark.parametrize("workers", [1, 3, 16])
+def test_the_reserve_file_has_blocks_for_all_journals_also_in_a_sparse_copy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int, allocates: bool
+) -> None:
+    if not allocates:
+        monkeypatch.setattr(host, "allocate", lambda *_: False)
+    config, file = settings(16 * MIB, workers), tmp_path / reserve.NAME
+    file.touch()
+    os.truncate(file, 8 * MIB)
+    for _ in range(2):
+        reserve.fill(str(tmp_path), config)
+    assert 0 < workers * reserve.for_journal(config, 1 << 40) <= file.stat().st_blocks * 512 - reserve.BASE
