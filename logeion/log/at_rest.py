@@ -77,9 +77,9 @@ class LogAtRest:
         """Whether no file may hold records."""
         return not any(entry.size for name, entry in self.entries.items() if names.LOG in name)
 
-    def survey(self, config: LogConfig) -> Survey:
+    def survey(self, config: LogConfig, *, searches: bool = True) -> Survey:
         """What the log should hold. That includes all records up to the journal's last entry."""
-        survey = Survey(self.store, config)
+        survey = Survey(self.store, config, searches=searches)
         survey.certain = max(survey.certain, self.files.end)
         return survey
 

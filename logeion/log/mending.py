@@ -208,7 +208,7 @@ def finish(scrub: Scrub) -> None:
 
 def scrubbed(store: Store, config: LogConfig, *, replicated: bool = False) -> Scrub:
     """A scrub of the whole log, at full speed."""
-    scrub = Scrub(Survey(store, config), replicated=replicated)
+    scrub = Scrub(Survey(store, config, searches=True), replicated=replicated)
     for _ in scrub.steps():
         pass
     return scrub

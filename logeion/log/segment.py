@@ -337,6 +337,8 @@ class Segment:
                     builder.add(header.last_offset, position, header.size, header.max_timestamp)
             except OSError as error:
                 raise failed(error, "read", self.store.path(self.name + LOG)) from error
+        if walk.fault and walk.next_offset < (check_from or 0):
+            return walk  # no crash explains this, and a repair needs the old index to find the batches behind it
         builder.finish()
         was_open = self.fd >= 0
         self.close()

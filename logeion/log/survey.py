@@ -7,6 +7,7 @@ ends, and has the epoch that ``leader-epoch-checkpoint`` names. Nothing here tak
 from __future__ import annotations
 
 import errno
+import re
 from bisect import bisect_right
 from collections.abc import Iterator
 from itertools import islice
@@ -25,6 +26,9 @@ from .walk import Walk
 INDEX_MAX = 1 << 30
 _DELTA = slice(23, 27)
 _TORN = "the batch is cut short"
+# An offset, a length and a leader epoch, and then the magic byte 2.
+_HEADER = re.compile(rb"\x00(?=.{15}\x02)", re.DOTALL)
+_SEARCH_BYTES = 1 << 20
 _LOWEST = -LONG_MAX - 1
 
 
@@ -49,7 +53,9 @@ class Hole(NamedTuple):
 class Survey:
     """The log has had all offsets from ``start`` to ``certain``. All methods raise ``StorageError``."""
 
-    def __init__(self, store: Store, config: LogConfig) -> None:
+    def __init__(self, store: Store, config: LogConfig, *, searches: bool = False) -> None:
+        """``searches``: look at every byte behind damage where no index helps. It is slow, and for operators."""
+        self.searches: bool = searches
         self.store: Store = store
         self.config: LogConfig = config
         # A writer appends first, and tells of it later. So the small files are read first.
@@ -257,7 +263,29 @@ class Sieve:
             sparse = header.next_offset < follows <= self._survey.gaps_end
             if (place, header.base_offset) == predicted or follows == header.next_offset or sparse:
                 return place, header.base_offset
+        return self._search() if self._survey.searches else None
+
+    def _search(self) -> tuple[int, int] | None:
+        """The first batch from which sound batches lead to the end of the file, or to the end of the synced records.
+
+        Batches inside a record's value do not reach the end of the file, because the record's headers follow them.
+        """
+        checked = self.position + 1
+        for at in range(checked, self._size, _SEARCH_BYTES):
+            data = self._store.files.read_exactly(self._fd, _SEARCH_BYTES + HEADER_SIZE, at)
+            for match in _HEADER.finditer(data):
+                place, offset = at + match.start(), int.from_bytes(data[match.start() : match.start() + 8])
+                if place < checked or not self.offset < offset < self._limit:
+                    continue
+                walk = Walk(self._store.files, self._fd, place, self._size, next_offset=offset, check_from=offset)
+                if any(walk.position == self._size or self._ends_synced(header) for _, header in walk):
+                    return place, offset
+                checked = walk.position
         return None
+
+    def _ends_synced(self, header: BatchHeader) -> bool:
+        survey = self._survey
+        return header.next_offset == survey.certain and header.leader_epoch == survey.epoch_at(header.base_offset)
 
     def _index(self) -> bytes:
         try:

@@ -151,6 +151,6 @@ def _lend(copy: Copy, asked: m.ReadCopy) -> m.CopyRead:
     survey = Survey(copy.store, copy.config)
     if survey.crashed or names.FAILED in survey.sizes:
         # Otherwise the page cache has all that the journal has.
-        survey = LogAtRest(copy.store.directory, copy.store.files).survey(copy.config)
+        survey = LogAtRest(copy.store.directory, copy.store.files).survey(copy.config, searches=False)
     batches = sound_batches(survey, asked.offset, asked.end)
     return m.CopyRead(batches=batches, committed=survey.committed, compacted=survey.is_compacted(asked.offset))

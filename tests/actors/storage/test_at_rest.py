@@ -22,7 +22,7 @@ from logeion.wire.errors import StorageError
 from tests.actors.storage.test_journal import JOINED, after_power_cut, damaged, joined, produce, reopen
 from tests.log.disk import HOST_CRASHES, MemoryDisk
 from tests.log.sync_world import SyncWorld
-from tests.log.world import DIRECTORY, TOPIC_ID, append, open_log, records_of
+from tests.log.world import DIRECTORY, TOPIC_ID, append, batch, open_log, records_of
 
 VALUES = {offset: b"value %03d" % offset for offset in range(30)}
 
@@ -151,6 +151,49 @@ def test_damage_costs_only_the_damaged_record_also_after_a_failed_sync(tmp_path,
     for _ in range(2):
         assert served(directory) == {at: value for at, value in VALUES.items() if at != offset}
     assert verify(directory).problems == []
+
+
+def long_log(directory, values):
+    log = open_log(QuickFiles(), directory, segment_bytes=1 << 20)
+    log.become_leader(0)
+    for value in values:
+        append(log, value)
+    log.advance_high_watermark(log.sync())
+    log.durability.raise_saved_end()
+    log.durability.write_recovery_point(log.end_offset)
+    positions = [log.position_of(offset)[1] for offset in range(log.end_offset)]
+    log.note_sync_failed(StorageError("Input/output error"))
+    log.close(clean=False)
+    return directory / (names.stem(0) + names.LOG), positions
+
+
+def wipe_header(segment, position):
+    with segment.open("r+b") as file:
+        file.seek(position)
+        file.write(bytes(61))
+
+
+def test_a_refused_cut_leaves_the_index_by_which_a_repair_finds_the_batches_between_lost_blocks(tmp_path):
+    segment, positions = long_log(tmp_path / "t-0", VALUES.values())
+    for offset in (5, 20):
+        wipe_header(segment, positions[offset])
+    assert [command(verb, segment.parent).exit_code for verb in ("accept-cut", "accept-loss", "accept-cut")] == [
+        1,
+        0,
+        0,
+    ]
+    assert VALUES.keys() - served(segment.parent).keys() <= {5, 6, 20, 21}
+
+
+@pytest.mark.parametrize("tail", [0, 100])
+def test_without_an_index_the_batches_behind_a_lost_block_are_found_but_none_inside_a_value(tmp_path, tail):
+    inner = (6).to_bytes(8) + bytes(batch(b"inside a value")[0][8:])
+    segment, positions = long_log(tmp_path / "t-0", (VALUES | {5: inner}).values())
+    wipe_header(segment, positions[5])
+    os.truncate(segment, segment.stat().st_size + tail)
+    os.truncate(segment.with_suffix(names.INDEX), 0)
+    assert [command(verb, segment.parent).exit_code for verb in ("accept-loss", "accept-cut")] == [0, 0]
+    assert served(segment.parent) == {at: value for at, value in VALUES.items() if at != 5}
 
 
 SWAP = names.stem(0) + names.LOG + names.SWAP
