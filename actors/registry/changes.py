@@ -30,6 +30,8 @@ class Register(_Change, frozen=True):
     content: Content
     basis: Basis
     version: int = 0
+    # The metadata and rules that the subject had to pass on.
+    inherited: tuple[bytes, bytes] | None = None
 
 
 class Import(_Change, frozen=True):

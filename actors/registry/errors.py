@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from enum import IntEnum
 
+from logeion.schemas.errors import shortened
 from logeion.wire.errors import LogeionError
 
 
@@ -42,6 +44,40 @@ class Code(IntEnum):
     OUTDATED = 40999
 
 
+# How a message begins in the REST API. Programs match these words of Confluent's, so they keep their spelling.
+# NOT_PERMITTED has a phrase for each cause, which stands where it is raised.
+_PHRASES = {
+    Code.BAD_REQUEST: "Bad Request",
+    Code.NO_METHOD: "HTTP 405 Method Not Allowed",
+    Code.SLOW_REQUEST: "HTTP 408 Request Timeout",
+    Code.NOT_JSON: "HTTP 415 Unsupported Media Type",
+    Code.NO_LOGIN: "Unauthorized",
+    Code.NO_RIGHT: "User is denied operation",
+    Code.NO_SUBJECT: "Subject '{subject}' not found.",
+    Code.NO_VERSION: "Version {version} not found.",
+    Code.NO_SCHEMA: "Schema {identity}not found",
+    Code.SUBJECT_DELETED: "Subject '{subject}' was soft deleted.",
+    Code.SUBJECT_NOT_DELETED: "Subject '{subject}' was not deleted first before being permanently deleted",
+    Code.VERSION_DELETED: "Subject '{subject}' Version {version} was soft deleted.",
+    Code.VERSION_NOT_DELETED: (
+        "Subject '{subject}' Version {version} was not deleted first before being permanently deleted"
+    ),
+    Code.NO_CONFIG: "Subject '{subject}' does not have subject-level compatibility configured",
+    Code.NO_MODE: "Subject '{subject}' does not have subject-level mode configured",
+    Code.INCOMPATIBLE: 'Schema being registered is incompatible with an earlier schema for subject "{subject}"',
+    Code.BAD_SCHEMA: "Invalid schema",
+    Code.BAD_VERSION: "The specified version '{version}' is not a valid version id.",
+    Code.BAD_LEVEL: "Invalid compatibility level.",
+    Code.BAD_MODE: "Invalid mode.",
+    Code.REFERENCED: "One or more references exist to the schema",
+    Code.BAD_SUBJECT: "The specified subject '{subject}' is not a valid.",
+    Code.TOO_LARGE: "Schema is too large",
+    Code.STORE: "Error in the backend data store",
+    Code.TIMED_OUT: "Operation timed out",
+    Code.NO_WRITER: "Leader not known.",
+}
+
+
 class RegistryError(LogeionError):
     """A refusal, with a message for the client."""
 
@@ -52,3 +88,12 @@ class RegistryError(LogeionError):
     @property
     def status(self) -> int:
         return int(str(self.code.value)[:3])
+
+    def phrased(self, names: Mapping[str, str]) -> str:
+        """The message behind the phrase of its code. ``names`` are the variable segments of the request's path."""
+        if self.code not in _PHRASES:
+            return str(self)
+        identity = shortened(names.get("id") or names.get("guid", ""))
+        subject, version = shortened(names.get("subject", ""), 1_000), shortened(names.get("version", ""))
+        phrase = _PHRASES[self.code].format(subject=subject, version=version, identity=identity and f"{identity} ")
+        return f"{phrase} ({self})" if phrase.endswith(".") else f"{phrase}: {self}"

@@ -5,6 +5,7 @@ Each ``run`` raises ``SchemaError``. A list of sources has the schema last, behi
 
 from __future__ import annotations
 
+import hashlib
 import json
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -51,27 +52,46 @@ class _Parsed:
 parsed: _Parsed = _Parsed()
 
 
+class Fingerprint(NamedTuple):
+    """The digests of a schema's ``Spellings``."""
+
+    offers: tuple[bytes, ...]
+    seeks: tuple[bytes, ...]
+    accepts: tuple[bytes, ...]
+
+
+def digest(text: str) -> bytes:
+    return hashlib.sha256(text.encode()).digest()
+
+
 class Printed(NamedTuple):
-    """A schema's text in two spellings. With a ``flaw`` the schema may exist already, but is not taken as a new one."""
+    """A schema's text. With a ``flaw`` the schema may exist already, but is not taken as a new one."""
 
     text: str
-    normalized: str
+    fingerprint: Fingerprint
     flaw: str
 
 
 @dataclass
 class Print:
-    """Parse a schema, and print it."""
+    """Parse the schema of a request, or a ``stored`` one, and print it."""
 
     sources: list[SchemaSource]
+    normalize: bool = False
+    # Java's serializer sends a text. If it asks to normalize, it does not count the entries of Protobuf's maps.
+    client_normalizes: bool = False
+    stored: bool = False
 
     def run(self) -> Printed:
         try:
-            schema, flaw = parsed.of(self.sources, stored=False), ""
+            schema, flaw = parsed.of(self.sources, stored=self.stored), ""
         except InvalidSchemaError as error:
             schema, flaw = parsed.of(self.sources), str(error)
+        if self.client_normalizes and not schema.is_descriptor:
+            schema = schema.with_maps_last()
         check_size(schema.text)
-        return Printed(schema.text, schema.normalized(), flaw)
+        fingerprint = Fingerprint(*(tuple(set(map(digest, texts))) for texts in schema.spellings(self.normalize)))
+        return Printed(schema.normalized() if self.normalize else schema.text, fingerprint, flaw)
 
 
 @dataclass

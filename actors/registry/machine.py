@@ -15,7 +15,19 @@ from logeion.schemas import versions_to_compare
 from . import changes
 from .changes import Basis, Change
 from .errors import Code, RegistryError
-from .records import CONFIG, DELETE_SUBJECT, ENTRY_SIZE, HIGHEST_ID, ID_MAX, MODE, Content, Key, Record, Version
+from .records import (
+    CONFIG,
+    DELETE_SUBJECT,
+    ENTRY_SIZE,
+    HIGHEST_ID,
+    ID_MAX,
+    MODE,
+    Content,
+    Key,
+    Record,
+    Version,
+    canonical,
+)
 from .store import IMPORT, LATEST, LEVEL, POLICY, READWRITE, Store
 
 # An error names so many ids at most.
@@ -78,12 +90,23 @@ def basis(store: Store, subject: str, content: Content) -> Basis:
     )
 
 
+def inherited(store: Store, subject: str) -> tuple[bytes, bytes]:
+    """The metadata and the rules for a next version that brings none: those of the latest version."""
+    versions = store.versions(subject)
+    metadata, rules = versions[-1].content.extras if versions else (b"", b"")
+    table = msgspec.json.decode(metadata or b"{}")
+    if isinstance(table.get("properties"), dict):
+        table["properties"].pop("confluent:version", None)  # the number of that version
+    return canonical(table), rules
+
+
 def check_registering(store: Store, subject: str) -> None:
     """Raises ``RegistryError`` unless the mode lets the registry choose an id."""
     _check_writable(store, subject)
     if store.mode(subject) == IMPORT:
         raise RegistryError(
-            Code.NOT_PERMITTED, f"subject {subject!r} is in the mode IMPORT: give the schema's id, or set READWRITE"
+            Code.NOT_PERMITTED,
+            f"Subject {subject} is not in read-write mode, but in IMPORT: give the schema's id, or set READWRITE",
         )
 
 
@@ -92,7 +115,7 @@ def _register(store: Store, change: changes.Register, size_max: int) -> Decision
     if (known := store.find(subject, content)) is not None:
         return _registered(known, [])
     check_registering(store, subject)
-    if basis(store, subject, content) != change.basis:
+    if basis(store, subject, content) != change.basis or change.inherited not in (None, inherited(store, subject)):
         raise RegistryError(Code.OUTDATED, f"subject {subject!r} has changed")
     number = _next_number(store, subject)
     if change.version not in (0, number):
@@ -102,7 +125,7 @@ def _register(store: Store, change: changes.Register, size_max: int) -> Decision
     if same := store.having(content):
         first = min(same, key=lambda version: version.id)
         return _add(store, Version(subject, number, first.id, first.guid, content), size_max)
-    return _add(store, Version(subject, number, store.highest_id + 1, content.guid(), content), size_max)
+    return _add(store, Version(subject, number, store.highest_id + 1, _new_guid(store, content), content), size_max)
 
 
 def _import(store: Store, change: changes.Import, size_max: int) -> Decision:
@@ -111,20 +134,29 @@ def _import(store: Store, change: changes.Import, size_max: int) -> Decision:
         raise RegistryError(Code.BAD_SCHEMA, "each reference of an imported schema needs the number of its version")
     same_id = store.having(change.id)
     if any(other.content != content for other in same_id):
-        raise RegistryError(Code.NOT_PERMITTED, f"the id {change.id} belongs to another schema")
+        raise RegistryError(
+            Code.NOT_PERMITTED,
+            f"Overwrite new schema with id {change.id} is not permitted. The id belongs to another schema",
+        )
     for known in same_id:
         if known.subject == subject and change.version in (0, known.number) and not known.deleted:
             return _registered(known, [])
     if store.mode(subject) != IMPORT:
         raise RegistryError(
-            Code.NOT_PERMITTED, f"only the mode IMPORT takes an id, and subject {subject!r} is in {store.mode(subject)}"
+            Code.NOT_PERMITTED,
+            f"Subject {subject} is not in import mode, but in {store.mode(subject)}: only IMPORT takes an id",
         )
     number = change.version or _next_number(store, subject)
     before = store.subjects.get(subject, {}).get(number)
     if before is not None and before.id != change.id:
         raise RegistryError(Code.NOT_PERMITTED, f"{before} exists, with the id {before.id}")
-    guid = same_id[0].guid if same_id else change.guid or content.guid()
+    guid = same_id[0].guid if same_id else change.guid or _new_guid(store, content)
     return _add(store, Version(subject, number, change.id, guid, content), size_max)
+
+
+def _new_guid(store: Store, content: Content) -> str:
+    guid = content.guid()
+    return content.own_guid() if any(other.content != content for other in store.having(guid)) else guid
 
 
 def _next_number(store: Store, subject: str) -> int:
@@ -226,8 +258,8 @@ def _without_settings(store: Store, subject: str) -> list[Record]:
 
 def _check_writable(store: Store, subject: str | None) -> None:
     if (mode := store.mode(subject)) not in (READWRITE, IMPORT):
-        what = "the registry" if subject is None else f"subject {subject!r}"
-        raise RegistryError(Code.NOT_PERMITTED, f"{what} is in the mode {mode}: set the mode READWRITE first")
+        what = "The registry" if subject is None else f"Subject {subject}"
+        raise RegistryError(Code.NOT_PERMITTED, f"{what} is in read-only mode ({mode}): set the mode READWRITE first")
 
 
 def _set_mode(store: Store, change: changes.SetMode) -> Decision:
@@ -235,7 +267,8 @@ def _set_mode(store: Store, change: changes.SetMode) -> Decision:
     enters_import = change.mode == IMPORT and store.mode(subject) != IMPORT
     if enters_import and not change.force and any(map(store.versions, [subject] if subject else store.subjects)):
         raise RegistryError(
-            Code.NOT_PERMITTED, "the mode IMPORT needs ?force=true while there are live versions that it applies to"
+            Code.NOT_PERMITTED,
+            "Cannot import since found existing subjects: with live versions, the mode IMPORT needs ?force=true",
         )
     return Decision([Key(MODE, subject).record({"subject": subject, "mode": change.mode})], None)
 

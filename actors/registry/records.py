@@ -12,6 +12,8 @@ from typing import Any
 
 import msgspec
 
+from .guids import hashed_extras
+
 AVRO = "AVRO"
 SCHEMA, CONFIG, MODE = "SCHEMA", "CONFIG", "MODE"
 DELETE_SUBJECT, CLEAR_SUBJECT, NOOP = "DELETE_SUBJECT", "CLEAR_SUBJECT", "NOOP"
@@ -63,11 +65,23 @@ class Content(msgspec.Struct, frozen=True, gc=False, cache_hash=True):
     rules: bytes = b""
 
     def guid(self) -> str:
+        """The GUID that Confluent's registry gives. Contents that differ only in metadata or rules may share it."""
+        return self.guid_with(hashed_extras(*(msgspec.json.decode(part or b"null") for part in self.extras)))
+
+    def own_guid(self) -> str:
+        """The GUID that earlier releases gave."""
+        return self.guid_with(self.metadata + self.rules)
+
+    @property
+    def extras(self) -> tuple[bytes, bytes]:
+        return self.metadata, self.rules
+
+    def guid_with(self, extras: bytes) -> str:
         digest = hashlib.md5(self.text.encode(), usedforsecurity=False)
         for reference in self.references:
             digest.update(reference.name.encode() + reference.subject.encode())
             digest.update((reference.version & 0xFFFFFFFF).to_bytes(4))
-        digest.update(self.metadata + self.rules)
+        digest.update(extras)
         return str(uuid.UUID(bytes=digest.digest()))
 
     def fields(self) -> dict[str, Any]:

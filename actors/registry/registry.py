@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -16,15 +16,28 @@ from ..gateway.core.requests import Deadline
 from . import changes, machine
 from .checkers import Checkers
 from .errors import Code, RegistryError
-from .jobs import Compare, Print, Printed, Serialize
-from .records import Content, Version
+from .jobs import Compare, Fingerprint, Print, Serialize, digest
+from .records import AVRO, Content, Version
 from .replica import Replica
-from .store import LATEST, LEVEL, NORMALIZE, POLICY, Store
+from .store import LATEST, LEVEL, NORMALIZE, POLICY, READWRITE, VALIDATE, Store
 
 # How long the checks of one request may take. A transitive level compares with every version.
 CHECKS_S = 30.0
 FINGERPRINTS_MAX = 50_000
 SERIALIZED_SIZE_MAX = 16 * 1024 * 1024
+
+
+class Asked(NamedTuple):
+    """The schema of a request, and whether the request has ``?normalize``, ``metadata`` and ``ruleSet``."""
+
+    content: Content
+    normalize: bool
+    has_metadata: bool
+    has_rules: bool
+
+    def extras(self, metadata: bytes, rules: bytes) -> tuple[bytes, bytes]:
+        """The request's metadata and rules, with these in the place of what it has left out."""
+        return self.content.metadata if self.has_metadata else metadata, self.content.rules if self.has_rules else rules
 
 
 class Registry:
@@ -33,8 +46,8 @@ class Registry:
     def __init__(self, replica: Replica, checkers: Checkers) -> None:
         self.replica = replica
         self.checkers = checkers
-        # The digests of schemas as printed and as normalized. With these a known schema needs no checker.
-        self._fingerprints: dict[Hashable, tuple[bytes, bytes]] = {}
+        # With these a known schema needs no checker.
+        self._fingerprints: dict[Hashable, Fingerprint] = {}
         self._serialized: dict[Hashable, str] = {}
         self._serialized_size = 0
         # Registrations of one subject would make each other's comparisons outdated.
@@ -42,43 +55,63 @@ class Registry:
 
     # Finding
 
-    async def find(self, store: Store, subject: str, content: Content, normalize: bool, deleted: bool) -> Version:
-        """The subject's version that differs from this content in spelling at most.
+    async def find(
+        self, store: Store, subject: str, asked: Asked, *, deleted: bool = False, may_add: bool = False
+    ) -> Version:
+        """The subject's version that differs from this schema in spelling at most.
 
         Another registry may have printed that version. So both texts are printed again, and their digests compared.
         """
         versions = store.existing(subject, deleted=deleted)
-        content = _resolved(store, content)
-        if (exact := store.find(subject, content, deleted=deleted)) is not None:
+        content = _resolved(store, asked.content)
+        has_entries = content.type == "PROTOBUF" and "map_entry" in content.text
+        exact = store.find(subject, content, deleted=deleted)
+        if exact is not None and not (has_entries and asked.normalize):
             return exact
-        deadline, normalize, rest = Deadline(CHECKS_S), _normalizes(store, subject, normalize), _beside_text(content)
-        alike = [version for version in reversed(versions) if _beside_text(version.content) == rest]
-        wanted = await self._fingerprint(store, content, _digest(store.sources(content))) if alike else (b"", b"")
-        # A version that this registry has printed is found first, and without a checker for the other versions.
-        for version in sorted(
-            alike, key=lambda candidate: (candidate.deleted, _digest(candidate.content.text) not in wanted)
-        ):
-            _check_time(deadline)
-            try:
-                theirs = await self._fingerprint(store, version.content, (version.id, version.guid))
-            except RegistryError as error:
-                # An imported version need not be valid.
-                if error.code not in (Code.BAD_SCHEMA, Code.TOO_LARGE):
-                    raise
-            else:
-                if theirs[normalize] == wanted[normalize]:
-                    return version
-        raise RegistryError(Code.NO_SCHEMA, f"no version of subject {subject!r} has this schema")
-
-    async def _fingerprint(self, store: Store, content: Content, key: Hashable) -> tuple[bytes, bytes]:
-        return self._fingerprints.get(key) or self._remember(
-            key, await self.checkers.run(Print(store.sources(content)))
+        alike = [
+            version
+            for version in reversed(versions)
+            if _may_spell(content, version.content) and asked.extras(*version.content.extras) == version.content.extras
+        ]
+        if alike:
+            deadline, normalize = Deadline(CHECKS_S), _normalizes(store, subject, asked.normalize)
+            job = Print(store.sources(content), normalize, asked.normalize)
+            wanted = await self._fingerprint(hashlib.sha256(msgspec.msgpack.encode(job)).digest(), lambda: job)
+            # A version that this registry has printed is found early, and without a checker for the other versions.
+            alike.sort(
+                key=lambda version: (
+                    version.deleted,
+                    version.content.extras != content.extras,
+                    digest(version.content.text) not in wanted.seeks,
+                )
+            )
+            for digests in (wanted.seeks, () if may_add else wanted.accepts):
+                for version in alike if digests else ():
+                    _check_time(deadline)
+                    if set(digests).intersection(await self._offers(store, version, normalize)):
+                        return version
+        hint = (
+            ", with its nested messages at the same positions; let the client register it once" if has_entries else ""
         )
+        raise RegistryError(Code.NO_SCHEMA, f"no version of subject {subject!r} has this schema{hint}")
 
-    def _remember(self, key: Hashable, printed: Printed) -> tuple[bytes, bytes]:
-        if len(self._fingerprints) >= FINGERPRINTS_MAX:
-            self._fingerprints.clear()
-        self._fingerprints[key] = _digest(printed.text), _digest(printed.normalized)
+    async def _offers(self, store: Store, version: Version, normalize: bool) -> tuple[bytes, ...]:
+        key = version.id, version.guid, normalize
+        try:
+            found = await self._fingerprint(key, lambda: Print(store.sources(version.content), normalize, stored=True))
+        except RegistryError as error:
+            # An imported version need not be valid.
+            if error.code not in (Code.BAD_SCHEMA, Code.TOO_LARGE):
+                raise
+            return ()
+        return found.offers
+
+    async def _fingerprint(self, key: Hashable, job: Callable[[], Print]) -> Fingerprint:
+        if key not in self._fingerprints:
+            printed = await self.checkers.run(job())
+            if len(self._fingerprints) >= FINGERPRINTS_MAX:
+                self._fingerprints.clear()
+            self._fingerprints[key] = printed.fingerprint
         return self._fingerprints[key]
 
     async def serialized(self, store: Store, version: Version) -> str:
@@ -98,18 +131,18 @@ class Registry:
 
     async def check(self, store: Store, subject: str, content: Content, versions: list[Version]) -> list[str]:
         """Why this content may not follow these versions, by the subject's level. The newest version is the first."""
-        content, config = await self._printed(store, content, normalize=False), store.config(subject)
+        content, config = await self._printed(store, subject, content, False), store.config(subject)
         return await self._reasons(store, config, content, versions, Deadline(CHECKS_S))
 
-    async def _printed(self, store: Store, content: Content, normalize: bool) -> Content:
-        content = _resolved(store, content)
-        printed = await self.checkers.run(Print(store.sources(content)))
-        if printed.flaw:
+    async def _printed(self, store: Store, subject: str, content: Content, client_normalizes: bool) -> Content:
+        content, normalize = _resolved(store, content), _normalizes(store, subject, client_normalizes)
+        printed = await self.checkers.run(Print(store.sources(content), normalize, client_normalizes))
+        if printed.flaw and not (content.type == AVRO and store.config(subject).get(VALIDATE) is False):
             raise RegistryError(Code.BAD_SCHEMA, printed.flaw)
         if not normalize:
             return replace(content, text=printed.text)
         references = tuple(sorted(content.references, key=lambda reference: reference.name))
-        return replace(content, text=printed.normalized, references=references)
+        return replace(content, text=printed.text, references=references)
 
     async def _reasons(
         self, store: Store, config: dict[str, Any], content: Content, versions: list[Version], deadline: Deadline
@@ -123,35 +156,40 @@ class Registry:
 
     # Registering
 
-    async def register(self, subject: str, content: Content, normalize: bool, number: int) -> Version:
+    async def register(self, subject: str, asked: Asked, number: int) -> Version:
         """The subject's version with this content, which is added if there is none. ``number`` is 0, or the next."""
         try:
-            return await self.replica.read(lambda store: self.find(store, subject, content, normalize, False))
+            return await self.replica.read(
+                lambda store: self.find(store, subject, asked, may_add=store.mode(subject) == READWRITE)
+            )
         except RegistryError as error:
             if error.code not in (Code.NO_SUBJECT, Code.NO_SCHEMA):
                 raise
         machine.check_registering(self.replica.store, subject)
-        content = await self._printed(self.replica.store, content, _normalizes(self.replica.store, subject, normalize))
+        content = await self._printed(self.replica.store, subject, asked.content, asked.normalize)
         deadline = Deadline(CHECKS_S)
         async with self._turns.setdefault(subject, asyncio.Lock()):
             while True:
                 _check_time(deadline)
                 try:
-                    return await self._add(subject, content, number, deadline)
+                    return await self._add(subject, asked._replace(content=content), number, deadline)
                 except RegistryError as refusal:
                     if refusal.code != Code.OUTDATED:
                         raise
                 await self.replica.refresh()
 
-    async def _add(self, subject: str, content: Content, number: int, deadline: Deadline) -> Version:
+    async def _add(self, subject: str, asked: Asked, number: int, deadline: Deadline) -> Version:
         store = self.replica.store
+        inherited = machine.inherited(store, subject)
+        metadata, rules = asked.extras(*inherited)
+        content = replace(asked.content, metadata=metadata, rules=rules)
         if (known := store.find(subject, content)) is not None:
             return known
         basis, config = machine.basis(store, subject, content), store.config(subject)
         if reasons := await self._reasons(store, config, content, machine.compared(store, subject), deadline):
-            head = f"the schema is incompatible with subject {subject!r}, whose level is {basis.level}."
+            head = f"its level is {basis.level}."
             raise RegistryError(Code.INCOMPATIBLE, " ".join([head, *reasons]))
-        return await self.write(changes.Register(subject, content, basis, number))
+        return await self.write(changes.Register(subject, content, basis, number, inherited))
 
     async def write(self, change: changes.Register | changes.Import) -> Version:
         """The version that the writer has added, or found."""
@@ -174,12 +212,10 @@ def _resolved(store: Store, content: Content) -> Content:
     return replace(content, references=tuple(references))
 
 
-def _beside_text(content: Content) -> object:
-    return content.type, frozenset(content.references), content.metadata, content.rules
-
-
-def _digest(item: object) -> bytes:
-    return hashlib.sha256(msgspec.msgpack.encode(item)).digest()
+def _may_spell(asked: Content, stored: Content) -> bool:
+    """An Avro schema without references may have their types written out."""
+    written_out = asked.type == AVRO and not asked.references
+    return asked.type == stored.type and (written_out or set(asked.references) == set(stored.references))
 
 
 def _check_time(deadline: Deadline) -> None:

@@ -59,6 +59,10 @@ class Replica:
         self._search: asyncio.Task[None] | None = None
         self._missed = False
 
+    @property
+    def cluster_id(self) -> str:
+        return self._cluster.image.cluster_id
+
     # Sessions
 
     def follow(self) -> None:

@@ -56,7 +56,8 @@ class Rest:
 
     async def __call__(self, scope: Event, receive: Receive, send: Send) -> None:
         headers = [(b"content-type", CONTENT_TYPE), (b"x-content-type-options", b"nosniff")]
-        status, answer = await _outcome(self._answer(scope, receive))
+        call = Call(dict(parse_qsl(scope["query_string"].decode("latin-1"))))
+        status, answer = await _outcome(call, self._answer(call, scope, receive))
         if status == 401 and self._logins.challenge:
             headers.append((b"www-authenticate", self._logins.challenge.encode()))
         parts = _parts(answer)
@@ -70,14 +71,13 @@ class Rest:
             part, following = following, next(parts, None)
         await send({"type": "http.response.body", "body": part})
 
-    async def _answer(self, scope: Event, receive: Receive) -> object:
+    async def _answer(self, call: Call, scope: Event, receive: Receive) -> object:
         headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in scope["headers"]}
         if self._guard is not None and self._guard.refusal(Need.READ, headers):
             host = host_in(headers.get("host", ""))
             raise RegistryError(Code.NO_RIGHT, f"the host name {host!r} is not in the node's setting http.hosts")
         host = (scope["client"] or ("",))[0].removeprefix("::ffff:")
-        rights = await self._logins.rights(headers.get("authorization", ""), scope["state"]["certificate"], host)
-        call = Call(dict(parse_qsl(scope["query_string"].decode("latin-1"))), rights)
+        call.rights = await self._logins.rights(headers.get("authorization", ""), scope["state"]["certificate"], host)
         route = find_route(scope["method"], scope["raw_path"].decode("latin-1"), call)
         route.admit(call)
         if route.method in ("POST", "PUT"):
@@ -85,11 +85,11 @@ class Rest:
         return await route.handler(self._registry, call)
 
 
-async def _outcome(answer: Awaitable[object]) -> tuple[int, object]:
+async def _outcome(call: Call, answer: Awaitable[object]) -> tuple[int, object]:
     try:
         return 200, await answer
     except RegistryError as error:
-        return error.status, {"error_code": error.code.value, "message": str(error)}
+        return error.status, {"error_code": error.code.value, "message": error.phrased(call.names)}
 
 
 async def _body(headers: Mapping[str, str], receive: Receive) -> bytes:

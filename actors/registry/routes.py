@@ -5,6 +5,7 @@ from __future__ import annotations
 import uuid
 from collections.abc import Awaitable, Callable
 from functools import partial
+from importlib import metadata
 from typing import Any, NamedTuple
 from urllib.parse import unquote
 
@@ -16,9 +17,9 @@ from ..gateway.core.rights import ALTER_CONFIGS, DELETE, DESCRIBE, WRITE
 from . import changes, machine
 from .calls import DEFAULT_CONTEXT, Call, check_subject
 from .errors import Code, RegistryError
-from .records import ID_MAX, SchemaFields, Version
-from .registry import Registry
-from .store import LATEST, LEVEL, MODES, NORMALIZE, POLICY, Store
+from .records import ID_MAX, Content, SchemaFields, Version
+from .registry import Asked, Registry
+from .store import LATEST, LEVEL, MODES, NORMALIZE, POLICY, VALIDATE, Store
 
 # The most schemas in one answer.
 SCHEMAS_MAX = 1_000
@@ -27,6 +28,7 @@ CHOICES: dict[str, tuple[object, ...]] = {
     "compatibility": LEVELS,
     POLICY: ("STRICT", "LENIENT"),
     NORMALIZE: (True, False),
+    VALIDATE: (True, False),
 }
 
 Handler = Callable[[Registry, Call], Awaitable[Any]]
@@ -64,7 +66,11 @@ def by_identity(look_up: LookUp) -> Handler:
     def handler(registry: Registry, call: Call) -> Awaitable[Any]:
         store = registry.replica.store
         known = any(call.sees(version.subject) for version in store.having(call.identity))
-        return look_up(registry, call, store) if known else reading(look_up)(registry, call)
+        return (
+            look_up(registry, call, store)
+            if known and not call.flag("fetchMaxId")
+            else reading(look_up)(registry, call)
+        )
 
     return handler
 
@@ -85,6 +91,15 @@ def _constant(answer: object) -> Handler:
     return handler
 
 
+async def _release(registry: Registry, call: Call) -> object:
+    return {"version": metadata.version("logeion"), "commitId": "logeion"}
+
+
+async def _cluster_ids(registry: Registry, call: Call) -> object:
+    clusters = {"kafka-cluster": registry.replica.cluster_id, "schema-registry-cluster": "schema-registry"}
+    return {"id": "", "scope": {"path": [], "clusters": clusters}}
+
+
 # Schemas
 
 
@@ -98,10 +113,20 @@ def _having(call: Call, store: Store) -> list[Version]:
     return seen
 
 
-async def _schema(registry: Registry, call: Call, store: Store) -> object:
+async def _schema(registry: Registry, call: Call, store: Store) -> dict[str, Any]:
     version = _having(call, store)[-1]
     text = await _text(registry, call, store, version)
     return {"id": version.id, "guid": version.guid, **version.content.fields(), "schema": text}
+
+
+async def _schema_by_id(registry: Registry, call: Call, store: Store) -> object:
+    """With one version that has the schema: if possible one of ``?subject``, and a live one."""
+    subject = call.query.get("subject", "").removeprefix(DEFAULT_CONTEXT)
+    version = min(
+        _having(call, store), key=lambda each: (each.subject != subject, each.deleted, each.subject, -each.number)
+    )
+    highest = {"maxId": store.highest_id} if call.flag("fetchMaxId") else {}
+    return {"subject": version.subject, "version": version.number, **await _schema(registry, call, store), **highest}
 
 
 async def _schema_text(registry: Registry, call: Call, store: Store) -> Bare:
@@ -178,9 +203,12 @@ async def _referenced_by(registry: Registry, call: Call, store: Store) -> object
     )
 
 
+def _asked(call: Call, fields: SchemaFields, content: Content) -> Asked:
+    return Asked(content, call.flag(NORMALIZE), fields.metadata is not None, fields.rule_set is not None)
+
+
 async def _find(registry: Registry, call: Call, store: Store) -> object:
-    _, content = call.schema()
-    version = await registry.find(store, call.subject, content, call.flag(NORMALIZE), call.flag("deleted"))
+    version = await registry.find(store, call.subject, _asked(call, *call.schema()), deleted=call.flag("deleted"))
     return await _shown(registry, call, store, version)
 
 
@@ -196,7 +224,7 @@ async def _register(registry: Registry, call: Call) -> object:
         call.need(ALTER_CONFIGS, None)
         version = await registry.write(changes.Import(call.subject, content, schema_id, number, _guid(fields)))
     else:
-        version = await registry.register(call.subject, content, call.flag(NORMALIZE), number)
+        version = await registry.register(call.subject, _asked(call, fields, content), number)
     return await _shown(registry, call, registry.replica.store, version)
 
 
@@ -289,11 +317,13 @@ async def _delete_mode(registry: Registry, call: Call) -> object:
 
 ROUTES = (
     Route("GET", "", _constant({})),
+    Route("GET", "v1/metadata/id", _cluster_ids),
+    Route("GET", "v1/metadata/version", _release),
     Route("GET", "contexts", _constant(["."])),
     Route("GET", "schemas", reading(_schemas)),
     Route("GET", "schemas/types", _constant(list(FORMATS))),
     Route("GET", "schemas/guids/{guid}", by_identity(_schema)),
-    Route("GET", "schemas/ids/{id}", by_identity(_schema)),
+    Route("GET", "schemas/ids/{id}", by_identity(_schema_by_id)),
     Route("GET", "schemas/ids/{id}/schema", by_identity(_schema_text)),
     Route("GET", "schemas/ids/{id}/subjects", reading(_schema_subjects)),
     Route("GET", "schemas/ids/{id}/versions", reading(_schema_versions)),

@@ -16,6 +16,7 @@ from logeion.schemas.limits import REFERENCES_MAX
 
 from ..messages import SchemaSource
 from .errors import Code, RegistryError
+from .guids import hashed_extras
 from .records import (
     CLEAR_SUBJECT,
     CONFIG,
@@ -33,11 +34,15 @@ from .records import (
 
 LATEST = -1
 LEVEL, POLICY, NORMALIZE = "compatibilityLevel", "compatibilityPolicy", "normalize"
+VALIDATE = "validateNewSchemas"
 READWRITE, READONLY, IMPORT = MODES = ("READWRITE", "READONLY", "IMPORT")
 # The subjects of Confluent's contexts begin like this. Each context has ids of its own.
 CONTEXT = ":."
 # The most schemas that one schema refers to, directly or not, and their characters.
 SOURCES_MAX, SOURCES_SIZE_MAX = REFERENCES_MAX, 4 * 1024 * 1024
+
+# In the index, this marks a GUID that a version had in an earlier release or in another registry.
+_FORMER = object()
 
 _key = msgspec.json.Decoder(Key)
 _schema = msgspec.json.Decoder(SchemaFields)
@@ -125,7 +130,7 @@ class Store:
             content = fields.content()
             # Many subjects may have one content, which then takes its memory once.
             content = same[0].content if (same := self._index.get(content)) else content
-            guid = fields.guid or content.guid()
+            guid = fields.guid or content.guid_with(hashed_extras(fields.metadata, fields.rule_set))
             new = Version(key.subject, key.version, fields.id, guid, content, bool(fields.deleted))
         if (old := self.subjects.get(key.subject, {}).get(key.version)) is not None:
             self._remove(old)
@@ -157,7 +162,7 @@ class Store:
 
     def having(self, identity: int | str | Content) -> list[Version]:
         """The versions with this id, GUID or content, also soft-deleted ones."""
-        return self._index.get(identity, [])
+        return self._index.get(identity) or self._index.get((_FORMER, identity), [])
 
     def referrers(self, version: Version) -> list[Version]:
         """The versions that refer to this one, also soft-deleted ones."""
@@ -244,4 +249,5 @@ class Store:
 
 def _entries(version: Version) -> list[Hashable]:
     targets = {(reference.subject, reference.version) for reference in version.content.references}
-    return [version.id, version.guid, version.content, *targets]
+    former = {version.content.guid(), version.content.own_guid()} - {version.guid}
+    return [version.id, version.guid, version.content, *targets, *((_FORMER, guid) for guid in former)]

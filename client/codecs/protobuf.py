@@ -10,6 +10,8 @@ from google.protobuf import descriptor_pb2, message
 
 from logeion.schemas.framing import Framed
 from logeion.schemas.protobuf.built_in import is_built_in
+from logeion.schemas.protobuf.messages import FILE_NAME
+from logeion.schemas.protobuf.positions import meanings, paths_of
 from logeion.wire.errors import ConfigError
 
 from . import Rewriter, SchemaCodec, Source
@@ -31,7 +33,7 @@ class ProtobufCodec(SchemaCodec):
         self._name: str = self._kind.DESCRIPTOR.full_name
         file = self._kind.DESCRIPTOR.file
         self.source: Source = _source(file, {})
-        paths = _paths(descriptor_pb2.FileDescriptorProto.FromString(file.serialized_pb))
+        paths = paths_of(descriptor_pb2.FileDescriptorProto.FromString(file.serialized_pb))
         self.indexes: Sequence[int] | None = next(path for path, name in paths.items() if name == self._name)
         level = {self._kind.DESCRIPTOR}
         for _ in range(_DEPTH_READ):
@@ -63,21 +65,20 @@ class ProtobufCodec(SchemaCodec):
             file = descriptor_pb2.FileDescriptorProto.FromString(b64decode(writer.text, validate=True))
         except (ValueError, message.DecodeError):
             file = None  # this registry gives only the text of a file, which would need a compiler
-        # A writer that counts the messages in a file's text does not see the entries of maps.
-        paths, of_text = ({}, {}) if file is None else (_paths(file), _paths(file, with_entries=False))
-        known = {*paths, *of_text}
+        # Only our registry vouches that writers who count the messages in a file's text get the same positions.
+        known = {} if file is None else meanings(file, two_counts=file.name != FILE_NAME)
 
         def decode(rest: bytes) -> Any:
             payload, indexes = Framed(0, rest).payload("PROTOBUF", known)
-            if paths and self._name not in (paths.get(indexes), of_text.get(indexes)):
-                raise ValueError(f"the record holds {paths.get(indexes, 'an unknown message')}, not {self._name}")
+            if known and self._name not in (names := known.get(indexes, ["an unknown message"])):
+                raise ValueError(f"the record holds {names[0]}, not {self._name}")
             return self.decode(payload)
 
         return decode
 
     def rewriter(self, subject: Source) -> Rewriter:
         files = _files(subject)
-        indexes = next((path for path, name in _paths(files[0]).items() if name == self._name), None)
+        indexes = next((path for path, name in paths_of(files[0]).items() if name == self._name), None)
         if indexes is None:
             raise ValueError(f"the subject has no message {self._name}")
         ours, theirs, used = _members(_files(self.source)), _members(files), [f".{self._name}"]
@@ -131,14 +132,3 @@ def _source(file: Any, known: dict[str, Source]) -> Source:
         imports = [(each.name, _source(each, known)) for each in file.dependencies if not is_built_in(each.name)]
         known[file.name] = Source("PROTOBUF", b64encode(file.serialized_pb).decode(), tuple(imports))
     return known[file.name]
-
-
-def _paths(file: Any, *, with_entries: bool = True) -> dict[tuple[int, ...], str]:
-    """The full names of a file's messages, by their paths. A descriptor also has a message for each map's entries."""
-    found = {}
-    levels: list[tuple[tuple[int, ...], str, Any]] = [((), file.package, file.message_type)]
-    for path, outer, messages in levels:
-        for index, described in enumerate(each for each in messages if with_entries or not each.options.map_entry):
-            found[*path, index] = name = f"{outer}.{described.name}".lstrip(".")
-            levels.append(((*path, index), name, described.nested_type))
-    return found

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Any, ClassVar, Self
+from typing import Any, ClassVar, NamedTuple, Self
 
 from .errors import shortened
 
@@ -51,11 +51,21 @@ class Roles:
         return Incompatibility(field, rule, what, as_reader if self.new_reads else as_writer or as_reader)
 
 
+class Spellings(NamedTuple):
+    """The texts by which a request finds a version: one that it ``seeks`` must be one that the version ``offers``."""
+
+    offers: list[str]
+    seeks: list[str]
+    # These serve only a request that cannot add a version.
+    accepts: list[str]
+
+
 class Schema(ABC):
     """A parsed schema. ``indexes`` is Protobuf's path to a message of the file; the other formats ignore it."""
 
     format: ClassVar[str]
     text: str  # as printed: two spellings of one schema have the same text
+    is_descriptor: bool = False  # it came as Protobuf's descriptor
 
     def __init__(self, references: Mapping[str, Schema]) -> None:
         self.references: dict[str, Schema] = dict(references)
@@ -63,6 +73,15 @@ class Schema(ABC):
     @abstractmethod
     def normalized(self) -> str:
         """The text without the differences of order that mean nothing."""
+
+    def spellings(self, normalize: bool) -> Spellings:
+        """The texts that mean this schema."""
+        text = self.normalized() if normalize else self.text
+        return Spellings([text], [text], [])
+
+    def with_maps_last(self) -> Self:
+        """The schema for clients that do not count the entries of Protobuf's maps in a path."""
+        return self
 
     def serialized(self) -> str:
         """What ``?format=serialized`` asks for: Protobuf's descriptor in base64, and the text of other formats."""

@@ -84,10 +84,10 @@ def test_what_json_cannot_hold_is_no_schema(text: str) -> None:
 def test_too_many_references_and_too_long_a_chain_of_types_are_refused() -> None:
     with pytest.raises(SchemaLimitError, match="more than 100 other schemas"):
         parse("AVRO", '"int"', dict.fromkeys(map(str, range(101)), union("null")))
-    links = {str(at): {"items": {"$ref": f"#/definitions/{at + 1}"}} for at in range(1000)} | {"1000": {}}
+    links = {str(at): {"anyOf": [{"$ref": f"#/definitions/{at + 1}"}]} for at in range(1000)} | {"1000": {}}
     text = json.dumps({"definitions": links, "$ref": "#/definitions/0"})
     with pytest.raises(SchemaLimitError, match="too long a chain"):
-        incompatibilities("BACKWARD", parse("JSON", text), [(1, parse("JSON", text))])
+        incompatibilities("BACKWARD", parse("JSON", text), [(1, parse("JSON", "{}"))])
 
 
 WITHOUT_EXTRAS = """

@@ -232,7 +232,7 @@ def test_a_reference_opens_no_file_and_no_address(tmp_path: Path, keyword: str) 
         for address in (file.as_uri(), str(file), f"http://127.0.0.1:{server.getsockname()[1]}/other.json"):
             # Only the library looks at a definition that nothing uses.
             document = {"$defs": {"unused": {"$ref": address}}} if keyword == "hidden" else {keyword: address}
-            with pytest.raises(InvalidSchemaError):
+            with contextlib.nullcontext() if keyword == "$schema" else pytest.raises(InvalidSchemaError):
                 schema(DRAFT_2020 | document)
         assert select.select([server], [], [], 0)[0] == []
 
@@ -295,8 +295,9 @@ def test_a_damaged_schema_is_refused_or_can_be_compared() -> None:
 
 def test_alternatives_that_multiply_are_refused_by_the_limit_of_steps() -> None:
     document = {"allOf": [{"anyOf": [{"minimum": at}, {"maximum": -at}]} for at in range(40)]}
+    assert not rules(document, document | {"description": "only this is new"})
     with pytest.raises(SchemaLimitError, match="200,000 steps"):
-        rules(document, document)
+        rules(document, {"allOf": document["allOf"][1:]})
 
 
 @pytest.mark.parametrize(

@@ -394,7 +394,7 @@ async def _sides(
             if not source.imports and source.format == latest.format:
                 source = source._replace(imports=(await registry.source(latest)).imports)
         # Both sides are printed in one way, so that no difference of spelling shows.
-        shown.append((name, lines_of(source.format, parsed(source).text)))
+        shown.append((name, lines_of(source.format, parsed(source).with_maps_last().text)))
     return shown
 
 

@@ -15,6 +15,7 @@ from logeion.cli.kit.user_code import NAMED, imported
 from logeion.client.codecs import Source, schema_codec
 from logeion.client.topics import Topic
 from logeion.errors import ConfigError
+from logeion.schemas.avro.spelling import without_comments
 from logeion.schemas.limits import SCHEMA_BYTES_MAX
 
 FORMATS = {"avro": "AVRO", "json-schema": "JSON", "protobuf": "PROTOBUF"}
@@ -55,7 +56,7 @@ def _format_of(name: str, text: str) -> str:
     if re.search(r"^\s*(syntax|edition)\s*=", text, re.MULTILINE):
         return "PROTOBUF"
     try:
-        document = json.loads(text)
+        document = json.loads(without_comments(text))
     except (ValueError, RecursionError) as cause:
         raise CliError(f"{name} is not JSON: {cause}", "correct it; or for Protobuf add --type protobuf") from None
     if not isinstance(document, dict) or "fields" in document or document.get("type") in _ONLY_AVRO:

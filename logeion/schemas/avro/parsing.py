@@ -11,7 +11,8 @@ from typing import Any
 from fastavro import parse_schema
 from fastavro.schema import SchemaParseException, UnknownType
 
-from ..errors import InvalidSchemaError, shortened, shown
+from ..errors import InvalidSchemaError, SchemaLimitError, shortened, shown
+from .spelling import defined_at_first_use
 from .types import NAMED, PRIMITIVES, Field, Type
 
 _NAME = re.compile(r"[^\W\d]\w*")
@@ -35,20 +36,26 @@ def parse_types(document: Any, known: dict[str, Type], stored: bool) -> tuple[Ty
     A ``stored`` schema may have names that today's libraries refuse.
     """
     try:
-        resolved = parse_schema(
-            _well_formed(document, ""),
-            {name: {"type": named.kind, "name": name} for name, named in known.items()},
-            _write_hint=False,
-            _ignore_default_error=True,
-        )
+        document = _well_formed(document, "")
+        try:
+            resolved = _resolved(document, known)
+        except UnknownType:
+            resolved = _resolved(defined_at_first_use(document), known)
+    except SchemaLimitError:
+        raise
     except UnknownType as error:
         raise InvalidSchemaError(
-            f"unknown type {shown(error.name)}; define it before its first use, or add a reference that defines it"
+            f"unknown type {shown(error.name)}; define it, or add a reference that defines it"
         ) from None
     except (SchemaParseException, TypeError, ValueError, OverflowError) as error:
         raise InvalidSchemaError(f"the Avro schema is invalid: {shortened(str(error), 200)}") from None
     builder = _Builder(known, stored)
     return builder.type_of(resolved, ""), builder.defined
+
+
+def _resolved(document: Any, known: dict[str, Type]) -> Any:
+    names = {name: {"type": named.kind, "name": name} for name, named in known.items()}
+    return parse_schema(document, names, _write_hint=False, _ignore_default_error=True)
 
 
 def _invalid(path: str, what: str) -> InvalidSchemaError:

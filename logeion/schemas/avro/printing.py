@@ -9,9 +9,13 @@ from .types import Field, Type
 
 
 class Printer:
-    """Prints one schema. A type in ``elsewhere`` is only named; ``normalize`` sorts properties and aliases."""
+    """Prints one schema. A type in ``elsewhere`` is only named; ``normalize`` sorts properties and aliases.
 
-    def __init__(self, elsewhere: Iterable[Type], normalize: bool) -> None:
+    ``as_java`` leaves out what Java's parser does not keep.
+    """
+
+    def __init__(self, elsewhere: Iterable[Type], normalize: bool, as_java: bool = False) -> None:
+        self._as_java = as_java
         self._printed = {named.name for named in elsewhere}
         self._normalize = normalize
 
@@ -25,7 +29,10 @@ class Printer:
         printed = {"type": node.kind}
         if node.inner:
             printed["items" if node.kind == "array" else "values"] = self.document(node.inner[0], namespace)
-        return printed | self._others(node.properties) if node.inner or node.properties else node.kind
+        printed |= self._others(node.properties)
+        if self._as_java:
+            printed.pop("doc", None)
+        return printed if len(printed) > 1 else node.kind
 
     def _definition(self, node: Type, namespace: str) -> dict[str, Any]:
         self._printed.add(node.name)
@@ -40,21 +47,39 @@ class Printer:
         else:
             printed["size"] = node.size
         aliases = [_relative(alias, node.namespace) for alias in node.aliases]
-        return printed | self._others(node.properties) | self._aliases(aliases)
+        printed |= self._others(node.properties) | self._aliases(aliases)
+        if self._as_java:
+            _keep_strings(printed, ["doc", "default"] if node.kind == "enum" else ["doc"])
+        return printed
 
     def _field(self, name: str, field: Field, namespace: str) -> dict[str, Any]:
         printed = {"name": name, "type": self.document(field.type, namespace)}
         printed |= _pick(field.properties, "doc", "default", "order") | self._aliases(field.aliases)
         printed |= self._others(field.properties)
+        if self._as_java:
+            _keep_strings(printed, ["doc"])
+            printed["order"] = printed.get("order", "ascending").lower()
         if printed.get("order") == "ascending":
             del printed["order"]
         return printed
 
     def _others(self, properties: dict[str, Any]) -> dict[str, Any]:
-        return {key: properties[key] for key in sorted(properties)} if self._normalize else properties
+        return dict(_sorted(properties)) if self._normalize else properties
 
     def _aliases(self, aliases: list[str]) -> dict[str, Any]:
         return {"aliases": sorted(aliases) if self._normalize else aliases} if aliases else {}
+
+
+def _sorted(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: _sorted(value[key]) for key in sorted(value)}
+    return list(map(_sorted, value)) if isinstance(value, list) else value
+
+
+def _keep_strings(printed: dict[str, Any], keys: list[str]) -> None:
+    for key in keys:
+        if not isinstance(printed.get(key, ""), str):
+            del printed[key]
 
 
 def _pick(properties: dict[str, Any], *keys: str) -> dict[str, Any]:

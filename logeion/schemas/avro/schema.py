@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping, Sequence
 from typing import Any, Self
 
@@ -9,11 +10,12 @@ from logeion.wire.varints import uvarint
 
 from ..errors import InvalidSchemaError, PayloadError, shortened
 from ..limits import dump_json, load_json
-from ..schema import Incompatibility, Roles, Schema, with_theirs
+from ..schema import Incompatibility, Roles, Schema, Spellings, with_theirs
 from .parsing import parse_types
 from .printing import Printer
 from .reading import read
 from .resolution import Resolution
+from .spelling import without_comments
 from .types import Type
 from .writing import Writer
 
@@ -27,7 +29,7 @@ class AvroSchema(Schema):
         for _, reference in with_theirs(references):
             assert isinstance(reference, AvroSchema)
             self._referenced |= reference._defined
-        root, defined = parse_types(load_json(text), self._referenced, stored)
+        root, defined = parse_types(load_json(without_comments(text)), self._referenced, stored)
         self.root: Type = root
         self._defined: dict[str, Type] = defined
         if not stored:
@@ -36,6 +38,15 @@ class AvroSchema(Schema):
 
     def normalized(self) -> str:
         return self._printed(normalize=True)
+
+    def spellings(self, normalize: bool) -> Spellings:
+        """A generated class holds its schema with the referenced types written out, and Java drops some properties."""
+        text, javas = self._printed(normalize), self._printed(normalize, as_java=True)
+        offers = [text, javas]
+        if self._referenced:
+            with contextlib.suppress(RecursionError):  # no request can hold a text of that depth
+                offers += [dump_json(Printer((), normalize, java).document(self.root)) for java in (False, True)]
+        return Spellings(offers, [text], [javas])
 
     def record_name(self, indexes: Sequence[int] = (0,)) -> str | None:
         return self.root.name or None
@@ -57,9 +68,9 @@ class AvroSchema(Schema):
         """Confluent's serializers write the schema ``"bytes"`` without the length that Avro puts first."""
         return uvarint(len(payload) << 1) + payload if self.root.kind == "bytes" else payload
 
-    def _printed(self, normalize: bool) -> str:
+    def _printed(self, normalize: bool, as_java: bool = False) -> str:
         elsewhere = [named for name, named in self._referenced.items() if name not in self._defined]
-        return dump_json(Printer(elsewhere, normalize).document(self.root))
+        return dump_json(Printer(elsewhere, normalize, as_java).document(self.root))
 
     def _check_defaults(self) -> None:
         writer = Writer()

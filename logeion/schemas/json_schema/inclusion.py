@@ -16,10 +16,15 @@ from ..errors import shown
 from ..limits import Budget
 from ..schema import Incompatibility, Roles, within
 from .bounds import matches, stricter
+from .likeness import Likeness, target
 from .nodes import ANYTHING, NOTHING, Node, identity
 from .shapes import Shape, has_kind, shapes
 
 Reasons = Iterator[Incompatibility]
+Pair = tuple[Node, tuple[Node, ...]]
+
+# A pair below so many open pairs is compared later, so that a chain of types does not fill the stack.
+_OPEN_MAX = 20
 
 # Keywords whose effect is not worked out. Each group must stay as it is. The first item is the kind that it restricts.
 _UNCHANGED = (
@@ -34,34 +39,56 @@ _STRING = Node({"type": ["string"]})
 
 
 class Inclusion:
+    """A pair counts as fitting until it is seen to fail. Then the pairs that relied on it are compared again."""
+
     def __init__(self, roles: Roles, lenient: bool) -> None:
         self._roles = roles
         self._lenient = lenient
         self._budget = Budget()
-        self._known: dict[tuple[Node, tuple[Node, ...]], list[Incompatibility]] = {}
-        # The pairs whose verdict is still open, and whether another verdict has taken them for fitting.
-        self._open: dict[tuple[Node, tuple[Node, ...]], bool] = {}
+        self._likeness = Likeness(self._budget)
+        self._known: dict[Pair, list[Incompatibility]] = {}
+        self._open: list[Pair] = []
+        # Sets that keep their order, so that all nodes take the same steps.
+        self._waiting: dict[Pair, None] = {}
+        self._relying: dict[Pair, dict[Pair, None]] = {}
         self._enums: dict[Node, set[Any]] = {}
 
-    def reasons(self, reader: Node, *writers: Node) -> list[Incompatibility]:
-        """Why the reader may refuse a value that fits all the writers."""
+    def verdict(self, reader: Node, writer: Node) -> list[Incompatibility]:
+        """Why the reader may refuse a value that fits the writer."""
+        while not (reasons := self._reasons(reader, writer)) and self._waiting:
+            pair, _ = self._waiting.popitem()
+            if not self._known[pair]:
+                self._compare(pair)
+        return reasons
+
+    def _reasons(self, reader: Node, *writers: Node) -> list[Incompatibility]:
+        """Why the reader may refuse a value that fits all the writers, as far as is known."""
         self._budget.spend()
-        pair = (reader, writers)
-        if pair in self._open:
-            self._open[pair] = True
+        pair = reader, writers = target(reader), tuple(dict.fromkeys(map(target, writers)))
+        if not reader.keywords or any(self._likeness.same(reader, writer) for writer in writers):
             return []
-        if pair not in self._known and reader.keywords:
-            self._open[pair], before = False, len(self._known)
-            found = (reason for shape in shapes(writers, self._budget) for reason in self._fit(reader, shape))
-            reasons = list(dict.fromkeys(islice(found, REASONS_MAX)))
-            if self._open.pop(pair) and reasons:
-                while len(self._known) > before:
-                    self._known.popitem()
-            self._known[pair] = reasons
-        return self._known.get(pair, [])
+        if pair not in self._known:
+            self._known[pair], self._waiting[pair] = [], None
+        if pair in self._waiting and not self._known[pair] and len(self._open) < _OPEN_MAX and pair not in self._open:
+            del self._waiting[pair]
+            self._compare(pair)
+        if self._open and not self._known[pair]:
+            self._relying.setdefault(pair, {})[self._open[-1]] = None
+        return self._known[pair]
+
+    def _compare(self, pair: Pair) -> None:
+        reader, writers = pair
+        self._open.append(pair)
+        found = (reason for shape in shapes(writers, self._budget) for reason in self._fit(reader, shape))
+        self._known[pair] = list(dict.fromkeys(islice(found, REASONS_MAX)))
+        self._open.pop()
+        if self._known[pair]:
+            self._waiting |= self._relying.pop(pair, {})
 
     def _fit(self, reader: Node, shape: Shape) -> Reasons:
         self._budget.spend(1 + len(shape.parts) // 5)
+        if any(self._likeness.same(reader, part) for part in shape.parts):
+            return
         keywords, roles = reader.keywords, self._roles
         if "type" in keywords and not has_kind(keywords["type"], shape.kind):
             kind = "number" if shape.kind == "fraction" else shape.kind
@@ -105,7 +132,7 @@ class Inclusion:
 
     def _branches(self, keyword: str, branches: list[Node], shape: Shape) -> Reasons:
         near = []
-        for branch in branches:
+        for branch in self._likeness.candidates(branches, shape):
             reasons = list(islice(self._fit(branch, shape), REASONS_MAX))
             if not reasons:
                 return
@@ -122,7 +149,7 @@ class Inclusion:
         for position in range(int(min(longest + 1, shape.bound("maxItems")))):
             written = [_item(part.keywords, position) for part in shape.parts]
             step = f"[{position}]" if position < longest else "[]"
-            yield from within(step, self.reasons(_item(keywords, position), *_restricting(written)))
+            yield from within(step, self._reasons(_item(keywords, position), *_restricting(written)))
 
     def _required(self, keywords: dict[str, Any], shape: Shape) -> Reasons:
         roles = self._roles
@@ -149,7 +176,7 @@ class Inclusion:
         patterns = keywords.get("patternProperties", {})
         for pattern, reader in (*patterns.items(), (None, keywords.get("additionalProperties", ANYTHING))):
             for written in product(*(_undeclared(part.keywords, pattern, patterns) for part in shape.parts)):
-                reasons = self.reasons(reader, *_restricting(list(written)))
+                reasons = self._reasons(reader, *_restricting(list(written)))
                 if reasons and reader is NOTHING and pattern is None:
                     what = f"{self._roles.writer} allows further properties, and {self._roles.reader} does not"
                     remedies = 'Remove "additionalProperties": false', 'Keep "additionalProperties": false'
@@ -157,13 +184,13 @@ class Inclusion:
                 else:
                     yield from within("*" if pattern is None else f"/{pattern}/", reasons)
         if "propertyNames" in keywords:
-            yield from within("(names)", self.reasons(keywords["propertyNames"], _STRING, *shape.all("propertyNames")))
+            yield from within("(names)", self._reasons(keywords["propertyNames"], _STRING, *shape.all("propertyNames")))
 
     def _property(self, keywords: dict[str, Any], shape: Shape, name: str, declared: bool) -> Reasons:
         roles = self._roles
         written = _restricting([node for part in shape.parts for node in self._applying(part.keywords, name)])
         for reader in self._applying(keywords, name):
-            reasons = self.reasons(reader, *written)
+            reasons = self._reasons(reader, *written)
             if reasons and not declared and not written:
                 if not self._lenient:
                     yield roles.reason(
@@ -200,21 +227,20 @@ class Inclusion:
                 mine = [reader.keywords.get(keyword) for keyword in group]
                 if not any(self._same(mine, [part.keywords.get(keyword) for keyword in group]) for part in shape.parts):
                     yield group[0]
-        # These two depend on all their neighbours.
+        # These two depend on all their neighbours, and no part of the shape is the same as the reader.
         for kind, keyword in (("object", "unevaluatedProperties"), ("array", "unevaluatedItems")):
             restricts = kind == shape.kind and reader.keywords.get(keyword, ANYTHING).keywords
-            if restricts and not any(self._same(reader, part) for part in shape.parts):
+            if restricts:
                 yield keyword
 
     def _same(self, first: Any, second: Any) -> bool:
-        pairs, seen = [(first, second)], set()
+        pairs = [(first, second)]
         while pairs:
             self._budget.spend()
             first, second = pairs.pop()
             if isinstance(first, Node) and isinstance(second, Node):
-                if (first, second) not in seen:
-                    seen.add((first, second))
-                    pairs.append((first.keywords, second.keywords))
+                if not self._likeness.same(first, second):
+                    return False
             elif isinstance(first, dict) and isinstance(second, dict) and first.keys() == second.keys():
                 pairs += [(value, second[key]) for key, value in first.items()]
             elif isinstance(first, list) and isinstance(second, list) and len(first) == len(second):

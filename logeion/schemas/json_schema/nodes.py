@@ -43,6 +43,7 @@ _IN_PLACE = {"allOf", "anyOf", "oneOf", "not", "if", "then", "else", "dependentS
 _DATA = {"enum", "const", "default", "examples"}
 # The keys below these keywords are names, even if they are spelled like a keyword.
 _NAMING = _BY_NAME | {"definitions", "$defs", "dependencies"}
+_PATTERN_PART = re.compile(r"\\[pPux]\{[\w=]*\}|\\.|\[(?:\[:\w+:\]|[^\]\\]|\\.)*\]?|\{\d+(?:,\d*)?\}|[{}\]]", re.DOTALL)
 
 
 @dataclass(eq=False, repr=False, slots=True)
@@ -63,37 +64,48 @@ class _Place(NamedTuple):
     draft: int
 
 
-def with_known_draft(document: Any, stored: bool) -> Any:
-    """The document with the one spelling of its ``$schema``. Generators write the address without a draft for 7."""
-    if not isinstance(document, dict) or "$schema" not in document:
-        return document
-    declared = str(document["$schema"]).partition(":")[2].removesuffix("#")
-    known = [address for address in _DRAFTS.values() if address.partition(":")[2] == declared]
-    if not known and not stored and declared != "//json-schema.org/schema":
-        raise InvalidSchemaError(
-            f'unknown "$schema" {shown(document["$schema"])}; use a draft from {_DRAFTS[4]} to {_DRAFTS[2020]}'
-        )
-    return document | {"$schema": known[0] if known else _DRAFTS[7]}
-
-
-def strictly_spelled(value: Any) -> Any:
-    r"""A copy without two habits of other validators that the library refuses: ``[\w-.]`` and ``#/Box<String>``."""
+def strictly_spelled(value: Any, draft: int = 7) -> Any:
+    """A copy without the habits of other validators that the library refuses, such as ``#/Box<String>``."""
     if isinstance(value, list):
-        return [strictly_spelled(inner) for inner in value]
+        return [strictly_spelled(inner, draft) for inner in value]
     if not isinstance(value, dict):
         return value
     copy = dict(value)
-    for key, inner in value.items():
+    if "$schema" in copy:
+        # An address that is no draft's, such as that of a company's own meta-schema, changes nothing.
+        declared = str(copy["$schema"]).partition(":")[2].removesuffix("#")
+        draft = next((known for known, address in _DRAFTS.items() if address.partition(":")[2] == declared), draft)
+        copy["$schema"] = _DRAFTS[draft]
+    for key, inner in copy.items():
         if key in _NAMING and isinstance(inner, dict):
-            copy[key] = {name: strictly_spelled(named) for name, named in inner.items()}
+            copy[key] = {name: strictly_spelled(named, draft) for name, named in inner.items()}
         elif key not in _DATA:
-            copy[key] = strictly_spelled(inner)
+            copy[key] = strictly_spelled(inner, draft)
     if isinstance(copy.get("$ref"), str):
         address, mark, fragment = copy["$ref"].partition("#")
         copy["$ref"] = address + mark + quote(fragment, safe="/%$")
+    if isinstance(own := copy.get("$id"), str) and (own.startswith("#/") or (draft >= 2019 and "#" in own[:-1])):
+        # Generators write a subschema's place as its "$id". Up to draft 7, an anchor stood there, too.
+        del copy["$id"]
+        if anchor := re.fullmatch(r"#([A-Za-z][\w.-]*)", own, re.ASCII):
+            copy.setdefault("$anchor", anchor[1])
     if isinstance(copy.get("pattern"), str):
-        copy["pattern"] = re.sub(r"(\\[wds])-|\\.", lambda m: rf"{m[1]}\-" if m[1] else m[0], copy["pattern"])
+        copy["pattern"] = _strict_pattern(copy["pattern"])
+    if isinstance(patterns := copy.get("patternProperties"), dict):
+        strict = {_strict_pattern(pattern): inner for pattern, inner in patterns.items()}
+        copy["patternProperties"] = strict if len(strict) == len(patterns) else patterns
     return copy
+
+
+def _strict_pattern(pattern: str) -> str:
+    r"""With a backslash for each bracket that opens or closes nothing, and for the hyphen in ``[\w-.]``."""
+
+    def strict(token: re.Match[str]) -> str:
+        if token[0].startswith("["):
+            return re.sub(r"(\\[wds])-(?!\])|\\.", lambda m: rf"{m[1]}\-" if m[1] else m[0], token[0])
+        return f"\\{token[0]}" if len(token[0]) == 1 else token[0]
+
+    return _PATTERN_PART.sub(strict, pattern)
 
 
 def draft_of(document: Any, otherwise: int = 7) -> int:

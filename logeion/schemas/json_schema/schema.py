@@ -14,7 +14,7 @@ from ..limits import PAYLOAD_DEPTH_MAX, REFERENCES_MAX, dump_json, is_deeper, lo
 from ..schema import Incompatibility, Roles, Schema
 from .bounds import PATTERNS
 from .inclusion import Inclusion
-from .nodes import BASE, Node, base_of, draft_of, graph, joined, strictly_spelled, with_known_draft
+from .nodes import BASE, Node, base_of, draft_of, graph, joined, strictly_spelled
 
 _VALIDATORS = {
     4: jsonschema_rs.Draft4Validator,
@@ -35,7 +35,7 @@ class JsonSchema(Schema):
         if not isinstance(self.document, dict | bool):
             raise InvalidSchemaError(f"{shown(self.document)} is no JSON Schema: write an object, true or false")
         self.text: str = dump_json(self.document)
-        self._plain: Any = with_known_draft(strictly_spelled(self.document), stored)
+        self._plain: Any = strictly_spelled(self.document)
         referenced: dict[str, Any] = {}
         self._collect(BASE, referenced)
 
@@ -78,7 +78,7 @@ class JsonSchema(Schema):
         return self.document.get("title") if isinstance(self.document, dict) else None
 
     def cannot_read(self, writer: Self, roles: Roles, lenient: bool) -> list[Incompatibility]:
-        return Inclusion(roles, lenient).reasons(self.root, writer.root)
+        return Inclusion(roles, lenient).verdict(self.root, writer.root)
 
     def decode(self, payload: bytes, indexes: Sequence[int] = (0,)) -> Any:
         """The payload's JSON, also if it does not fit the schema: people want to see such a record, too."""

@@ -45,11 +45,15 @@ def quoted_names(text: str) -> set[str]:
     return {token[0][1:-1] for token in _TOKEN.finditer(text) if token["string"] and token[0][:-1].endswith(".proto")}
 
 
+def declares_entries(text: str) -> bool:
+    """Whether the text has a map that is written out."""
+    return any(token["entry"] for token in _TOKEN.finditer(text))
+
+
 def compile_text(text: str, imports: Iterable[FileDescriptorProto]) -> FileDescriptorProto:
     tools = find_spec("grpc_tools")
     if tools is None or tools.origin is None:
         raise MissingExtraError("A Protobuf schema as text", "protobuf")
-    _check_depth(text)
     marked = _TOKEN.sub(lambda token: f"reserved {_ENTRY_MARK};" if token["entry"] else token[0], text)
     with tempfile.TemporaryDirectory(prefix="logeion-protoc-") as name:
         folder = Path(name)
@@ -80,7 +84,7 @@ def compile_text(text: str, imports: Iterable[FileDescriptorProto]) -> FileDescr
     return file
 
 
-def _check_depth(text: str) -> None:
+def check_depth(text: str) -> None:
     depth = 0
     for token in _TOKEN.finditer(text):
         depth = max(depth + bool(token["open"]) - bool(token["close"]), 0)

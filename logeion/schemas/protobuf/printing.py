@@ -1,7 +1,8 @@
 """From a file's descriptor to text that protoc compiles to the same descriptor. Pure.
 
 A record names its message by position, so messages keep their order. A map or a group declares a nested message, too.
-So the other nested messages are printed between the fields, where their positions put them.
+So the other nested messages are printed between the fields, where their positions put them. A map in front of
+such a message is written out, as Java prints it: readers that count the declarations in the text then count it, too.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from google.protobuf.descriptor_pb2 import Edition, FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 
 from .messages import is_in_oneof, kind_of, label_of
+from .options import CONFLUENTS, carried
 
 _FIELD_MAX, _ENUM_MAX = 536_870_911, 2**31 - 1
 _VISIBILITY = ("", "local ", "export ")
@@ -27,12 +29,17 @@ class _Scope(NamedTuple):
 
     name: str
     messages: dict[str, tuple[int, Any]]
+    # The entries of maps below this position are declared as messages.
+    written_out: int
 
 
 class Printer:
-    """``pool`` holds the file and its imports, which define its custom options."""
+    """``pool`` holds the file and its imports, which define its custom options. ``short_maps`` writes no map out."""
 
-    def __init__(self, file: FileDescriptorProto, pool: DescriptorPool, normalize: bool = False) -> None:
+    def __init__(
+        self, file: FileDescriptorProto, pool: DescriptorPool, normalize: bool = False, short_maps: bool = False
+    ) -> None:
+        self._short_maps = short_maps
         self._file = file
         self._pool = pool
         self._normalize = normalize
@@ -55,7 +62,9 @@ class Printer:
         return "\n".join("".join(f"{line}\n" for line in section) for section in sections if section)
 
     def _declarations(self, name: str, messages: Any, owner: Any, fields: list[Any]) -> list[list[str]]:
-        scope = _Scope(name, {name + message.name: (at, message) for at, message in enumerate(messages)})
+        by_name = {name + message.name: (at, message) for at, message in enumerate(messages)}
+        declared = [at for at, message in enumerate(messages) if not message.options.map_entry]
+        scope = _Scope(name, by_name, 0 if self._short_maps else max(declared, default=0))
         owned = {self._owned(field, scope) for field in (*fields, *owner.extension)}
         free = [(at, self._message(name, message)) for at, message in enumerate(messages) if at not in owned]
         members = [list(group) for _, group in groupby(fields, _declaration_of)]
@@ -82,7 +91,9 @@ class Printer:
     def _owned(self, field: Any, scope: _Scope) -> int:
         """The position of the message that this map or group declares, or -1."""
         position, message = scope.messages.get(field.type_name, (-1, None))
-        return position if message is not None and (message.options.map_entry or kind_of(field) == "group") else -1
+        if message is not None and message.options.map_entry:
+            return position if position >= scope.written_out else -1
+        return position if kind_of(field) == "group" else -1
 
     def _message(self, scope: str, message: Any) -> list[str]:
         return _block(f"{_visibility(message)}message {message.name}", self._body(scope, message))
@@ -107,7 +118,12 @@ class Printer:
             options.append(f"default = {_default(field)}")
         if field.HasField("json_name") and field.json_name != json_name(field.name):
             options.append(f"json_name = {_quoted(field.json_name)}")
-        end = f"= {field.number}{_listed(options + self._options(field.options))}"
+        options += self._options(field.options)
+        position, message = scope.messages.get(field.type_name, (-1, None))
+        if message is not None and message.options.map_entry and position < scope.written_out:
+            # protoc has copied a map's features to its key and value, and refuses them on a list of messages.
+            options = [option for option in options if not option.startswith("features")]
+        end = f"= {field.number}{_listed(options)}"
         label = label_of(field, self._syntax)
         if self._owned(field, scope) < 0:
             return [f"{label} {_type(field)} {field.name} {end};".lstrip()]
@@ -153,11 +169,12 @@ class Printer:
             pass  # without descriptor.proto among the imports there is no custom option
         else:
             options = message_factory.GetMessageClass(known).FromString(options.SerializeToString())
-        return list(self._assignments(options, ""))
+        return [*self._assignments(options, ""), *carried(options)]
 
     def _assignments(self, options: Any, path: str) -> Iterator[str]:
         for field, value in sorted(options.ListFields(), key=lambda pair: pair[0].number):
-            name = path + (f"(.{field.full_name})" if field.is_extension else field.name)
+            dot = "" if CONFLUENTS.fullmatch(field.full_name) else "."  # as Java's clients spell these
+            name = path + (f"({dot}{field.full_name})" if field.is_extension else field.name)
             if field.message_type is not None and name.startswith("features"):
                 yield from self._assignments(value, f"{name}.")
                 continue

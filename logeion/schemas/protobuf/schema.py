@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import base64
+import copy
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import islice
 from typing import Any, Self
 
@@ -17,12 +18,15 @@ from google.protobuf.message import DecodeError, EncodeError
 from ..compatibility import REASONS_MAX
 from ..errors import InvalidSchemaError, MissingExtraError, PayloadError, SchemaError, shortened, shown
 from ..limits import check_size
-from ..schema import Incompatibility, Roles, Schema, with_theirs
+from ..schema import Incompatibility, Roles, Schema, Spellings, with_theirs
+from .any_values import AnyTypes
 from .built_in import built_in
 from .checking import Checker
-from .compiler import NO_FILES, compile_text, quoted_names
+from .compiler import NO_FILES, check_depth, compile_text, declares_entries, quoted_names
 from .evolution import Evolution
 from .messages import FILE_NAME, Message, all_messages, messages_of
+from .options import CARRIER_FILE, carrier_file, for_protoc
+from .positions import TWO_COUNTS, counts_differ, entries_last, is_confusable, meanings
 from .printing import Printer, json_name
 
 _BASE64 = re.compile(r"[A-Za-z0-9+/]+={0,2}")
@@ -30,6 +34,9 @@ _BASE64 = re.compile(r"[A-Za-z0-9+/]+={0,2}")
 _SLOTS_MAX = 5_000_000
 # What Google's library raises for a descriptor, or for a value, that it cannot take.
 _REFUSED = (json_format.Error, DecodeError, EncodeError, TypeError, ValueError, LookupError, OverflowError)
+_to_dict = partial(
+    json_format.MessageToDict, always_print_fields_with_no_presence=True, preserving_proto_field_name=True
+)
 
 
 class ProtobufSchema(Schema):
@@ -41,13 +48,35 @@ class ProtobufSchema(Schema):
         for name, reference in (*with_theirs(references), *references.items()):
             assert isinstance(reference, ProtobufSchema)
             self._referenced[name] = reference.file
-        if _BASE64.fullmatch(text.strip()):
-            self._load(_descriptor(text.strip()))
+        self.is_descriptor: bool = bool(_BASE64.fullmatch(text.strip()))
+        self._two_counts = self._short_maps = False
+        if self.is_descriptor:
+            file = _descriptor(text.strip())
+            self._two_counts = stored and file.name == TWO_COUNTS
+            self._load(file)
             if stored:
                 return
             text = self.text  # it must compile, because a registry stores this text
             check_size(text)
-        self._load(compile_text(text, self._imports([*references, *sorted(quoted_names(text))]).values()))
+        file = self._compiled(text)
+        self._short_maps = counts_differ(file) and not declares_entries(text)
+        self._two_counts = stored and self._short_maps
+        self._load(file)
+        if self._two_counts and is_confusable(file) and self.text.replace("(.", "(") != text.replace("(.", "("):
+            # No release of ours has printed this text. With other registries, the positions in the text count.
+            self._two_counts = False
+            self._load(entries_last(file))
+
+    def _compiled(self, text: str) -> FileDescriptorProto:
+        check_depth(text)
+        imports = self._imports([*self.references, *sorted(quoted_names(text))])
+        if (mended := for_protoc(text, imports)) != text:
+            imports |= self._imports(["confluent/meta.proto", *carrier_file().dependency])
+            imports[CARRIER_FILE] = carrier_file()
+        file = compile_text(mended, imports.values())
+        if mended != text and file.dependency[-1:] == [CARRIER_FILE]:
+            del file.dependency[-1]
+        return file
 
     def _imports(self, names: Iterable[str]) -> dict[str, FileDescriptorProto]:
         """Those files of these names that are known, each after the files that it imports."""
@@ -80,7 +109,8 @@ class ProtobufSchema(Schema):
                 self._pool.AddSerializedFile(each.SerializeToString())
             # The library takes an option that it does not know yet for unknown bytes.
             message_factory.GetMessageClassesForFiles([each.name for each in self._files if each.extension], self._pool)
-            self.text: str = Printer(file, self._pool).text()
+            self.text: str = Printer(file, self._pool, short_maps=self._two_counts).text()
+            self._meanings = meanings(file, self._two_counts)
         except MissingExtraError:
             raise
         except _REFUSED as error:
@@ -91,34 +121,45 @@ class ProtobufSchema(Schema):
         return messages_of(self._files)
 
     def normalized(self) -> str:
-        return Printer(self.file, self._pool, normalize=True).text()
+        return Printer(self.file, self._pool, True, self._two_counts).text()
+
+    def spellings(self, normalize: bool) -> Spellings:
+        """A client finds a version only if its messages have the positions there that the client writes."""
+        if not counts_differ(self.file):
+            return super().spellings(normalize)
+        written_out, short = (Printer(self.file, self._pool, normalize, short).text() for short in (False, True))
+        maps_last = Printer(entries_last(self.file), self._pool, normalize).text()
+        return Spellings(
+            offers=[short, maps_last] if self._two_counts else [written_out],
+            seeks=[written_out, maps_last] if self._short_maps else [written_out],
+            accepts=[short] if self.is_descriptor or not is_confusable(self.file) else [],
+        )
+
+    def with_maps_last(self) -> Self:
+        if not counts_differ(self.file):
+            return self
+        moved = copy.copy(self)
+        vars(moved).pop("paths", None)
+        moved._two_counts = False
+        moved._load(entries_last(self.file))
+        return moved
 
     def serialized(self) -> str:
-        return base64.b64encode(self.file.SerializeToString()).decode()
+        file = copy.deepcopy(self.file)
+        file.name = TWO_COUNTS if self._two_counts else FILE_NAME
+        return base64.b64encode(file.SerializeToString()).decode()
 
     def record_name(self, indexes: Sequence[int] = (0,)) -> str:
         """Raises PayloadError if the path leads to no message."""
-        names, messages = [self.file.package], self.file.message_type
-        for index in indexes or (0,):
-            if 0 <= index < len(messages) and messages[index].options.map_entry:
-                # Python's clients count the entries of maps as messages, and Java's do not.
-                messages = [message for message in messages if not message.options.map_entry]
-            if not 0 <= index < len(messages):
-                raise PayloadError(f"the schema has no message at the path {shown(list(indexes))}")
-            names.append(messages[index].name)
-            messages = messages[index].nested_type
-        return ".".join(names).removeprefix(".")
+        return self._names(indexes)[0]
+
+    def _names(self, indexes: Sequence[int]) -> list[str]:
+        if (names := self._meanings.get(tuple(indexes) or (0,))) is None:
+            raise PayloadError(f"the schema has no message at the path {shown(list(indexes))}")
+        return names
 
     def record_paths(self) -> list[tuple[int, ...]]:
-        paths = []
-        below: list[tuple[tuple[int, ...], Any]] = [((), self.file.message_type)]
-        for start, messages in below:  # grows meanwhile
-            declared = [message for message in messages if not message.options.map_entry]
-            for index, message in enumerate(messages):
-                if not message.options.map_entry or index < len(declared):
-                    paths.append((*start, index))
-                    below.append((paths[-1], (declared[index] if message.options.map_entry else message).nested_type))
-        return paths
+        return list(self._meanings)
 
     def indexes_of(self, name: str) -> tuple[int, ...]:
         """The path to a message, by its name with or without the package. Raises SchemaError."""
@@ -139,7 +180,13 @@ class ProtobufSchema(Schema):
         return list(islice(evolution.reasons(name for name, _ in all_messages(writer.file)), REASONS_MAX))
 
     def check(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
-        Checker(self._messages, payload).check(self.record_name(indexes))
+        first, *others = self._names(indexes)
+        try:
+            Checker(self._messages, payload).check(first)
+        except PayloadError:
+            if not others:
+                raise
+            Checker(self._messages, payload).check(others[0])
 
     def decode(self, payload: bytes, indexes: Sequence[int] = (0,)) -> Any:
         checker = Checker(self._messages, payload)
@@ -158,7 +205,9 @@ class ProtobufSchema(Schema):
         if not isinstance(value, dict) and self.file.package != "google.protobuf":
             raise PayloadError(f"{shown(value)} is no message; write an object with its fields")
         try:
-            json_format.ParseDict(value, message, descriptor_pool=self._pool)
+            types = AnyTypes(self._pool)
+            json_format.ParseDict(value, message, descriptor_pool=types)
+            types.unwrap(message)
             return bytes(message.SerializeToString(deterministic=True))
         except (*_REFUSED, RecursionError) as error:
             raise PayloadError(shortened(" ".join(str(error).split()), 300)) from None
@@ -173,13 +222,13 @@ class ProtobufSchema(Schema):
 
 def as_json(message: Any) -> Any:
     """The message as a value that JSON can hold. Raises PayloadError."""
+    pool = message.DESCRIPTOR.file.pool
     try:
-        return json_format.MessageToDict(
-            message,
-            always_print_fields_with_no_presence=True,
-            preserving_proto_field_name=True,
-            descriptor_pool=message.DESCRIPTOR.file.pool,
-        )
+        try:
+            return _to_dict(message, descriptor_pool=pool)
+        except TypeError:  # an Any holds a type of another file
+            types = AnyTypes(pool)
+            return _to_dict(types.wrapped(message), descriptor_pool=types)
     except (*_REFUSED, RecursionError) as error:
         raise PayloadError(shortened(str(error), 300)) from None
 

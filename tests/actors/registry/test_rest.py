@@ -34,8 +34,9 @@ def test_a_registered_schema_is_found_in_every_way(rest: Rest, subject: str) -> 
     assert rest.ok("POST", f"/subjects/{subject}?normalize=False", {"schema": f" {schema}"}) == first
     for version in ("1", "latest", "-1"):
         assert rest.get(f"/subjects/{subject}/versions/{version}") == first
-    for path in (f"/schemas/ids/{first['id']}", f"/schemas/guids/{first['guid']}"):
-        assert rest.get(path) == {name: first[name] for name in ("id", "guid", "schemaType", "schema")}
+    by_guid = rest.get(f"/schemas/guids/{first['guid']}")
+    assert by_guid == {name: first[name] for name in ("id", "guid", "schemaType", "schema")}
+    assert rest.get(f"/schemas/ids/{first['id']}") == by_guid | {"subject": subject, "version": 1}
     for path in (f"/schemas/ids/{first['id']}/schema", f"/subjects/{subject}/versions/1/schema"):
         assert rest.get(path) == first["schema"]
     assert rest.register(f"{subject}-2", schema)["id"] == first["id"]

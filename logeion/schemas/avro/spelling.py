@@ -1,0 +1,67 @@
+"""What Java's parser takes beyond Avro's specification: comments, and a type's use before its definition. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Any
+
+from ..errors import InvalidSchemaError, shown
+from ..limits import SCHEMA_DEPTH_MAX, is_deeper, too_deep
+from .types import NAMED, PRIMITIVES
+
+_COMMENT = re.compile(r'"(?:[^"\\]|\\.)*+"?|(//[^\r\n]*|/\*.*?\*/)|/\*.*', re.DOTALL)
+
+
+def without_comments(text: str) -> str:
+    """Spaces take the place of each comment, so that an error names the right line and column."""
+    if "//" not in text and "/*" not in text:
+        return text
+    return _COMMENT.sub(lambda token: re.sub(".", " ", token[0]) if token[1] else token[0], text)
+
+
+def defined_at_first_use(document: Any) -> Any:
+    """A well-formed schema, with each definition moved to the first place that names its type."""
+    waiting: dict[str, dict[str, Any]] = {}
+
+    def collect(node: Any, namespace: str) -> None:
+        if (name := _full_name(node, namespace)) and isinstance(node, dict):
+            if name in waiting:
+                raise InvalidSchemaError(f"the name {shown(name)} is taken; choose another name")
+            namespace, _, short = name.rpartition(".")
+            waiting[name] = node | {"name": short, "namespace": namespace}
+        _with_parts(node, namespace, collect)
+
+    def place(node: Any, namespace: str) -> Any:
+        if (name := _full_name(node, namespace)) in waiting:
+            return _with_parts(waiting.pop(name), name.rpartition(".")[0], place)
+        return name or _with_parts(node, namespace, place)
+
+    collect(document, "")
+    try:
+        moved = place(document, "")
+    except RecursionError:
+        raise too_deep() from None
+    if is_deeper(moved, SCHEMA_DEPTH_MAX):
+        raise too_deep()
+    return moved
+
+
+def _full_name(node: Any, namespace: str) -> str:
+    """The type that this node names or defines; empty for a type without a name."""
+    if isinstance(node, dict) and node["type"] in (*NAMED, "error"):
+        node, namespace = node["name"], node.get("namespace", namespace)
+    elif not isinstance(node, str) or node in PRIMITIVES:
+        return ""
+    return str(node) if "." in node or not namespace else f"{namespace}.{node}"
+
+
+def _with_parts(node: Any, namespace: str, change: Callable[[Any, str], Any]) -> Any:
+    if isinstance(node, list):
+        return [change(branch, namespace) for branch in node]
+    if isinstance(node, str):
+        return node
+    if node["type"] in ("record", "error"):
+        return node | {"fields": [field | {"type": change(field["type"], namespace)} for field in node["fields"]]}
+    key = {"array": "items", "map": "values"}.get(node["type"])
+    return node | {key: change(node[key], namespace)} if key else node
