@@ -23,6 +23,13 @@ def is_model(kind: Any) -> bool:
     return hasattr(kind, "model_validate_json") and hasattr(kind, "__pydantic_decorators__")
 
 
+def can_read_names() -> bool:
+    """Whether pydantic can be told to take a field by its name in spite of an alias: from version 2.11 on."""
+    import pydantic
+
+    return "validate_by_name" in pydantic.ConfigDict.__annotations__
+
+
 def has_model(hint: Any) -> bool:
     """Whether this is a pydantic model, or a union or collection with one."""
     return hasattr(hint, "model_validate_json") or any(map(has_model, get_args(hint)))

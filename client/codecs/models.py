@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from .exact import Coding
-from .hints import is_model
+from .hints import can_read_names, is_model
 
 
 def model_coding(kind: Any, *, is_key: bool) -> Coding:
@@ -27,16 +27,15 @@ def model_coding(kind: Any, *, is_key: bool) -> Coding:
     read: Any = adapter.validator.validate_json if is_built else adapter.validate_json
     if not is_built and is_model(kind):
         write, read = _default_json, kind.model_validate_json
-    reads_both = "validate_by_name" in pydantic.ConfigDict.__annotations__  # from pydantic 2.11 on
     lacks_names = any(name not in taken for name, _, taken in fields)
-    if (lacks_names or not is_built) and reads_both:
+    if (lacks_names or not is_built) and can_read_names():
         read = partial(read, by_alias=True, by_name=True)
     if is_key:
         return Coding(_default_json if is_model(kind) else write, read, "pydantic")
     if lacks_names and all(alias in taken for _, alias, taken in fields):
         write = partial(write, by_alias=True)
-    elif not reads_both:
-        write = partial(write, by_alias=False)  # there, the serializer's default is not the model's
+    elif not can_read_names():
+        write = partial(write, by_alias=False)  # before pydantic 2.11, the serializer's default is not the model's
     # That form leaves out computed fields, and keeps ``Json[…]`` as text.
     return Coding(write, read, "pydantic", partial(write, round_trip=True))
 

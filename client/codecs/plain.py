@@ -21,7 +21,7 @@ from uuid import UUID
 
 import msgspec
 
-from .hints import branches, fields_of, is_model
+from .hints import branches, can_read_names, fields_of, is_model
 
 Encode = Callable[[Any], bytes]
 # What writes the bytes: msgspec in one of its two formats, pydantic's JSON, or our own Avro.
@@ -249,7 +249,7 @@ def _is_plain_model(kind: Any) -> bool:
         and config.keys() <= _HARMLESS_CONFIG
         and config.get("extra") != "allow"
         and config.get("validate_by_alias", True)
-        and (len(names) == len(fields) or "by_name" in kind.model_validate_json.__kwdefaults__)  # pydantic 2.11
+        and (len(names) == len(fields) or can_read_names())
         and not (kind.__pydantic_custom_init__ or kind.__pydantic_post_init__ or kind.__pydantic_root_model__)
         and not any(getattr(decorators, field.name) for field in dataclasses.fields(decorators))
         and kind.__get_pydantic_core_schema__.__module__.startswith("pydantic.")

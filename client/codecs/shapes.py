@@ -19,6 +19,8 @@ import msgspec
 
 from logeion.wire.errors import ConfigError
 
+from .hints import can_read_names
+
 NO_DEFAULT: Any = msgspec.NODEFAULT
 # The digits of a Decimal that states none: in all, and after the point.
 PRECISION, SCALE = 38, 9
@@ -246,7 +248,7 @@ def _is_model(kind: type) -> bool:
 
 def _maker(kind: Any) -> Callable[..., Any]:
     if _is_model(kind):
-        return partial(_validated, kind)
+        return partial(_validated if can_read_names() else _validated_by_alias, kind)
     late = (
         [field.name for field in dataclasses.fields(kind) if not field.init] if dataclasses.is_dataclass(kind) else []
     )
@@ -263,6 +265,10 @@ def _with_late_fields(kind: Any, late: list[str], /, **values: Any) -> Any:
 
 def _validated(kind: Any, /, **values: Any) -> Any:
     return kind.__pydantic_validator__.validate_python(values, by_alias=False, by_name=True)
+
+
+def _validated_by_alias(kind: Any, /, **values: Any) -> Any:
+    return kind.model_validate({kind.model_fields[name].alias or name: value for name, value in values.items()})
 
 
 def _declared(kind: Any) -> Iterator[_Declared]:
