@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
@@ -27,17 +27,26 @@ def model_coding(kind: Any, *, is_key: bool) -> Coding:
     read: Any = adapter.validator.validate_json if is_built else adapter.validate_json
     if not is_built and is_model(kind):
         write, read = _default_json, kind.model_validate_json
+    own_read = read
     lacks_names = any(name not in taken for name, _, taken in fields)
     if (lacks_names or not is_built) and can_read_names():
         read = partial(read, by_alias=True, by_name=True)
     if is_key:
         return Coding(_default_json if is_model(kind) else write, read, "pydantic")
     if lacks_names and all(alias in taken for _, alias, taken in fields):
-        write = partial(write, by_alias=True)
+        write, read = partial(write, by_alias=True), partial(_either, read, own_read)
     elif not can_read_names():
         write = partial(write, by_alias=False)  # before pydantic 2.11, the serializer's default is not the model's
     # That form leaves out computed fields, and keeps ``Json[…]`` as text.
     return Coding(write, read, "pydantic", partial(write, round_trip=True))
+
+
+def _either(with_names: Callable[[bytes], Any], own: Callable[[bytes], Any], data: bytes) -> Any:
+    """What the class itself reads stays readable, even if it has something else under a field's name."""
+    try:
+        return with_names(data)
+    except ValueError:
+        return own(data)
 
 
 def _default_json(value: Any, **options: Any) -> bytes:

@@ -230,6 +230,8 @@ class _Shapes:
             place = f"{kind.__name__}.{field.attribute}"
             if not _NAME.fullmatch(field.name):
                 raise _refused(place, f"{field.name!r} is not a valid name", "use ASCII letters, digits and _")
+            if any(other.name == field.name for other in shape.fields):
+                raise _refused(place, f"two fields are called {field.name}", "give each its own alias")
             inner = self.of(field.kind, place, shape.avro.rpartition(".")[0])
             # Another factory, such as uuid4, would give another schema in each run.
             default = field.factory() if field.factory in (list, dict, set, frozenset, tuple) else field.default

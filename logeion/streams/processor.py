@@ -6,7 +6,8 @@ import contextlib
 import inspect
 import re
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
+from types import UnionType
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
 import msgspec
 
@@ -105,9 +106,13 @@ class Processor:
 
         return add
 
-    def table(
-        self, name: str, *, key: type[K] | TypeForm[K], value: type[V] | TypeForm[V], ttl: int | None = None
-    ) -> Table[K, V]:
+    @overload
+    def table(self, name: str, *, key: type[K], value: type[V], ttl: int | None = None) -> Table[K, V]: ...
+
+    @overload
+    def table(self, name: str, *, key: TypeForm[K], value: TypeForm[V], ttl: int | None = None) -> Table[K, V]: ...
+
+    def table(self, name: str, *, key: Any, value: Any, ttl: int | None = None) -> Table[Any, Any]:
         """A table of the handlers. A key is deleted ``ttl`` milliseconds of stream time after its last assignment."""
         if ttl is not None:
             check_span("ttl", ttl)
@@ -175,7 +180,7 @@ class Processor:
         *,
         start: A,
         to: Topic[K, A] | Callable[[Window[K, A], Task], object],
-        value: type[A] | TypeForm[A] | None = None,
+        value: type[A] | UnionType | None = None,
         merge: Callable[[A, A], A] | None = None,
         late: Topic[K, V] | None = None,
         time: EventTime[K, V] | None = None,
@@ -191,7 +196,7 @@ class Processor:
 
         def add(function: Callable[[A, V], A]) -> Callable[[A, V], A]:
             changelog: Topic[Any, Any] = Topic(
-                self._changelog(name), key=_typed(topic).types[0], value=value or type(start)
+                self._changelog(name), key=_typed(topic).types[0], value=cast(Any, value or type(start))
             )
             aggregation = Aggregation(
                 start,

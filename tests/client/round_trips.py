@@ -63,7 +63,9 @@ def _of_default_json(topic: Topic[Any, Any], value: Any) -> Iterator[str]:
     """Earlier releases wrote a model's default JSON. What came back from that still does, and a key keeps it."""
     try:
         data = value.model_dump_json().encode()
-        if plain(topic.types[0].model_validate_json(data)) != plain(value):
+        back = topic.types[0].model_validate_json(data)
+        # A field that was not read has not come back, even if its default happens to be the value.
+        if plain(back) != plain(value) or back.model_dump_json(exclude_unset=True) != back.model_dump_json():
             return
     except (TypeError, ValueError, AttributeError):
         return

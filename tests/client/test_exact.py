@@ -118,6 +118,7 @@ def test_an_aliased_model_writes_what_its_class_reads_and_its_keys_keep_their_by
     topic, stats = Topic("t", key=Stats, value=Stats | None), Stats(orderCount=5)
     assert topic.encode(stats, stats) == (b'{"orderCount":5}', b'{"order_count":5}')
     assert topic.decode_value(b'{"order_count":5}') == topic.decode_key(b'{"order_count":5}') == stats
+    assert topic.decode_value(b'{"order_count":"another field"}') == Stats()
     assert topic.decode_value(None) is None
     by_name = create_model("ByName", __base__=Stats, __cls_kwargs__={"populate_by_name": True})
     assert Topic("t", value=by_name).encode(by_name(orderCount=5), None)[0] == b'{"order_count":5}'

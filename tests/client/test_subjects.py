@@ -4,6 +4,8 @@ import dataclasses
 import io
 import json
 import random
+import subprocess
+import sys
 import uuid
 from collections.abc import Iterator
 from datetime import UTC, date, datetime, time
@@ -19,7 +21,6 @@ from logeion import Topic, streams
 from logeion.client.codecs import Source, schema_codec
 from logeion.client.codecs.avro_units import changed_units
 from logeion.testing import Registry
-from tests.cli.test_guide import check_examples, examples
 from tests.client.fronts import front_of
 from tests.client.test_registry import publish, values
 from tests.harness.classes import NOON, Classes, Colour, built, plain, value_of
@@ -172,8 +173,9 @@ def test_a_scale_changes_only_on_purpose(logeion_registry: Registry, name: str, 
         "import datetime, decimal, msgspec\n"
         "Payment = msgspec.defstruct('Payment', [('amount', decimal.Decimal), ('at', datetime.datetime)])"
     )
-    command = f"$ logeion schema register {name}-value shop:Payment 2>&1\nwarning: the class changes …\nregistered …\n"
-    check_examples(examples(f"```console\n{command}```"), tmp_path, {"LOGEION_BOOTSTRAP": logeion_registry.bootstrap})
+    command = [sys.executable, "-m", "logeion", "schema", "register", f"{name}-value", "shop:Payment"]
+    done = subprocess.run([*command, "-b", logeion_registry.bootstrap], cwd=tmp_path, capture_output=True, check=True)
+    assert b"warning: the class changes amount" in done.stderr
     rest.register(f"{name}-value", json.dumps(PAYMENT | {"doc": "the old units again"}))
     logeion_registry.produce(topic, PAID)
     logeion_registry.assert_produced(topic, value=PAID, timeout_s=60)

@@ -8,7 +8,7 @@ from mypy import api
 PROGRAM = """
 from typing import Literal, assert_type
 from logeion.client.topics import Topic
-from logeion.streams import Processor
+from logeion.streams import Processor, Tumbling
 
 class Order: ...
 
@@ -18,6 +18,8 @@ assert_type(Topic("t", value=Order | None, codec="avro"), Topic[bytes, Order | N
 assert_type(Topic("t", key=Literal["a", "b"]), Topic[Literal["a", "b"], bytes])
 assert_type(Processor("p").table("t", key=str, value=Order | None)["a"], Order | None)
 assert_type(Processor("p").table("t", key=str, value=list[Order])["a"], list[Order])
+last = Topic("t", key=str, value=Order | None)
+Processor("p").window("w", last, Tumbling(1), start=None, value=Order | None, to=last)
 Topic("t", value=Order())  # type: ignore[call-overload]
 """
 

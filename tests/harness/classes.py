@@ -246,7 +246,8 @@ def _object(spec: Class, rng: random.Random, odd: float) -> Any:
 def plain(value: Any) -> Any:
     """A form for ``==``. An object becomes its class's name and a dict; NaN equals NaN; a time is its instant."""
     if isinstance(value, pydantic.BaseModel):
-        return type(value).__name__, plain(vars(value) | (value.__pydantic_extra__ or {}))
+        extra = {f"extra {name}": item for name, item in (value.__pydantic_extra__ or {}).items()}
+        return type(value).__name__, plain(vars(value) | extra)
     if names := getattr(value, "__struct_fields__", None) or getattr(value, "__dataclass_fields__", None):
         return type(value).__name__, {name: plain(getattr(value, name)) for name in names}
     if isinstance(value, dict):
