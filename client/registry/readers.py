@@ -42,7 +42,7 @@ class Readers:
 
     def __init__(self, cluster: Cluster) -> None:
         self._errands = Errands(cluster, cluster.deadline_s)
-        self._decoders: dict[Wanted, Callable[[bytes], Any]] = {}
+        self._decoders: dict[Wanted, tuple[Callable[[bytes], Any], Source]] = {}
         self._unknown: dict[Wanted, str] = {}
 
     def of(self, topic: Topic[Any, Any]) -> Read:
@@ -63,13 +63,20 @@ class Readers:
             if not codec.resolves:
                 return codec.decode(rest)
             wanted = codec, schema_id
-            if (decode := self._decoders.get(wanted)) is not None:
-                return decode(rest)
+            if (known := self._decoders.get(wanted)) is not None:
+                return known[0](rest)
             if (reason := self._unknown.get(wanted)) is not None:
                 raise ValueError(reason)
             raise SchemaNeededError(wanted)
 
         return read
+
+    def unframed(self, codec: SchemaCodec, raw: RawRecord) -> tuple[bytes, Source]:
+        """What follows the id in a value that the codec has just read, and the schema by which it was read."""
+        from logeion.schemas.framing import VALUE_HEADER, unframe
+
+        schema_id, rest = unframe(raw.value or b"", dict(raw.headers).get(VALUE_HEADER) if raw.headers else None)
+        return rest, self._decoders[codec, schema_id][1] if codec.resolves else codec.source
 
     async def fetch(self, needed: SchemaNeededError, timeout_s: float | None = None) -> bool:
         """Gets the schema. Returns False if that takes longer than ``timeout_s``. Raises RegistryError, ConfigError."""
@@ -101,7 +108,7 @@ class Readers:
         else:
             source = await registry.source(stored) if stored.format == "AVRO" else Source(stored.format, stored.text)
             try:
-                keep(self._decoders, wanted, await asyncio.to_thread(codec.decoder, source))
+                keep(self._decoders, wanted, (await asyncio.to_thread(codec.decoder, source), source))
             except (ValueError, RecursionError) as cause:
                 keep(self._unknown, wanted, f"its schema {schema_id} cannot be used: {cause}")
 

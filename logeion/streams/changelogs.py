@@ -11,7 +11,7 @@ from logeion.client.errors import said
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.record_bytes import Headers
 from logeion.client.registry.readers import Read
-from logeion.client.topics import DecodeError, Topic
+from logeion.client.topics import DecodeError
 from logeion.wire.records import Record as RawRecord
 
 from .errors import StreamsError
@@ -19,7 +19,9 @@ from .input_changes import follow_inputs
 from .processor import Processor
 from .routes import Progress
 from .store import Row, Store
+from .stored_schemas import Schemas
 from .stream_time import Times
+from .tables import Everywhere
 
 DUE_HEADER = "logeion.due"
 CHECKPOINT_KEY = b"checkpoint"
@@ -90,7 +92,7 @@ def _due_of(raw: RawRecord) -> int | None:
 
 
 def looked_up_rows(
-    topic: Topic[Any, Any], read: Read, where: TopicPartition, records: Iterable[RawRecord]
+    table: Everywhere[Any, Any], schemas: Schemas, read: Read, where: TopicPartition, records: Iterable[RawRecord]
 ) -> dict[bytes, Row]:
     """``rows_of`` for the topic of an ``everywhere`` table. Raises SchemaNeededError, StreamsError."""
     rows: dict[bytes, Row] = {}
@@ -98,10 +100,10 @@ def looked_up_rows(
         try:
             record = read(where, raw)
         except DecodeError as error:
-            if topic.policy == "skip":
+            if table.topic.policy == "skip":
                 continue
             raise StreamsError(said(error), 'mend the type, or give the Topic on_decode_error="skip"') from error
-        value, key = topic.encode(record.value, record.key)
-        if key is not None:
-            rows[key] = value, None
+        if (key := table.topic.encode(None, record.key)[1]) is not None:
+            rows[key] = table.row_of(record, raw, schemas), None
+    schemas.save()
     return rows

@@ -15,7 +15,8 @@ from logeion.wire.records import Record as RawRecord
 
 from .errors import StreamsError
 from .rows import NEVER, OVERHEAD_BYTES, Rows
-from .store import Row, Store
+from .store import Row
+from .stored_schemas import Schemas
 from .stream_time import StreamTime
 
 K = TypeVar("K")
@@ -52,9 +53,10 @@ class Output(msgspec.Struct, gc=False):
 class Draft:
     """The uncommitted rows and outputs of one task. What follows a ``begin`` can be taken back."""
 
-    def __init__(self, rows: dict[object, Rows], everywhere: Store, time: StreamTime) -> None:
+    def __init__(self, rows: dict[object, Rows], schemas: Schemas, everywhere: Schemas, time: StreamTime) -> None:
         self.rows: dict[object, Rows] = rows  # by table, timer or window
-        self.everywhere: Store = everywhere
+        self.schemas: Schemas = schemas
+        self.everywhere: Schemas = everywhere  # with the store of those tables
         self.time: StreamTime = time
         self.outputs: list[Output] = []
         self.late: int = 0
@@ -117,6 +119,7 @@ class Draft:
         """Notes that all is committed, and written to the store."""
         for rows in self.rows.values():
             rows.saved()
+        self.schemas.changed = {}
         self.outputs, self.late, self.late_by_idle, self.size = [], 0, False, 0
 
 

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable
+from functools import partial
 from typing import Any, TypeVar
 
+from logeion.client.codecs import SchemaCodec, Source
 from logeion.client.partitioner import by_murmur2
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.record_bytes import GivenHeaders, checked_headers, checked_timestamp
-from logeion.client.topics import Record, Topic
+from logeion.client.topics import ReadPart, Record, Topic
 from logeion.wire.errors import ConfigError
 from logeion.wire.records import Record as RawRecord
 
 from .changelogs import checkpoint_of, looked_up_rows, rows_of
+from .deploys import check_now
 from .draft import EVERY_PARTITION, Output
 from .errors import ProcessingError
 from .inputs import Fetched
@@ -22,6 +26,7 @@ from .notices import Notices
 from .processor import Processor
 from .rows import NEVER
 from .store import Store
+from .stored_schemas import LOCAL, Schemas
 from .tables import Lookup, of_all_tasks
 
 K = TypeVar("K")
@@ -47,6 +52,10 @@ class Driver:
         self._logs: defaultdict[TopicPartition, list[RawRecord]] = defaultdict(list)
         self._outputs: defaultdict[str, list[tuple[TopicPartition, RawRecord]]] = defaultdict(list)
         self._stores: list[Store] = []  # by task, and then that of the ``everywhere`` tables
+        self._schemas: list[Schemas] = []  # of each store
+        # In place of a registry: by topic, partition and offset, the codecs that have written an Avro record.
+        self._writers: dict[tuple[str, int, int], dict[str, SchemaCodec]] = {}
+        self._decoders: dict[tuple[SchemaCodec, Source], Callable[[bytes], Any]] = {}
         self._machines: list[Machine] = []
         self._read: dict[TopicPartition, int] = {}
         self.crash()
@@ -88,21 +97,23 @@ class Driver:
 
     def output(self, topic: Topic[K, V]) -> list[Record[K, V]]:
         """All records of this topic so far, in the order of their commits."""
-        return [topic.read(where, raw) for where, raw in self._outputs[topic.name]]
+        return [self._decode(topic, where, raw) for where, raw in self._outputs[topic.name]]
 
     def table(self, table: Lookup[K, V]) -> dict[K, V]:
         """The keys and values of all tasks. Raises StreamsError for a key that two tasks have."""
         topic = table.topic
-        stores = self._stores[-1:] if table in self.processor.everywhere else self._stores[:-1]
-        items = of_all_tasks(table, [store.items(topic.name) for store in stores])
-        return {topic.decode_key(key): topic.decode_value(value) for key, value in items}
+        tasks = self._schemas[-1:] if table in self.processor.everywhere else self._schemas[:-1]
+        items = [[(key, table.value_in(task, value)) for key, value in task.store.items(topic.name)] for task in tasks]
+        return {topic.decode_key(key): value for key, value in of_all_tasks(table, items)}
 
     def crash(self) -> None:
         """Loses all but the topics, and starts again. Set ``processor`` before, to try a new version on old state."""
         self._close()
         processor, tasks = self.processor, range(self._partitions)
         self._stores = [Store(":memory:", processor.changelogs) for _ in tasks]
-        self._stores.append(Store(":memory:", [lookup.topic.name for lookup in processor.everywhere]))
+        self._stores.append(Store(":memory:", [LOCAL, *(lookup.topic.name for lookup in processor.everywhere)]))
+        self._schemas = [Schemas(store, processor.checkpoints, self._unframe) for store in self._stores[:-1]]
+        self._schemas.append(Schemas(self._stores[-1], LOCAL, self._unframe))
         self._machines, self._read = [], {}
         keys = KeyCheck(processor, self._partitions) if processor.check_keys and processor.states else None
         for task in tasks:
@@ -111,12 +122,14 @@ class Driver:
             store.write({topic: rows_of(log) for topic, log in logs.items()}, {})
             self.counts.restored += sum(map(len, logs.values()))
             checkpoint = checkpoint_of(processor, store)
+            check_now(processor.states, self._schemas[task])
             starts = {
-                name: (checkpoint.offsets.get(name, 0), source.topic.read) for name, source in processor.sources.items()
+                name: (checkpoint.offsets.get(name, 0), partial(self._decode, source.topic))
+                for name, source in processor.sources.items()
             }
             self._read |= {TopicPartition(name, task): offset for name, (offset, _) in starts.items()}
-            stores = store, self._stores[-1]
-            self._machines.append(Machine(processor, task, self._partitions, stores, checkpoint, starts))
+            schemas = self._schemas[task], self._schemas[-1]
+            self._machines.append(Machine(processor, task, self._partitions, schemas, checkpoint, starts))
             self._machines[-1].keys = keys
         self._settle()
 
@@ -127,7 +140,8 @@ class Driver:
             for lookup in self.processor.everywhere:
                 for task in range(self._partitions):
                     where = TopicPartition(lookup.topic.name, task)
-                    rows = looked_up_rows(lookup.topic, lookup.topic.read, where, self._fetch(where).records)
+                    read = partial(self._decode, lookup.topic)
+                    rows = looked_up_rows(lookup, self._schemas[-1], read, where, self._fetch(where).records)
                     self._stores[-1].write({where.topic: rows}, {})
             for machine in self._machines:
                 if self.processor.routes:
@@ -140,6 +154,25 @@ class Driver:
                     self._commit(machine)
                     raise
                 self._commit(machine)
+
+    def _decode(self, topic: Topic[K, V], where: TopicPartition, raw: RawRecord) -> Record[K, V]:
+        if topic.types[2] != "avro":
+            return topic.read(where, raw)
+        writers = self._writers.get((*where, raw.offset), {})
+
+        def reader(part: str) -> ReadPart | None:
+            if part not in topic.schemas or part not in writers:
+                return None
+            codec, writer = topic.schemas[part], writers[part].source
+            if (codec, writer) not in self._decoders:
+                self._decoders[codec, writer] = codec.decoder(writer)
+            return lambda data, headers: self._decoders[codec, writer](data)
+
+        return topic.read_by(reader("key"), reader("value"), where, raw)
+
+    def _unframe(self, codec: SchemaCodec, record: Record[Any, Any], raw: RawRecord) -> tuple[bytes, Source]:
+        writers = self._writers.get((record.topic, record.partition, record.offset), {})
+        return raw.value or b"", writers.get("value", codec).source
 
     def _fetch(self, where: TopicPartition) -> Fetched:
         log, offset = self._logs[where], self._read.get(where, 0)
@@ -166,6 +199,8 @@ class Driver:
         where = TopicPartition(topic if isinstance(topic, str) else topic.name, partition)
         raw = RawRecord(len(self._logs[where]), output.timestamp_ms, output.key, output.value, list(output.headers))
         self._logs[where].append(raw)
+        if isinstance(topic, Topic) and topic.types[2] == "avro":
+            self._writers[*where, raw.offset] = topic.schemas
         self._outputs[where.topic].append((where, raw))
 
     def _close(self) -> None:

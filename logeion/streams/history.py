@@ -79,6 +79,10 @@ class Versions(State[Any, Any]):
         else:
             draft.put(rows, row_key, row, due_ms if value is None else None)
 
+    def parts(self, key: bytes, value: bytes) -> tuple[bytes, list[bytes]]:
+        """See ``State.parts``."""
+        return key[:-10].replace(b"\0\xff", b"\0"), [] if value == DELETED else [value[1:]]
+
     def _due_ms(self, outdated_ms: int) -> int:
         return min(outdated_ms + self._history_ms, NEVER - 1)
 
@@ -120,8 +124,9 @@ class Versions(State[Any, Any]):
 class HistoryOf(TableOf[K, V]):
     """Its own rows have the last value of each key, for views. Look-ups go to ``versions``."""
 
-    def __init__(self, name: str, topic: Topic[K, V], versions: Versions) -> None:
-        super().__init__(name, topic, "a table")
+    def __init__(self, name: str, topic: Topic[K, V], origin: Topic[Any, Any], versions: Versions) -> None:
+        super().__init__(name, topic, origin)
+        versions.copy_of = name
         self.versions: Versions = versions
 
     def take(self, record: Record[K, V | None], task: Task) -> None:

@@ -24,7 +24,8 @@ from .inputs import Fetched, Input, oldest
 from .keys import EVERY_CALLS, FIRST_CALLS, KeyCheck, Seen
 from .processor import Processor
 from .rows import NEVER, Rows
-from .store import Row, Store
+from .store import Row
+from .stored_schemas import Schemas
 from .stream_time import MARK_HEADER, Mark, StreamTime
 from .tables import USED_KEYS, State
 from .windows import Windows
@@ -58,11 +59,11 @@ class Machine:
         processor: Processor,
         partition: int,
         partitions: int,
-        stores: tuple[Store, Store],
+        schemas: tuple[Schemas, Schemas],
         checkpoint: Checkpoint,
         starts: Mapping[str, tuple[int, Read]],
     ) -> None:
-        """``stores`` are the task's own and that of the ``everywhere`` tables. ``starts`` has each input's offset."""
+        """``schemas`` are of the task's store and of the ``everywhere`` store. ``starts`` has each input's offset."""
         self.partition: int = partition
         self.failures: list[str] = []  # of the uncommitted calls that were skipped or dead-lettered
         self.keys: KeyCheck | None = None  # the tasks of a process share one
@@ -72,12 +73,12 @@ class Machine:
         self._checkpoint_rows: dict[bytes, Row] = {}
         self._time = StreamTime(checkpoint.times, processor.idle_s, processor.sources)
         rows: dict[object, Rows] = {
-            state: Rows(state.topic.name, stores[0]) for state in (*processor.states, *processor.everywhere)
+            state: Rows(state.topic.name, schemas[0].store) for state in (*processor.states, *processor.everywhere)
         }
         for state in processor.states:
             if isinstance(state, Versions):
-                rows[state] = VersionRows(state.topic.name, stores[0], checkpoint.horizons)
-        self._draft = Draft(rows, stores[1], self._time)
+                rows[state] = VersionRows(state.topic.name, schemas[0].store, checkpoint.horizons)
+        self._draft = Draft(rows, *schemas, self._time)
         self._task = Task(partition, self._draft)
         self._inputs = [
             Input(source, TopicPartition(name, partition), starts[name][1], starts[name][0])
@@ -359,7 +360,11 @@ class Machine:
         """Whether there is anything to commit."""
         draft, checkpoint = self._draft, self._checkpoint
         has_run_on = draft.soonest_ms < NEVER and self._time.now_ms >= checkpoint.times.stream_ms + RUN_ON_MS
-        return bool(draft.size) or has_run_on or not self.offsets.items() <= checkpoint.offsets.items()
+        return (
+            bool(draft.size or draft.schemas.changed)
+            or has_run_on
+            or not self.offsets.items() <= checkpoint.offsets.items()
+        )
 
     @property
     def late(self) -> tuple[int, bool]:
@@ -392,7 +397,7 @@ class Machine:
             self._exchange.note_progress()
         for topic, rows in self.changed_rows.items():
             checkpoint.written[topic] = checkpoint.written.get(topic, 0) + len(rows)
-        self._checkpoint_rows = {CHECKPOINT_KEY: (msgspec.json.encode(checkpoint), None)}
+        self._checkpoint_rows = self._draft.schemas.changed | {CHECKPOINT_KEY: (msgspec.json.encode(checkpoint), None)}
         for topic, rows in self.changed_rows.items():
             for key, (value, due_ms) in rows.items():
                 yield Output(topic, value, key, headers_of(due_ms), self.partition, self._draft.wall_ms)

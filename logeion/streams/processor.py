@@ -88,7 +88,7 @@ class Processor:
         self.exchange: str = f"{name}-repartition"  # one of the sources, if there are routes
         self._repartitioned: dict[str, Repartitioned[Any, Any]] = {}
         self.states: list[State[Any, Any]] = []  # those with a changelog
-        self.everywhere: list[Lookup[Any, Any]] = []
+        self.everywhere: list[Everywhere[Any, Any]] = []
         self.fed: list[str] = []
         self.checkpoints: str = f"{name}-checkpoints"
 
@@ -143,15 +143,17 @@ class Processor:
             if isinstance(topic, Repartitioned):
                 raise ConfigError(f"everywhere=True takes the topic itself, {topic.origin!r}, without repartition(…)")
             self._check_unused(topic.name)
-            self.everywhere.append(Everywhere(name, topic.with_tombstones(), "a table"))
+            whole = topic.with_tombstones()
+            self.everywhere.append(Everywhere(name, whole, whole))
             return self.everywhere[-1]
         key, value, codec = topic.types
-        table: TableOf[K, V] = TableOf(name, Topic(changelog, key=key, value=value, codec=codec), "a table")
         source = self._source(topic.with_tombstones(), time and _of_values(_plain(time, "record")), is_table=True)
+        origin = self.sources[(topic.origin if isinstance(topic, Repartitioned) else topic).name].topic
+        table: TableOf[K, V] = TableOf(name, Topic(changelog, key=key, value=value, codec=codec), origin)
         if history is not None:
             check_span("history", history)
             rows: Topic[K, V] = Topic(self._changelog(f"history-{name}"), key=key, value=value, codec=codec)
-            table = HistoryOf(name, table.topic, Versions(f"history-{name}", rows, history))
+            table = HistoryOf(name, table.topic, origin, Versions(f"history-{name}", rows, history))
             self.states.append(table.versions)
             source.read_ahead = True
         source.handlers.append(table.take)

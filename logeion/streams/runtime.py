@@ -25,7 +25,7 @@ from logeion.client.producer.deliveries import Delivery
 from logeion.client.registry.readers import Readers, SchemaNeededError
 from logeion.wire import errors
 
-from . import layout, own_offsets
+from . import deploys, layout, own_offsets
 from .changelogs import looked_up_rows, rows_of
 from .copies import Copy, log, wall_ms
 from .errors import DamagedError, ProcessingError, StreamsError
@@ -38,6 +38,7 @@ from .processor import Processor
 from .reader import Reader, Span
 from .repartitioning import Repartitioning
 from .store import Store
+from .stored_schemas import LOCAL, Schemas, Unframe
 from .tails import Tails
 from .tasks import OwnedTask
 from .writer import Writer
@@ -134,6 +135,7 @@ class Runtime:
         self._offsets = GroupOffsets(cluster)
         self._schemas = Readers(cluster)
         closing.callback(self._schemas.close)
+        self._unframe: Unframe = lambda codec, record, raw: self._schemas.unframed(codec, raw)
         topics = [source.topic for source in processor.sources.values()] + [
             source.topic for source in processor.everywhere
         ]
@@ -212,7 +214,11 @@ class Runtime:
             every = [
                 TopicPartition(name, partition.index) for name in names for partition in self._topics[name].partitions
             ]
-            self._everywhere = self._copy("everywhere", names, self._wait(self._reader.spans(every)), follow=True)
+            spans = self._wait(self._reader.spans(every))
+            self._everywhere = self._copy("everywhere", names and [*names, LOCAL], spans, follow=True)
+            self._everywhere_schemas = Schemas(self._everywhere.store, LOCAL, self._unframe)
+            deploys.check_now(processor.everywhere, self._everywhere_schemas)
+            self._everywhere_schemas.save()
         new = [number for number in claims if number not in self._tasks]
         if not new:
             return
@@ -227,7 +233,7 @@ class Runtime:
             of_changelogs = {tp: spans[tp] for tp in changelogs if tp.partition == number}
             of_inputs = {tp: spans[tp] for tp in inputs if tp.partition == number}
             copy = self._copy(f"task-{number}", processor.changelogs, of_changelogs, follow=False)
-            self._tasks[number] = OwnedTask(processor, claims[number], copy, of_inputs, committed)
+            self._tasks[number] = OwnedTask(processor, claims[number], copy, of_inputs, committed, self._unframe)
         self._start_restored()
 
     def _copy(self, name: str, topics: list[str], spans: dict[TopicPartition, Span], *, follow: bool) -> Copy:
@@ -244,10 +250,13 @@ class Runtime:
     def _start_restored(self) -> None:
         if self._everywhere is None or self._everywhere.behind:
             return
-        for task in self._tasks.values():
-            if task.machine is None and not task.copy.behind:
+        waiting, until = [task for task in self._tasks.values() if task.machine is None], clock.now() + COMMIT_S
+        checked = [task for task in waiting if not task.copy.behind and task.checked(lambda: clock.now() >= until)]
+        for task in checked:
+            # If another task refuses this version, the earlier one must still fit all rows.
+            if len(checked) == len(waiting) or not task.has_new_schemas:
                 self._on_loop(self._reader.drop, task.copy.spans)
-                for tp, offset in task.start(self._partitions, self._everywhere.store, self._reads).items():
+                for tp, offset in task.start(self._partitions, self._everywhere_schemas, self._reads).items():
                     stop_at = (
                         self._ends.get(tp, 0)
                         if self._settings.to_end and tp.topic != self._processor.exchange
@@ -325,8 +334,9 @@ class Runtime:
             self._wait(self._repartitioning.delete_before(offsets, at_once=at_once))
 
     def _copy_everywhere(self, copy: Copy, tp: TopicPartition, fetched: Fetched) -> None:
-        topic = next(lookup.topic for lookup in self._processor.everywhere if lookup.topic.name == tp.topic)
-        rows = self._with_schemas(partial(looked_up_rows, topic, self._reads[tp.topic], tp, fetched.records))
+        table = next(lookup for lookup in self._processor.everywhere if lookup.topic.name == tp.topic)
+        schemas, read = self._everywhere_schemas, self._reads[tp.topic]
+        rows = self._with_schemas(partial(looked_up_rows, table, schemas, read, tp, fetched.records))
         copy.take(tp, rows, fetched)
 
     def _with_schemas(self, work: Callable[[], T]) -> T:

@@ -32,7 +32,7 @@ class Store:
     """
 
     def __init__(self, path: Path | str, topics: Iterable[str]) -> None:
-        self._path = path
+        self.path: Path | str = path
         self._topics = list(topics)
         try:
             self._open()
@@ -52,7 +52,7 @@ class Store:
                 f'create index if not exists "({topic})due" on "({topic})rows"(due, key) where due is not null',
             ]
         try:
-            self._db = sqlite3.connect(self._path, check_same_thread=False)
+            self._db = sqlite3.connect(self.path, check_same_thread=False)
             self._db.executescript(";".join([*script, "commit"]))
         except sqlite3.Error as cause:
             raise self._failure(cause) from cause
@@ -120,15 +120,15 @@ class Store:
 
     def _delete(self) -> None:
         self._db.close()
-        if isinstance(self._path, Path):
-            Path(f"{self._path}-wal").unlink(missing_ok=True)
-            self._path.unlink(missing_ok=True)
+        if isinstance(self.path, Path):
+            Path(f"{self.path}-wal").unlink(missing_ok=True)
+            self.path.unlink(missing_ok=True)
 
     def _failure(self, cause: sqlite3.Error) -> StoreError:
         if type(cause) is sqlite3.DatabaseError:  # its subclasses stand for a full disk, a lock and the like
             self._delete()
-            return DamagedError(f"{self._path} was damaged: {cause}")
-        return StoreError(f"{self._path or 'a temporary file'}: {cause}", "check the free space and the folder's owner")
+            return DamagedError(f"{self.path} was damaged: {cause}")
+        return StoreError(f"{self.path or 'a temporary file'}: {cause}", "check the free space and the folder's owner")
 
 
 def paged(page: Callable[[str, bytes], list[tuple[bytes, bytes]]], topic: str) -> Iterator[tuple[bytes, bytes]]:

@@ -5,14 +5,21 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
+from functools import cached_property
+from operator import itemgetter
 from typing import Any, Generic, NamedTuple, TypeVar, overload
 
+from logeion.client import topics
+from logeion.client.codecs import SchemaCodec
 from logeion.client.producer.record_bytes import checked_timestamp
 from logeion.client.topics import Topic
+from logeion.wire.records import Record as RawRecord
 
 from .draft import Draft, Record, Task, current
 from .errors import StreamsError
+from .outlines import outline_of
 from .rows import Rows
+from .stored_schemas import Schema, Schemas
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -38,10 +45,33 @@ class State(Generic[K, V]):
         self.topic: Topic[K, V] = topic
         self.shape: str = f"{kind} with keys of {_described(topic.types[0])}"
         self.by_wall_clock: bool = False
+        self.copy_of: str | None = None  # the table_of whose payloads it holds
         self._encode_key, self._encode_value, self._decode_value = topic.state_coders
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.name!r})"
+
+    @cached_property
+    def schema(self) -> Schema:
+        """Its types. They are described at the start of a task, when all their classes are defined."""
+        (key, value, codec), of_key = self.topic.types, self.topic.schemas.get("key")
+        avro_key = of_key.source if of_key and codec == "avro" else None
+        return Schema(outline_of(key, codec), outline_of(value, codec), avro_key)
+
+    @cached_property
+    def avro(self) -> SchemaCodec | None:
+        """The codec of its values, if they are Avro."""
+        return self.topic.schemas.get("value") if self.topic.types[2] == "avro" else None
+
+    def parts(self, key: bytes, value: bytes) -> tuple[bytes, list[bytes]]:
+        """The encoded key and values in a row."""
+        return key, [value]
+
+    def value_in(self, schemas: Schemas, stored: bytes) -> Any:
+        """Decodes a value of the task with these schemas. Raises ValueError, StreamsError."""
+        if self.avro is None:
+            return self.topic.decode_value(stored)
+        return schemas.avro_value(self.copy_of or self.name, self.avro, stored)
 
     def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due | None:
         """Removes a row that is due. Returns what the program has to do about it."""
@@ -123,23 +153,52 @@ class Lookup(State[K, V]):
             yield self.decoded(self.topic.decode_key, key), self.decoded(self._decode_value, value)
 
 
-class TableOf(Lookup[K, V]):
+class Copied(Lookup[K, V]):
+    """The payloads of the topic ``origin``. A later class finds all in them that a consumer would find."""
+
+    def __init__(self, name: str, topic: Topic[K, V], origin: Topic[Any, Any]) -> None:
+        super().__init__(name, topic, "a table")
+        self.copy_of: str | None = name
+        self._codec = origin.schemas.get("value")
+        if self.avro is not None:
+            self._decode_value = lambda stored: self.value_in(self._schemas(), stored)
+
+    def _schemas(self) -> Schemas:
+        return current(self)[0].schemas
+
+    def row_of(self, record: topics.Record[Any, Any], raw: RawRecord, schemas: Schemas) -> bytes | None:
+        """What is stored of a record's value."""
+        if record.value is None:
+            return None
+        if self._codec is None:
+            return raw.value
+        if self._codec.indexes is not None:  # a Protobuf message keeps its unknown fields
+            return self._codec.encode(record.value)
+        assert schemas.unframe is not None
+        payload, writer = schemas.unframe(self._codec, record, raw)
+        return payload if self.avro is None else schemas.avro_row(self.name, payload, writer)
+
+
+class TableOf(Copied[K, V]):
     """The newest value of each key in the task's partition of an input."""
 
     def take(self, record: Record[K, V | None], task: Task) -> None:
         """The handler of the input."""
         draft, rows = current(self)
-        draft.put(rows, self.encoded_key(record.key), self.topic.encode(record.value, None)[0])
+        draft.put(rows, self.encoded_key(record.key), self.row_of(record, draft.raw, draft.schemas))
 
 
-class Everywhere(Lookup[K, V]):
+class Everywhere(Copied[K, V]):
     """The newest value of each key in all partitions of ``topic``. The tasks of a process share one copy."""
 
+    def _schemas(self) -> Schemas:
+        return current(self)[0].everywhere
+
     def _stored(self, key: bytes) -> bytes | None:
-        return current(self)[0].everywhere.get(self.topic.name, key)[0]
+        return current(self)[0].everywhere.store.get(self.topic.name, key)[0]
 
     def _stored_items(self) -> Iterator[tuple[bytes, bytes]]:
-        return current(self)[0].everywhere.items(self.topic.name)
+        return current(self)[0].everywhere.store.items(self.topic.name)
 
 
 class Table(Lookup[K, V]):
@@ -203,12 +262,10 @@ class Timer(State[K, bytes]):
         return Due(lambda task: self._fire(decoded, task), key, None)
 
 
-def of_all_tasks(
-    table: Lookup[Any, Any], tasks: Iterable[Iterable[tuple[bytes, bytes]]]
-) -> Iterator[tuple[bytes, bytes]]:
+def of_all_tasks(table: Lookup[Any, Any], tasks: Iterable[Iterable[tuple[bytes, D]]]) -> Iterator[tuple[bytes, D]]:
     """The stored items of all tasks, in order of the keys. Raises StreamsError for a key that two tasks have."""
     before = None
-    for key, value in heapq.merge(*tasks):
+    for key, value in heapq.merge(*tasks, key=itemgetter(0)):
         if key == before:
             raise StreamsError(
                 f"several tasks have their own value for the key {key!r} of {table!r}",

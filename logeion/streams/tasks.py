@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from logeion.client.consumer.group_offsets import CommittedOffset
 from logeion.client.positions import Position, TopicPartition
 from logeion.client.registry.readers import Read
 
-from . import own_offsets
+from . import deploys, own_offsets
 from .changelogs import Checkpoint, checkpoint_of, start_anew
 from .copies import Copy
 from .errors import StreamsError
 from .machine import Machine
 from .processor import Processor
 from .reader import Span
-from .store import Store
+from .stored_schemas import Schemas, Unframe
 
 
 class OwnedTask:
@@ -28,6 +28,7 @@ class OwnedTask:
         copy: Copy,
         inputs: Mapping[TopicPartition, Span],
         group_offsets: Mapping[TopicPartition, CommittedOffset],
+        unframe: Unframe,
     ) -> None:
         self.claim: Position = claim
         self.copy: Copy = copy
@@ -35,25 +36,40 @@ class OwnedTask:
         self.machine: Machine | None = None
         self._processor = processor
         self._group_offsets = group_offsets
+        self._schemas = Schemas(copy.store, processor.checkpoints, unframe)
+        self._steps = self._check()
 
-    def start(self, partitions: int, everywhere: Store, reads: Mapping[str, Read]) -> dict[TopicPartition, int]:
-        """Makes the machine of a restored task. Returns where to read each input. Raises StreamsError, StoreError."""
+    def checked(self, enough: Callable[[], bool]) -> bool:
+        """Checks a restored task until it has had ``enough``. Returns whether it is done. Raises as ``start``."""
+        return not any(enough() for _ in self._steps)
+
+    @property
+    def has_new_schemas(self) -> bool:
+        """Whether the first commit of a checked task will store other types."""
+        return bool(self._schemas.changed)
+
+    def _check(self) -> Iterator[None]:
         processor = self._processor
-        checkpoint = checkpoint_of(processor, self.copy.store)
+        self._checkpoint = checkpoint = checkpoint_of(processor, self.copy.store)
         for tp, span in self.copy.spans.items():
             if span.end < checkpoint.written.get(tp.topic, 0):
                 raise StreamsError(
                     f"the changelog {tp.topic}[{tp.partition}] has lost state: it was made again, or cut short",
                     start_anew(processor),
                 )
+        yield from deploys.check(processor.states, self._schemas)
+
+    def start(self, partitions: int, everywhere: Schemas, reads: Mapping[str, Read]) -> dict[TopicPartition, int]:
+        """Makes the machine of a checked task. Returns where to read each input. Raises StreamsError, StoreError."""
+        processor, checkpoint = self._processor, self._checkpoint
         offsets = {tp: self._offset(checkpoint, tp, span) for tp, span in self.inputs.items()}
         checkpoint.topic_ids |= {tp.topic: span.topic_id for tp, span in self.inputs.items()}
         for tp, offset in offsets.items():
             if self._group_offsets.get(tp) != own_offsets.own(offset):
                 checkpoint.offsets.pop(tp.topic, None)  # so that a commit follows, which tells the group
         starts = {tp.topic: (offset, reads[tp.topic]) for tp, offset in offsets.items()}
-        stores = self.copy.store, everywhere
-        self.machine = Machine(processor, self.claim.tp.partition, partitions, stores, checkpoint, starts)
+        schemas = self._schemas, everywhere
+        self.machine = Machine(processor, self.claim.tp.partition, partitions, schemas, checkpoint, starts)
         return offsets
 
     def _offset(self, checkpoint: Checkpoint, tp: TopicPartition, span: Span) -> int:

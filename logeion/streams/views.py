@@ -5,25 +5,28 @@ from __future__ import annotations
 import contextlib
 import threading
 from collections.abc import Iterator
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from logeion.client.blocking.background import background
 from logeion.client.blocking.client import Client
 from logeion.client.errors import ClosedError, DeadlineError
 from logeion.client.forks import of_the_parent
 from logeion.client.positions import TopicPartition
-from logeion.wire.errors import LogeionError
+from logeion.wire.errors import ConfigError, LogeionError, TopicAuthorizationFailedError
 
-from .changelogs import rows_of
+from .changelogs import CHECKPOINT_KEY, rows_of
+from .copies import log
+from .deploys import Reading
 from .errors import StreamsError
 from .layout import existing
 from .reader import Reader
 from .store import Store, paged
+from .stored_schemas import Schemas
 from .tables import Everywhere, Lookup, of_all_tasks
 
 K = TypeVar("K")
 V = TypeVar("V")
-WAIT_S = 0.1
+WAIT_S, SCHEMAS_WAIT_S = 0.1, 0.01
 
 
 class View(Lookup[K, V]):
@@ -34,9 +37,17 @@ class View(Lookup[K, V]):
 
     def __init__(self, client: Client, table: Lookup[K, V]) -> None:
         """Raises StreamsError if the processor has never run, and the errors of the client."""
+        if not isinstance(client, Client):
+            raise ConfigError(
+                "streams.view takes the client of logeion.connect, not that of logeion.aio. Under asyncio, make the "
+                "view in asyncio.to_thread; its reads do not wait for the network"
+            )
         if isinstance(table, Everywhere):
             raise StreamsError(f"{table!r} has no changelog", f"read {table.topic!r} itself")
         super().__init__(table.name, table.topic, "a view")
+        self._table = table
+        self._decode_value = self._value
+        self._readings: dict[int, Reading] = {}  # by task, once its keys are checked
         self._background = background()
         self._news = threading.Condition()  # guards all below
         self._error: LogeionError | None = None
@@ -50,7 +61,11 @@ class View(Lookup[K, V]):
         self._offsets = {tp: span.start for tp, span in spans.items()}
         self._lag = sum(span.end - span.start for span in spans.values())
         self._tasks = [str(tp.partition) for tp in self._partitions]  # the store keeps their rows apart
-        self._store = Store("", self._tasks)
+        self._store = Store("", [*self._tasks, *(f"schemas {task}" for task in self._tasks)])
+        self._checkpoints: str | None = self.topic.name.removesuffix(f"{self.name}-changelog") + "checkpoints"
+        self._cluster = client.cluster
+        self._schema_reader = Reader(client.cluster)
+        self._placed: set[TopicPartition] = set()
         for tp, span in spans.items():
             self._background.loop.call_soon_threadsafe(self._reader.place, tp, span.start, span)
         self._thread = threading.Thread(target=self._follow, name=f"logeion-view-{self.name}", daemon=True)
@@ -59,6 +74,8 @@ class View(Lookup[K, V]):
     def __enter__(self) -> View[K, V]:
         try:
             self.catch_up()
+            with self._reading():
+                self._check_types()
         except BaseException:
             self.close()
             raise
@@ -93,20 +110,70 @@ class View(Lookup[K, V]):
         self._fail(ClosedError("the view was closed"))
         self._thread.join()
         self._background.end(self._reader.close())
+        self._background.end(self._schema_reader.close())
         with self._news:
             self._store.close()
 
     def _stored(self, key: bytes) -> bytes | None:
         with self._reading():
-            values = [self._store.get(task, key)[0] for task in self._tasks]
-        return dict(of_all_tasks(self, [[(key, value)] for value in values if value is not None])).get(key)
+            self._check_types()
+            values = {int(task): self._store.get(task, key)[0] for task in self._tasks}
+        found = [[(key, task.to_bytes(4) + value)] for task, value in values.items() if value is not None]
+        return dict(of_all_tasks(self, found)).get(key)
 
     def _page(self, task: str, first: bytes) -> list[tuple[bytes, bytes]]:
         with self._reading():
-            return self._store.page(task, first)
+            self._check_types()
+            return [(key, int(task).to_bytes(4) + value) for key, value in self._store.page(task, first)]
 
     def _stored_items(self) -> Iterator[tuple[bytes, bytes]]:
         return of_all_tasks(self, [paged(self._page, task) for task in self._tasks])
+
+    def _value(self, stored: bytes) -> Any:
+        """``stored`` begins with the number of its task: during a deploy, the tasks have different schemas."""
+        with self._reading():
+            return self._reading_of(int.from_bytes(stored[:4])).value(stored[4:])
+
+    def _check_types(self) -> None:
+        """Keys are checked before any look-up, because a changed key would only be missed."""
+        for task in self._tasks:
+            if int(task) not in self._readings and self._store.page(task, b""):
+                self._reading_of(int(task))
+
+    def _reading_of(self, task: int) -> Reading:
+        if task not in self._readings:
+            schemas = Schemas(self._store, f"schemas {task}")
+            reading = Reading(self._table, schemas, "make the view with the types that the processor has now")
+            reading.check_types([key for key, _ in self._store.page(str(task), b"")])
+            for key, _ in self._store.items(str(task)) if reading.has_other_keys else ():
+                reading.check_key(key)
+            self._readings[task] = reading
+        return self._readings[task]
+
+    def _follow_schemas(self, tasks: list[int]) -> None:
+        """Reads the checkpoints of these tasks to their ends, so that no row is shown before its schema is known."""
+        if self._checkpoints is None or not tasks:
+            return
+        reader = self._schema_reader
+        try:
+            if not self._placed:
+                self._background.run(existing(self._cluster, self._checkpoints))
+            spans = self._background.run(reader.spans(TopicPartition(self._checkpoints, task) for task in tasks))
+            for tp in spans.keys() - self._placed:
+                self._background.loop.call_soon_threadsafe(reader.place, tp, spans[tp].start, spans[tp])
+                self._placed.add(tp)
+            behind, wait_s = list(spans), 0.0
+            while behind and self._error is None:
+                news = self._background.run(reader.poll([[tp] for tp in behind], wait_s))
+                for tp in behind:
+                    if rows := rows_of(raw for raw in news[tp].records if raw.key != CHECKPOINT_KEY):
+                        with self._news:
+                            self._store.write({f"schemas {tp.partition}": rows}, {})
+                            self._readings.pop(tp.partition, None)
+                behind, wait_s = [tp for tp in behind if news[tp].offset < spans[tp].end], SCHEMAS_WAIT_S
+        except (TopicAuthorizationFailedError, StreamsError):
+            log.warning("%r cannot notice a changed class while it cannot read %s", self, self._checkpoints)
+            self._checkpoints = None
 
     def _follow(self) -> None:
         wanted = [[tp] for tp in self._partitions]
@@ -114,6 +181,7 @@ class View(Lookup[K, V]):
             while self._error is None:
                 wanted.append(wanted.pop(0))
                 news = self._background.run(self._reader.poll(wanted, WAIT_S))
+                self._follow_schemas([tp.partition for tp, fetched in news.items() if fetched.records])
                 with self._news:
                     self._lag = sum(fetched.lag for fetched in news.values())
                     for tp, fetched in news.items():

@@ -177,6 +177,10 @@ class FixedWindows(Windows):
         draft.put(rows, key, None)
         return emit
 
+    def parts(self, key: bytes, value: bytes) -> tuple[bytes, list[bytes]]:
+        """See ``State.parts``."""
+        return key[8:], [value]
+
     def _span(self, start: int) -> tuple[int, int]:
         return start, start + self._size_ms
 
@@ -238,6 +242,10 @@ class SessionWindows(Windows):
         emit = self._closed(key, *first)
         self._keep(draft, rows, key, later)
         return emit
+
+    def parts(self, key: bytes, value: bytes) -> tuple[bytes, list[bytes]]:
+        """See ``State.parts``."""
+        return key, [total for _, _, total in self.decoded(_decode_sessions, value)]
 
     def _sessions(self, rows: Rows, key: bytes) -> Sessions:
         stored = rows.get(key)[0]

@@ -16,6 +16,7 @@ from logeion.streams import MINUTE, SECOND, Driver, Processor, Record, Task, Tum
 from logeion.streams.changelogs import checkpoint_of
 from logeion.streams.inputs import Fetched
 from logeion.streams.machine import Machine
+from logeion.streams.stored_schemas import Schemas
 from logeion.streams.stream_time import MARK_HEADER, Mark, StreamTime, Times
 from logeion.wire.records import Record as RawRecord
 from tests.streams.programs import PAY_MS, Counter, Order, Shop
@@ -37,7 +38,14 @@ def with_table(handler: Callable[[Any, Record[str, int], Task], object], value: 
 def machine_of(processor: Processor, partition: int = 0, partitions: int = 1) -> Machine:
     file = store.Store(":memory:", processor.changelogs)
     starts = {name: (0, source.topic.read) for name, source in processor.sources.items()}
-    return Machine(processor, partition, partitions, (file, file), checkpoint_of(processor, file), starts)
+    return Machine(
+        processor,
+        partition,
+        partitions,
+        (Schemas(file, processor.checkpoints),) * 2,
+        checkpoint_of(processor, file),
+        starts,
+    )
 
 
 def work(machine: Machine, wall_ms: int = 10**12) -> None:

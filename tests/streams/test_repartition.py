@@ -17,6 +17,7 @@ from logeion.streams import MINUTE, Driver, Processor, StreamsError, Tumbling, e
 from logeion.streams.changelogs import checkpoint_of
 from logeion.streams.inputs import Fetched
 from logeion.streams.store import Store
+from logeion.streams.stored_schemas import Schemas
 from logeion.wire.records import Record as RawRecord
 from tests.harness.polling import until
 from tests.streams.scene import WAIT_S, Scene
@@ -78,7 +79,14 @@ class World:
         checkpoint = checkpoint_of(self.processor, self.stores[task])
         starts = {name: (checkpoint.offsets.get(name, 0), it.topic.read) for name, it in self.processor.sources.items()}
         self.read |= {TopicPartition(name, task): offset for name, (offset, _) in starts.items()}
-        return machine.Machine(self.processor, task, TASKS, (self.stores[task],) * 2, checkpoint, starts)
+        return machine.Machine(
+            self.processor,
+            task,
+            TASKS,
+            (Schemas(self.stores[task], self.processor.checkpoints),) * 2,
+            checkpoint,
+            starts,
+        )
 
     def append(self, topic: str, value: Any, key: Any, partition: int, at_ms: int) -> None:
         log = self.logs[TopicPartition(topic, partition)]

@@ -1,0 +1,125 @@
+"""Checks that this version of a program reads the rows of other versions rightly. Pure.
+
+Rows are never rewritten. The newest stored schema has passed this check, so it tells what each row means.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from typing import Any
+
+from .class_changes import refused_change, widens_ints
+from .errors import StreamsError
+from .misreadings import Comparison, may_be_rounded, untyped
+from .stored_schemas import Schema, Schemas, digest_of
+from .tables import Everywhere, State
+
+_SELF_DESCRIBING = ("json", "msgpack")
+
+
+def check(states: Iterable[State[Any, Any]], schemas: Schemas) -> Iterator[None]:
+    """Reads all rows of each state whose types have changed, and notes its schema. Raises StreamsError, StoreError.
+
+    Yields after each row, because a large table takes longer than the group waits for a member.
+    """
+    for state in states:
+        if schemas.writers(state.name).schemas[-1:] == (digest_of(state.schema),):
+            continue
+        reading, first_rows = Reading(state, schemas, _hint(state, schemas)), schemas.store.page(state.topic.name, b"")
+        if first_rows:
+            reading.check_types([state.parts(*row)[0] for row in first_rows])
+        for row in schemas.store.items(state.topic.name):
+            key, values = state.parts(*row)
+            if reading.has_other_keys:
+                reading.check_key(key)
+            for value in values if reading.has_other_values else ():
+                reading.value(value)
+            yield
+        schemas.note(state.name, state.schema, alone=not first_rows)
+        if state.avro is not None:
+            schemas.note_first_avro(state.name, state.avro.source)
+
+
+def check_now(states: Iterable[State[Any, Any]], schemas: Schemas) -> None:
+    """``check`` in one step."""
+    for _ in check(states, schemas):
+        pass
+
+
+def _hint(state: State[Any, Any], schemas: Schemas) -> str:
+    back = "go back to the earlier type, and give new fields a default"
+    if isinstance(state, Everywhere):
+        return f"{back}; or, if the topic still has all keys, delete {schemas.store.path} to read it again"
+    if state.copy_of is not None:
+        return f"{back}; or, if the topic still has all keys, give the processor a new name"
+    return f"{back}; or give {state.name!r} a new name, so that it begins empty"
+
+
+class Reading:
+    """The types of ``state`` on the rows of one task. The methods raise StreamsError with ``hint``."""
+
+    def __init__(self, state: State[Any, Any], schemas: Schemas, hint: str) -> None:
+        self._state, self._hint = state, hint
+        self._decode = partial(state.value_in, schemas)
+        own, foreign = state.schema, state.copy_of is not None
+        self._earlier = [schemas.schema(digest, Schema) for digest in reversed(schemas.writers(state.name).schemas)]
+        self._last = last = self._earlier[0] if self._earlier else own
+        self.has_other_keys: bool = (last.key, last.avro_key) != (own.key, own.avro_key)
+        # A release without schemas could decode all that it stored, except what a table_of had encoded as JSON.
+        self.has_other_values: bool = last.value != own.value if self._earlier else not foreign or bool(state.avro)
+        self._keys = Comparison(last.key, own.key, foreign=False)
+        self._decode_key = state.topic.decode_key
+        if self.has_other_keys and last.avro_key and own.avro_key:
+            self._decode_key = state.topic.schemas["key"].decoder(last.avro_key)
+        compared = self._earlier if self.has_other_values and own.value.form in _SELF_DESCRIBING else []
+        self._values = [Comparison(old.value, own.value, foreign=foreign, outdated=old is not last) for old in compared]
+        self._rounds = state.avro is not None and widens_ints(last.value, own.value)
+
+    def check_types(self, some_keys: list[bytes]) -> None:
+        """The first check of state that has rows."""
+        own = self._state.schema
+        for part, old, new in (("keys", self._last.key, own.key), ("values", self._last.value, own.value)):
+            if old != new and (reason := refused_change(old, new, is_rollback=own in self._earlier)):
+                raise self._refusal(f"the type of its {part} has changed: {reason}")
+        if self._earlier:
+            return
+        # A release without schemas did not check the fields of a key, so a single misfit proves no change.
+        for left, key in reversed(list(enumerate(some_keys))):
+            try:
+                self._decoded("key", self._decode_key, key)
+                return
+            except StreamsError:
+                if not left:
+                    raise
+
+    def check_key(self, stored: bytes) -> None:
+        """A key must keep its meaning, and also its bytes."""
+        key, form = self._decoded("key", self._decode_key, stored), self._last.key.form
+        if form in _SELF_DESCRIBING and (fault := self._keys.fault(untyped(form, stored), key)):
+            raise self._refusal(f"key{fault}")
+        if (again := self._decoded("key", lambda _: self._state.encoded_key(key), stored)) != stored:
+            raise self._refusal(f"the key {stored[:80]!r} is now encoded as {again[:80]!r}, and would not be found")
+
+    def value(self, stored: bytes) -> Any:
+        """The checked value."""
+        value = self._decoded("value", self._decode, stored)
+        if self._rounds and may_be_rounded(value):
+            raise self._refusal(f"an int has become a float, and may be rounded in {value!r:.200}")
+        if self._values:
+            data = self._decoded("value", partial(untyped, self._last.value.form), stored)
+            for comparison in self._values:
+                if fault := comparison.fault(data, value):
+                    raise self._refusal(f"value{fault}")
+                if not comparison.reads_more:
+                    break
+        return value
+
+    def _decoded(self, part: str, decode: Callable[[bytes], Any], stored: bytes) -> Any:
+        try:
+            return decode(stored)
+        except (ValueError, TypeError) as cause:
+            raise self._refusal(f"the {part} {stored[:80]!r} cannot be decoded: {cause}") from cause
+
+    def _refusal(self, reason: str) -> StreamsError:
+        return StreamsError(f"{self._state!r} does not fit its rows in {self._state.topic.name}: {reason}", self._hint)

@@ -1,0 +1,255 @@
+"""Compares what a new type has decoded from JSON or MessagePack with what those bytes meant to an old type. Pure."""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import functools
+import json
+from collections import abc
+from collections.abc import Iterable, Iterator
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from types import NoneType
+from typing import Any
+from uuid import UUID
+
+import msgspec
+
+from logeion.client.codecs.hints import fields_of
+
+from .outlines import Class, Field, Kind, Kinds, Outline, as_json
+
+_SCALARS: dict[str, Any] = {
+    kind.__name__: kind for kind in (NoneType, bool, int, float, str, Decimal, UUID, date, time, datetime, timedelta)
+}
+_CONTAINERS = {"list": list, "set": list, "tuple": list, "dict": dict}
+_NOTHING = type("Nothing", (), {"__repr__": lambda self: "nothing"})()
+_ANY = (Kind("any"),)
+
+
+def untyped(form: str, stored: bytes) -> Any:
+    """The data in stored bytes. Raises ValueError."""
+    return msgspec.msgpack.decode(stored) if form == "msgpack" else json.loads(stored)
+
+
+def may_be_rounded(value: Any) -> bool:
+    """Whether it has a float that may stand for several integers of 64 bits."""
+    if isinstance(value, float):
+        return 2**53 <= abs(value) <= 2**63
+    if isinstance(value, dict | list | tuple | set | frozenset):
+        return any(map(may_be_rounded, value.values() if isinstance(value, dict) else value))
+    return any(may_be_rounded(getattr(value, name, None)) for name in fields_of(type(value)) or ())
+
+
+class Comparison:
+    """Two outlines. ``foreign`` data is an input's own, which validators may change and the old type may not fit.
+
+    Data that an ``outdated`` type does not take was written after it, so that type has no say.
+    """
+
+    def __init__(self, old: Outline, new: Outline, *, foreign: bool, outdated: bool = False) -> None:
+        # Whether the new type has read a part that the old type passes over. An earlier type knows its meaning.
+        self.reads_more: bool = False
+        self._old, self._new = old, new
+        self._foreign, self._outdated = foreign, outdated
+        self._same = functools.cache(self._is_same)
+
+    def fault(self, data: Any, value: Any) -> str | None:
+        """Where ``value`` differs from the old meaning of ``data``; None if nowhere."""
+        self.reads_more = False
+        return self._union(self._old.kinds, self._new.kinds, data, value, True)
+
+    def _is_same(self, old: Kinds, new: Kinds) -> bool:
+        waiting, met = list(old), set()
+        while waiting:
+            kind = waiting.pop()
+            waiting += [inner for part in kind.parts for inner in part]
+            if kind.label == "class" and kind.name not in met:
+                met.add(kind.name)
+                waiting += [inner for field in self._old.classes[kind.name].fields for inner in field.kinds]
+        return old == new and all(self._old.classes[name] == self._new.classes.get(name) for name in met)
+
+    def _union(self, old: Kinds, new: Kinds, data: Any, value: Any, same_rules: bool) -> str | None:
+        """``same_rules``: no enclosing class has other validators now."""
+        if (data is None and value is None) or (same_rules and self._same(old, new)):
+            return None
+        while getattr(value, "__pydantic_root_model__", False):
+            value = value.root
+        faults = []
+        for kind in old:
+            if kind.coder or kind.label not in (*_SCALARS, *_CONTAINERS, "any", "enum", "class"):
+                is_kept = data is not None and self._same(_bare(old), _bare(new))
+                faults.append(None if is_kept else f": {kind.label} has its own encoding, and the type has changed")
+            elif self._takes(kind, data):
+                faults.append(self._branch(kind, old, new, data, value, same_rules))
+        same_order = [(kind.label, kind.name) for kind in _bare(old)] == [
+            (kind.label, kind.name) for kind in _bare(new)
+        ]
+        if not faults:
+            return None if self._outdated or (self._foreign and same_rules and same_order) else _differs(data, value)
+        # Several branches may take the same data. Which one it meant is sure only while they stay in their order.
+        return None if same_order and None in faults else _first(faults)
+
+    def _takes(self, kind: Kind, data: Any) -> bool:
+        if kind.label == "class":
+            old = self._old.classes[kind.name]
+            if old.coder or not isinstance(data, list if old.array else dict):
+                return bool(old.coder)
+            parts = _by_name(data)
+            is_tagged = old.tag is None or parts.get(old.tag[0], old.tag[1]) == old.tag[1]
+            return is_tagged and all(_allows(field, parts) for field in old.fields)
+        if kind.label in _CONTAINERS:
+            return type(data) is _CONTAINERS[kind.label] and (kind.label != "tuple" or len(data) == len(kind.parts))
+        return bool(_members(kind, data) is not None if kind.label == "enum" else _meant(kind, data) is not _NOTHING)
+
+    def _branch(self, kind: Kind, old: Kinds, new: Kinds, data: Any, value: Any, same_rules: bool) -> str | None:
+        if kind.label == "class":
+            return self._class(kind, old, new, data, value, same_rules)
+        if kind.label == "enum":
+            return _enum_fault(_members(kind, data) or set(), data, value)
+        if kind.label not in _CONTAINERS:
+            meant = _meant(kind, data)
+            return None if _equal(meant, value) else _differs(meant, value)
+        holds: Any = {"dict": abc.Mapping, "set": abc.Sequence | abc.Set}.get(kind.label, abc.Sequence)
+        if not isinstance(value, holds) or len(value) != len(data):
+            return _differs(data, value)
+        alike = [each for each in new if _CONTAINERS.get(each.label) is _CONTAINERS[kind.label]]
+        same_rules &= self._foreign or all(each.rules == kind.rules for each in alike)
+
+        def part(index: int, data: Any, value: Any) -> str | None:
+            inner = tuple(branch for each in alike for branch in _part(each, index))
+            return self._union(_part(kind, index), inner or _ANY, data, value, same_rules)
+
+        if kind.label == "dict":
+            return _first(
+                part(0, self._dict_key(kind.parts[0], key), new_key) or part(1, data[key], value[new_key])
+                for key, new_key in zip(data, value, strict=True)
+            )
+        if isinstance(value, abc.Set):
+            by_json = {as_json(item): item for item in value}  # saves the search for most items
+            lost = (item for item in data if part(0, item, by_json.get(as_json(item), _NOTHING)))
+            return _first(_differs(data, value) for item in lost if all(part(0, item, other) for other in value))
+        return _first(part(index, *pair) for index, pair in enumerate(zip(data, value, strict=True)))
+
+    def _dict_key(self, kinds: Kinds, key: Any) -> Any:
+        """JSON writes a number as text there."""
+        if isinstance(key, str) and not any(self._takes(kind, key) for kind in kinds):
+            with contextlib.suppress(ValueError):
+                return json.loads(key)
+        return key
+
+    def _class(self, kind: Kind, olds: Kinds, news: Kinds, data: Any, value: Any, same_rules: bool) -> str | None:
+        old = self._old.classes[kind.name]
+        classes = [self._new.classes[each.name] for each in news if each.label == "class"]
+        new = next((each for each in classes if each.name == type(value).__name__), None)
+        if new is None and isinstance(value, dict) and classes:  # a TypedDict
+            new = next((each for each in classes if each.name == old.name), classes[0])
+        if new is None or (
+            new.name != old.name
+            and (new.name in (each.name for each in olds) or old.name in (each.name for each in classes))
+        ):
+            return f": a stored {old.name} would be read as {type(value).__name__}"
+        if old.coder:
+            is_kept = old.coder == new.coder and all(
+                field in new.fields and self._same(field.kinds, field.kinds) for field in old.fields
+            )
+            return None if is_kept else f": {old.name} has its own serializer, so it can only get new fields"
+        same_rules &= self._foreign or old.rules == new.rules
+        return _first(self._fields(old, new, _by_name(data), value, same_rules))
+
+    def _fields(self, old: Class, new: Class, data: dict[Any, Any], value: Any, same_rules: bool) -> Iterator[str]:
+        known = {field.attribute: field for field in old.fields}
+        gone = [] if old.array else [known[name] for name in known.keys() - {field.attribute for field in new.fields}]
+        for now in new.fields:
+            attribute, fault = now.attribute, None
+            read = value.get(attribute, _NOTHING) if isinstance(value, dict) else getattr(value, attribute, _NOTHING)
+            before = known.get(attribute) or next((field for field in gone if {*field.names} & {*now.names}), None)
+            if before is not None and (name := _found(before, data)) is not None:
+                # Under another name, the field may have got its default.
+                is_same = same_rules and before.names == now.names
+                fault = self._union(before.kinds, now.kinds, data[name], read, is_same)
+            elif before is not None and before.omitted is not None:
+                is_same = same_rules and before.omitted == now.omitted and _found(now, data) is None
+                fault = self._union(before.kinds, now.kinds, json.loads(before.omitted), read, is_same)
+            elif (name := _found(now, data)) is not None:
+                self.reads_more = True
+                if name in (_found(field, data) for field in old.fields) or (old.tag and name == old.tag[0]):
+                    fault = f": it would get {data[name]!r:.80}, the value of another field"
+            if fault:
+                yield f".{attribute}{fault}"
+
+
+def _first(faults: Iterable[str | None]) -> str | None:
+    return next(filter(None, faults), None)
+
+
+def _differs(meant: Any, value: Any) -> str:
+    return f": {meant!r:.80} would be read as {value!r:.80}"
+
+
+@functools.lru_cache(1024)
+def _bare(kinds: Kinds) -> Kinds:
+    return tuple(msgspec.structs.replace(kind, rules="") for kind in kinds if kind.label != "NoneType")
+
+
+def _part(kind: Kind, index: int) -> Kinds:
+    return kind.parts[min(index, len(kind.parts) - 1)]
+
+
+def _by_name(data: Any) -> dict[Any, Any]:
+    return data if isinstance(data, dict) else dict(enumerate(data))
+
+
+def _found(field: Field, data: dict[Any, Any]) -> str | int | None:
+    for name in field.names:
+        if name in data:
+            return name
+    return None
+
+
+def _allows(field: Field, data: dict[Any, Any]) -> bool:
+    """Whether the data may be of the field's class. In pydantic's unions a Literal tells the classes apart."""
+    if (name := _found(field, data)) is None:
+        return not field.required
+    choices = field.kinds[0].choices
+    return len(field.kinds) > 1 or len(choices) != 1 or choices[0][1] == as_json(data[name])
+
+
+def _meant(kind: Kind, data: Any) -> Any:
+    if kind.label == "any":
+        return data
+    if kind.label not in _SCALARS or (kind.choices and ("", as_json(data)) not in kind.choices):
+        return _NOTHING
+    try:
+        return msgspec.convert(data, _SCALARS[kind.label])
+    except ValueError:
+        return _NOTHING
+
+
+def _equal(meant: Any, value: Any) -> bool:
+    if isinstance(meant, bool) != isinstance(value, bool):
+        return False
+    return (meant == value) is True or (type(meant) is type(value) and repr(meant) == repr(value))  # NaN
+
+
+def _members(kind: Kind, data: Any) -> set[str] | None:
+    """The names of the members that the data stands for. A Flag has any number."""
+    text = as_json(data)
+    if names := {name for name, value in kind.choices if value == text}:
+        return names
+    if type(data) is int and all(value.isdigit() for _, value in kind.choices):
+        return {name for name, value in kind.choices if int(value) & data}
+    return None
+
+
+def _enum_fault(names: set[str], data: Any, value: Any) -> str | None:
+    """A member with a text may get a new name. A number may have moved to another member, as by ``auto()``."""
+    if not isinstance(value, enum.Enum):
+        is_kept = _equal(data, value)
+    elif isinstance(data, str) and names.isdisjoint(type(value).__members__):
+        is_kept = value.value == data
+    else:
+        members = {type(value).__members__.get(name) for name in names}
+        is_kept = members == (set(value) if isinstance(value, enum.Flag) else {value})
+    return None if is_kept else _differs("|".join(sorted(names)), value)

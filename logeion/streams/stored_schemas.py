@@ -1,0 +1,143 @@
+"""The schemas that have written a task's rows. They are rows beside its checkpoint, in the same commits. Pure.
+
+schema/DIGEST  a Schema, or the Source of an Avro writer, as JSON
+writers/NAME   the Writers of a table, timer or window
+
+A ``table_of`` keeps its input's payloads. An Avro row begins with MARK and the digest of its writer's schema, unless
+that is the table's first schema.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import json
+from collections.abc import Callable
+from typing import Any, Literal, TypeVar
+
+import msgspec
+
+from logeion.client.codecs import SchemaCodec, Source
+from logeion.client.topics import Record
+from logeion.wire.records import Record as RawRecord
+
+from .errors import StreamsError
+from .outlines import Outline
+from .store import Row, Store
+
+T = TypeVar("T")
+# No Avro number begins so, so a reader that does not know the mark fails.
+MARK, DIGEST_BYTES = b"\xff" * 10, 8
+# Where the file of the ``everywhere`` tables keeps its schemas. No topic can have this name.
+LOCAL = "(schemas)"
+# Gives the payload of a value that the codec has just decoded, and its writer's schema.
+Unframe = Callable[[SchemaCodec, Record[Any, Any], RawRecord], tuple[bytes, Source]]
+
+
+class Schema(msgspec.Struct, frozen=True):
+    """The types of a table, timer or window."""
+
+    key: Outline
+    value: Outline
+    avro_key: Source | None
+    format: Literal[1] = 1
+
+
+class Writers(msgspec.Struct, frozen=True):
+    """The digests of the schemas that may have written rows, oldest first, and that of unmarked Avro rows."""
+
+    schemas: tuple[str, ...] = ()
+    unmarked: str = ""
+    format: Literal[1] = 1
+
+
+def digest_of(described: object) -> str:
+    """The name of a stored schema."""
+    return hashlib.sha256(msgspec.json.encode(described)).digest()[:DIGEST_BYTES].hex()
+
+
+@functools.lru_cache(256)
+def _digest_of_source(source: Source) -> str:
+    """A registry may give a schema's properties in another order."""
+    try:
+        return digest_of([json.dumps(json.loads(source.text), sort_keys=True), source.imports])
+    except ValueError:  # it has comments
+        return digest_of(source)
+
+
+class Schemas:
+    """Those under ``topic`` in a store. ``changed`` must be saved with the next rows. Methods raise StreamsError."""
+
+    def __init__(self, store: Store, topic: str, unframe: Unframe | None = None) -> None:
+        self.store: Store = store
+        self.unframe: Unframe | None = unframe  # only a writer needs it
+        self.changed: dict[bytes, Row] = {}
+        self._topic = topic
+        self._known: dict[str, Any] = {}
+        self._decoders: dict[tuple[SchemaCodec, str], Callable[[bytes], Any]] = {}
+
+    def writers(self, name: str) -> Writers:
+        """Empty for new state, and for that of a release which kept no schemas."""
+        return self._get(f"writers/{name}", Writers) or Writers()
+
+    def schema(self, digest: str, kind: type[T]) -> T:
+        """The schema of this digest."""
+        if (found := self._get(f"schema/{digest}", kind)) is None:
+            raise StreamsError(f"the schema {digest} of stored rows is missing", "it takes Read on <name>-checkpoints")
+        return found
+
+    def note(self, name: str, schema: Schema, *, alone: bool) -> None:
+        """Makes this the newest schema, or the only one."""
+        digest, writers = digest_of(schema), self.writers(name)
+        earlier = [] if alone else [other for other in writers.schemas if other != digest]
+        self._put(f"schema/{digest}", schema)
+        self._put(f"writers/{name}", Writers((*earlier, digest), writers.unmarked))
+
+    def note_first_avro(self, name: str, source: Source) -> None:
+        """Makes this the schema of unmarked rows, unless they have one."""
+        if not (writers := self.writers(name)).unmarked:
+            self._put(f"writers/{name}", Writers(writers.schemas, self._kept(source)))
+
+    def avro_row(self, name: str, payload: bytes, writer: Source) -> bytes:
+        """The row for a payload."""
+        if _digest_of_source(writer) == self.writers(name).unmarked and not payload.startswith(MARK):
+            return payload
+        return MARK + bytes.fromhex(self._kept(writer)) + payload
+
+    def avro_value(self, name: str, codec: SchemaCodec, row: bytes) -> Any:
+        """The value that a consumer would get. Also raises ValueError."""
+        if row.startswith(MARK):
+            end = len(MARK) + DIGEST_BYTES
+            digest, row = row[len(MARK) : end].hex(), row[end:]
+        elif not (digest := self.writers(name).unmarked):
+            return codec.decode(row)
+        if (decode := self._decoders.get((codec, digest))) is None:
+            decode = self._decoders[codec, digest] = codec.decoder(self.schema(digest, Source))
+        return decode(row)
+
+    def save(self) -> None:
+        """Writes ``changed`` to a store that has no changelog. Raises StoreError."""
+        if self.changed:
+            self.store.write({self._topic: self.changed}, {})
+            self.changed = {}
+
+    def _kept(self, source: Source) -> str:
+        if self._get(key := f"schema/{_digest_of_source(source)}", Source) is None:
+            self._put(key, source)
+        return _digest_of_source(source)
+
+    def _put(self, key: str, described: object) -> None:
+        if self._get(key, type(described)) != described:
+            self._known[key], self.changed[key.encode()] = described, (msgspec.json.encode(described), None)
+
+    def _get(self, key: str, kind: type[T]) -> T | None:
+        if key not in self._known:
+            stored = self.store.get(self._topic, key.encode())[0]
+            try:
+                self._known[key] = None if stored is None else msgspec.json.decode(stored, type=kind)
+            except ValueError as cause:
+                raise StreamsError(
+                    f"the stored {key} is unreadable: {cause}", "run the release that wrote it"
+                ) from cause
+        found: T | None = self._known[key]
+        return found
