@@ -23,7 +23,7 @@ from .outlines import Class, Field, Kind, Kinds, Outline, as_json
 _SCALARS: dict[str, Any] = {
     kind.__name__: kind for kind in (NoneType, bool, int, float, str, Decimal, UUID, date, time, datetime, timedelta)
 }
-_CONTAINERS = {"list": list, "set": list, "tuple": list, "dict": dict}
+_CONTAINERS: dict[str, Any] = {"list": list, "set": list, "tuple": list, "dict": dict}
 _NOTHING = type("Nothing", (), {"__repr__": lambda self: "nothing"})()
 _ANY = (Kind("any"),)
 

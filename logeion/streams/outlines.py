@@ -187,7 +187,7 @@ class _Outliner:
         notes: list[Any] = []
         branches(hint, notes)
         is_avro = self._form == "avro"
-        former = [name for note in notes if is_avro for name in (getattr(note, "extra", 0) or {}).get("aliases", ())]
+        former = [name for note in notes if is_avro for name in (getattr(note, "extra", None) or {}).get("aliases", ())]
         if issubclass(kind, msgspec.Struct):
             field = msgspec.structs.fields(kind)[kind.__struct_fields__.index(attribute)]
             default = field.default_factory() if field.default_factory in (list, dict, set) else field.default

@@ -69,6 +69,7 @@ def copier(scene: Scene, inputs: str = "a") -> tuple[streams.Processor, list[Top
     return processor, sources, sink
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("how", ["whole", "without groups", "interrupted"])
 def test_a_processor_that_worked_during_the_back_up_goes_on_exactly(
     scene: Scene, monkeypatch: pytest.MonkeyPatch, how: str
@@ -116,6 +117,30 @@ def test_a_compacted_changelog_is_restored(scene: Scene) -> None:
     restore(scene)
     scene.run(counter.processor)
     assert scene.values(counter.sink, len(sent) + 1) == list(range(1, len(sent) + 2))
+
+
+@pytest.mark.second_tier
+def test_a_repartitioned_input_and_a_history_are_restored(scene: Scene) -> None:
+    source, rates, sink = (Topic(f"{scene.name}-{name}", key=str, value=int) for name in ("in", "rates", "out"))
+    scene.create(source, rates, sink, partitions=2)
+    processor = streams.Processor(scene.name)
+    rate, totals = processor.table_of(rates, history=streams.DAY), processor.table("totals", key=str, value=int)
+
+    @processor.on(processor.repartition(source, by=lambda record: "all"))
+    def add(record: streams.Record[str, int], task: streams.Task) -> None:
+        totals["all"] = totals.get("all", 0) + rate["all"]
+        task.send(sink, totals["all"], "all")
+
+    for at_ms, value in ((0, 1), (100, 1000)):
+        scene.send(rates, ["all"], value, timestamp_ms=at_ms)
+    scene.send(source, "abcd", 0, timestamp_ms=10)
+    scene.run(processor)
+    scene.send(source, "abcd", 0, timestamp_ms=20)
+    save(scene)
+    delete(scene)
+    restore(scene)
+    scene.run(processor)
+    assert scene.values(sink, 8) == list(range(1, 9))
 
 
 def test_an_input_may_be_restored_alone_but_checkpoints_may_not(scene: Scene) -> None:
