@@ -175,7 +175,9 @@ class Client:
         retention deletes during the scan are no error. Raises ConfigError, DeadlineError, KafkaError, RegistryError.
         """
         from ..frames.scan import TopicScan
+        from ..frames.times import warn_of_units
 
+        warn_of_units(since=since, until=until)
         return TopicScan(
             self._cluster, self._background.run, topic, since=since, until=until, on_decode_error=on_decode_error,
             subjects=subjects, text=text, wait=wait, allow_gaps=allow_gaps,

@@ -12,6 +12,7 @@ from logeion.wire.records import Record
 from ..positions import TopicPartition
 from ..topics import DecodeError
 from .cells import MisfitError
+from .for_pandas import NestedIntegers, with_nullable_integers
 from .kinds import BOOL, BYTES, INT, TEXT, Kind, collection
 from .parts import Part
 
@@ -67,7 +68,8 @@ class Rows:
                 name = f"value{name}"
             before[name] = kind
         self.columns: Kind = Kind("struct", before | after | (_OF_BAD_RECORDS if policy == "keep" else {}))
-        self.schema: Any = pa.schema(_arrow_type(self.columns))
+        self.schema: Any = with_nullable_integers(pa.schema(_arrow_type(self.columns)))
+        self._nested = NestedIntegers(self.schema)
         self._value_type = _arrow_type(value.kind)
 
     def batch(self, partition: int, records: Sequence[Record]) -> tuple[Any, int]:
@@ -114,7 +116,9 @@ class Rows:
             pa.array(column, field.type) if isinstance(column, list) else column
             for column, field in zip(columns, self.schema, strict=True)
         ]
-        return pa.RecordBatch.from_arrays(arrays, schema=self.schema), len(errors)
+        batch = pa.RecordBatch.from_arrays(arrays, schema=self.schema)
+        self._nested.check(batch)
+        return batch, len(errors)
 
 
 def _text(text: str) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncIterator, Iterator, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from typing import Any, Literal, NamedTuple, get_args
 
 from logeion.wire.errors import ConfigError
@@ -15,6 +15,7 @@ from ..topics import Topic
 from .kinds import Kind, width
 from .parts import Run, parts_of
 from .source import Chunk, Span, bounds_of, chunks
+from .times import milliseconds
 
 log: logging.Logger = logging.getLogger("logeion.client")
 Policy = Literal["raise", "skip", "keep"]
@@ -63,7 +64,7 @@ class TopicScan:
         need_pyarrow()
         from .rows import Rows
 
-        self._since, self._until = _milliseconds("since", since), _milliseconds("until", until)
+        self._since, self._until = milliseconds("since", since), milliseconds("until", until)
         if self._since is not None and self._until is not None and self._since > self._until:
             raise ConfigError(f"since ({since}) is later than until ({until})")
         # A scan publishes nothing. So its dead letters are rows, too.
@@ -133,13 +134,3 @@ class TopicScan:
 
 async def _next(source: AsyncIterator[Chunk]) -> Chunk | None:
     return await anext(source, None)
-
-
-def _milliseconds(name: str, moment: object) -> int | None:
-    """The first millisecond since 1970 that is not before this moment."""
-    if isinstance(moment, datetime):
-        aware = moment if moment.tzinfo else moment.astimezone()
-        return -((datetime(1970, 1, 1, tzinfo=UTC) - aware) // timedelta(milliseconds=1))
-    if moment is None or (type(moment) is int and abs(moment) < 2**63):
-        return moment
-    raise ConfigError(f"{name}={moment!r}: must be a datetime, or an int of milliseconds since 1970")

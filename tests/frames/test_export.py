@@ -6,9 +6,11 @@ import json
 import re
 import signal
 from collections.abc import Callable
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 import logeion
@@ -64,7 +66,11 @@ def test_duckdb_finds_each_committed_record_once_after_kills(
     assert [run.exit_code for run in runs] == [-signal.SIGKILL, -signal.SIGKILL, 0]
     assert exports.faults(tmp_path, count) == []
     assert 0 < max(run.peak_mib for run in runs) < 300
-    assert {path.name for path in tmp_path.iterdir() if path.suffix != ".parquet"} == {"_export.json", ".lock"}
+    assert {path.name for path in tmp_path.iterdir() if path.suffix != ".parquet"} == {
+        "_export.json",
+        ".lock",
+        "+columns",
+    }
 
 
 def test_a_second_run_adds_new_records_new_partitions_and_lost_files(
@@ -131,6 +137,55 @@ def test_a_new_version_of_the_schema_adds_its_columns(
     code, said = export()
     assert code == 0 and "union_by_name" in said
     assert found(tmp_path, "(id, note)") == [(1, None), (2, "new")]
+
+
+class Post(msgspec.Struct):
+    id: int
+    order: Order
+
+
+class LaterPost(msgspec.Struct):
+    __avro_name__ = "Post"
+    id: int
+    order: Later
+    answers: int = 0
+
+
+@pytest.mark.second_tier
+def test_pandas_reads_exact_integers_and_later_columns(
+    client: logeion.Client, name: str, export: Export, tmp_path: Path
+) -> None:
+    import pandas
+    import polars
+    import pyarrow
+
+    large = 1_750_000_000_000_000_001
+    publish(client, Topic(name, value=Post, codec="avro"), Post(large, Order(1)), None)
+    assert export() == (0, "2 records in 1 new file\n")
+    assert polars.read_parquet(tmp_path / "*.parquet")["id"].to_list() == [large, None]
+    publish(client, Topic(name, value=LaterPost, codec="avro"), LaterPost(large + 1, Later(large), large), None)
+    code, said = export()
+    assert code == 0 and said.count("the nested column 'order.id'") == 1
+    for frame in (pandas.read_parquet(tmp_path), pandas.DataFrame.from_arrow(client.scan(name))):
+        assert frame["id"].dropna().tolist() == [large, large + 1]
+        assert frame["answers"].dropna().tolist() == [large] and frame["order"][2]["note"] == "none"
+    scanned = pyarrow.table(client.scan(name)).to_pandas(types_mapper=pandas.ArrowDtype)
+    for frame in (scanned, pandas.read_parquet(tmp_path, dtype_backend="pyarrow")):
+        assert frame["order"][2]["id"] == large
+
+
+@pytest.mark.parametrize(
+    ("since", "records", "warning"),
+    [("20260702", 1, ""), ("1782950400", 2, "1970-01-21"), ("20260702120000", 0, "after the year"), ("0", 2, "")],
+)
+def test_a_date_needs_no_hyphens_and_an_unlikely_number_gets_a_warning(
+    client: logeion.Client, name: str, export: Export, since: str, records: int, warning: str
+) -> None:
+    client.admin.alter_topic(name, set_values={"retention.ms": "-1"})
+    for day in (1, 3):
+        publish(client, name, b"x", timestamp_ms=int(datetime(2026, 7, day).timestamp() * 1000))
+    code, said = export("--since", since)
+    assert code == 0 and f"{records} record" in said and warning in said and ("warning" in said) == bool(warning)
 
 
 @pytest.mark.second_tier

@@ -106,6 +106,25 @@ def test_each_row_is_filtered_by_its_own_time(client: logeion.Client, name: str)
 
 
 @pytest.mark.second_tier
+def test_times_of_pandas_count_like_datetimes(
+    client: logeion.Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    import pandas
+
+    for after_ms in (-1, 0, 1):
+        publish(client, name, b"%d" % after_ms, timestamp_ms=NOON_MS + after_ms)
+    local = pandas.Timestamp(NOON.astimezone().replace(tzinfo=None))
+    for noon in (local, pandas.Timestamp("2026-01-01T21:00+09:00")):
+        assert rows(client.scan(name, since=noon), "value") == [b"0", b"1"]
+        assert rows(client.scan(name, since=noon + pandas.Timedelta(1, "ns")), "value") == [b"1"]
+    assert len(rows(client.scan(name, since=datetime.min, until=datetime.max), "value")) == 3
+    with pytest.raises(logeion.ConfigError, match="since=NaT"):
+        client.scan(name, since=pandas.NaT)
+    client.scan(name, since=NOON_MS // 1000)
+    assert "that is on 1970-01-21" in caplog.text
+
+
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("given", "reason"),
     [

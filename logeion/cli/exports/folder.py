@@ -1,6 +1,7 @@
 """The folder of an export.
 
     _export.json             what is exported, with which columns, and from which offsets on
+    +columns                 Parquet without rows, with all columns. pandas takes the columns of a folder's first file
     P-FIRST-LAST.parquet     the records of partition P with the offsets FIRST to LAST; perhaps none
 
 A file gets its name only when it is whole and on disk. So the names are the whole progress, and a run writes the
@@ -27,6 +28,8 @@ from logeion.volumes import contents
 
 # Readers of Parquet leave out the names that begin with "_" or ".".
 PLAN, LOCK, UNFINISHED = "_export.json", ".lock", ".unfinished"
+# This name sorts before all digits, and the pattern *.parquet leaves it out.
+COLUMNS = "+columns"
 PLAN_BYTES_MAX = 2**26
 NEW_FOLDER = "export into a new folder"
 _NAME = re.compile(r"(\d+)-(\d+)-(\d+)\.parquet", re.ASCII)
@@ -153,7 +156,17 @@ class Folder:
         if undecoded and self._plan_with_skips is not None:
             self._store(self._plan_with_skips)
             self._plan_with_skips = None
+        self._rename(name_of(span))
+
+    def keep_columns(self, content: bytes) -> None:
+        """Makes this Parquet file without rows the folder's first file."""
+        path = self._path / COLUMNS
+        if not path.exists() or path.stat().st_size != len(content) or path.read_bytes() != content:
+            self.unfinished.write_bytes(content)
+            self._rename(COLUMNS)
+
+    def _rename(self, name: str) -> None:
         with self.unfinished.open("rb+") as file:
             self._files.fdatasync(file.fileno())
-        self.unfinished.rename(self._path / name_of(span))
+        self.unfinished.rename(self._path / name)
         self._files.sync_dir(str(self._path))

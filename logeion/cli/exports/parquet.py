@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from collections.abc import Iterator
 from typing import Any
 
@@ -31,7 +32,9 @@ class Written(msgspec.Struct):
 
 def write(scan: TopicScan, spans: list[Span], folder: Folder, file_records: int) -> Written:
     """Writes files that cover these spans without a gap. Raises OSError, and what the scan raises."""
-    written = Written()
+    written, without_rows = Written(), io.BytesIO()
+    _write_file(without_rows, scan.schema, iter(()), file_records)
+    folder.keep_columns(without_rows.getvalue())
 
     def pieces_of(span: Span) -> Iterator[Piece]:
         at = span.start

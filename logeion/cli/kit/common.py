@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -352,15 +353,20 @@ def size_text(size: int | None) -> str | None:
 
 
 def milliseconds(text: str) -> int:
-    """Milliseconds since 1970, from a number or a time in ISO form. Raises ValueError.
+    """Milliseconds since 1970, from a number or a time in ISO form, such as 20261101. Raises ValueError.
 
     A time without a zone is local time. Times before 1970 become 0, because negative timestamps have special meanings
     in Kafka's protocol.
     """
     from datetime import datetime
 
-    if text.removeprefix("-").isdecimal():
+    from logeion.client.frames.times import doubt_about
+
+    is_date = re.fullmatch(r"(19|20)\d\d(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])", text)
+    if text.removeprefix("-").isdecimal() and not is_date:
         found = int(text)
+        if found < 1 << 63 and (doubt := doubt_about(found)):
+            note(f"warning: {doubt}; a time such as 2026-11-01T12:30 needs no unit")
     else:
         when = datetime.fromisoformat(text)
         found = int(when.timestamp() * 1000) if when.year >= 1970 else 0
