@@ -125,8 +125,12 @@ class QueueSettings(TypedDict, total=False):
     ``max_jobs`` (1) limits the jobs that the worker holds: those that run, and those that were fetched with them. A job
     that runs longer than ``job_timeout_ms`` (12 hours) is released. ``auto_offset_reset`` ("earliest") says where a new
     group begins; "latest" leaves that to the group's own setting.
+
+    ``safe=True`` gives the queue what it lacks of these: growing delays before retries, whole dead letters in the topic
+    ``dlq.<group>``, and read_committed. ``safe=False`` only turns off the warning about a queue that drops jobs.
     """
 
+    safe: bool
     max_jobs: int
     job_timeout_ms: int
     auto_offset_reset: Literal["earliest", "latest"]

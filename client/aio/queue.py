@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections import deque
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import Any, Generic, TypeVar
 
 from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
 
 from .. import clock, crashes
 from ..consumer.closing import Closing
-from ..errors import ClosedError
+from ..errors import ClosedError, LockLostError
 from ..forks import closed_here
 from ..net.cluster import Cluster
 from ..producer.producer import Producer
+from ..queues.handlers import attempt, check_done, check_handler
 from ..queues.jobs import Home, Job, Run
 from ..queues.locks import Lock
 from ..queues.member import log
@@ -32,7 +34,7 @@ FULL_S = 10.0
 
 
 class Queue(Generic[K, V]):
-    """One worker of a queue: iterate over it, and end each job, best by ``with job:``.
+    """One worker of a queue: call ``run`` with a handler, or iterate and end each job by ``with job:``.
 
     The worker joins its group when it is first asked for a job. It holds at most ``max_jobs`` jobs, so the loop waits
     while so many are not ended. Leaving its ``async with``, ``close`` or the end of its client closes the queue.
@@ -82,11 +84,44 @@ class Queue(Generic[K, V]):
             yield job
             job = None if self.stopped else await self.poll(None)
 
+    async def run(self, handler: Callable[[Job[K, V]], Awaitable[object]]) -> None:
+        """Calls ``handler`` with each job, in up to ``max_jobs`` tasks, until the queue is stopped.
+
+        A job is accepted when the handler returns. If the handler raises, or the record cannot be decoded, the error is
+        logged, the job is released, and the loop goes on. Raises ConfigError, KafkaError, RegistryError, ClosedError.
+        """
+        check_handler(handler, may_await=True)
+        self._start()
+
+        async def handle(job: Job[K, V]) -> None:
+            with attempt(self._group, job):
+                result = handler(job)
+                check_done(await result if inspect.isawaitable(result) else result)
+
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                while (job := await self.next_readable()) is not None:
+                    tasks.create_task(handle(job))
+        except ExceptionGroup as group:
+            first = group.exceptions[0]
+            raise first from first.__cause__
+
+    async def next_readable(self) -> Job[K, V] | None:
+        """Like ``poll(None)``, but the errors of single jobs are only logged."""
+        while not self.stopped:
+            try:
+                return await self.poll(None)
+            except DecodeError as error:
+                log.error("queue %r: a job is released: %s", self._group, error.message)
+            except LockLostError:
+                continue  # the worker has logged it
+        return None
+
     async def poll(self, timeout: float | None = 0.0) -> Job[K, V] | None:
         """The next job; None after ``timeout`` seconds (None: no limit), or once the queue is stopped.
 
         Raises KafkaError, DecodeError (the job is released), RegistryError (the job is kept), and ClosedError
-        after ``close``.
+        after ``close``. Raises LockLostError after a retried job has kept the client from renewing its lock.
         """
         self._start()
         until = None if timeout is None else clock.now() + timeout
@@ -154,9 +189,9 @@ class Queue(Generic[K, V]):
             if topic.policy == "dead-letter":
                 if self._dead_letters is None:
                     self._dead_letters = await Producer(self._cluster, linger_ms=0).__aenter__()
-                headers, timestamp_ms = dead_letter_headers(error), raw.timestamp if raw.timestamp >= 0 else None
+                # With the job's own timestamp, retention could delete the letter at once.
                 await self._dead_letters.send(
-                    topic.dead_letters, raw.value, raw.key, headers=headers, timestamp_ms=timestamp_ms
+                    topic.dead_letters, raw.value, raw.key, headers=dead_letter_headers(error)
                 )
         self._worker.end(lock, ACK_ACCEPT if topic.policy == "dead-letter" else ACK_REJECT)
         return None

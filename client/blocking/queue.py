@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Generic, TypeVar
 
 from .. import crashes
 from ..aio.queue import Queue as Core
 from ..net.cluster import Cluster
+from ..queues.handlers import attempt, check_done, check_handler
 from ..queues.jobs import Job
 from .background import Background, closed, log, opened
 from .consumer import CLOSE_S
@@ -17,7 +18,7 @@ V = TypeVar("V")
 
 
 class Queue(Generic[K, V]):
-    """One worker of a queue: iterate over it, and end each job, best by ``with job:``.
+    """One worker of a queue: call ``run`` with a handler, or iterate and end each job by ``with job:``.
 
     The worker joins its group when it is first asked for a job. It holds at most ``max_jobs`` jobs, so the loop waits
     while so many are not ended. Several threads may iterate over one queue. Leaving its ``with``, ``close`` or the end
@@ -33,7 +34,7 @@ class Queue(Generic[K, V]):
             return Core(cluster, topics, group, settings, run=background.run)
 
         self._core = background.run(make())
-        self._background = background
+        self._background, self._group = background, group
         self._group = group
         opened(self)
 
@@ -54,11 +55,23 @@ class Queue(Generic[K, V]):
     async def _next(self) -> Job[K, V] | None:
         return None if self._core.stopped else await self._core.poll(None)
 
+    def run(self, handler: Callable[[Job[K, V]], object]) -> None:
+        """Calls ``handler`` with each job, in this thread, until the queue is stopped.
+
+        A job is accepted when the handler returns. If the handler raises, or the record cannot be decoded, the error is
+        logged, the job is released, and the loop goes on. Raises ConfigError, KafkaError, RegistryError, ClosedError.
+        """
+        check_handler(handler, may_await=False)
+        self.__enter__()
+        while (job := self._background.run(self._core.next_readable())) is not None:
+            with attempt(self._group, job):
+                check_done(handler(job))
+
     def poll(self, timeout: float | None = 0.0) -> Job[K, V] | None:
         """The next job; None after ``timeout`` seconds (None: no limit), or once the queue is stopped.
 
         Raises KafkaError, DecodeError (the job is released), RegistryError (the job is kept), and ClosedError
-        after ``close``.
+        after ``close``. Raises LockLostError after a retried job has kept the client from renewing its lock.
         """
         crashes.reading(self._group)
         return self._background.run(self._core.poll(timeout))

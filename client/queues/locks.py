@@ -45,6 +45,7 @@ class Lock:
     delivery_count: int = 0
     outcome: int | None = None  # the type of the acknowledgement that ends the lock
     running_since: float | None = None  # None unless the program has the job, and has not ended it
+    renewed_at: float = 0.0  # when the lock came, or when its last renewal was due
     entered: bool = False  # the program runs the job in a ``with``
     error: LockLostError | None = None
     settled: bool = False  # the broker has confirmed the outcome, or never will

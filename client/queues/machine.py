@@ -7,12 +7,13 @@ A worker fetches only while its program asks for a job, and from one broker at a
 from __future__ import annotations
 
 import math
+import shlex
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from logeion.wire import apis
-from logeion.wire.errors import KafkaError, LogeionError
+from logeion.wire.errors import InvalidRecordStateError, KafkaError, LogeionError
 
 from ..errors import LockLostError, refusal, said
 from ..net.backoff import Troubles
@@ -34,6 +35,7 @@ QUIET_S = 1.0
 RENEWALS_PER_LOCK, RENEWAL_MAX_S = 3, 60.0
 # A program that has not asked for a job for this long has left its loop. It must not keep the jobs fetched ahead.
 LEFT_S = 300.0
+LOCK_DURATION, LOCK_MAX_MS = "share.record.lock.duration.ms", 12 * 3600 * 1000
 DONE = {apis.ACK_ACCEPT: "accepted", apis.ACK_RELEASE: "released", apis.ACK_REJECT: "rejected"}
 
 
@@ -41,6 +43,7 @@ DONE = {apis.ACK_ACCEPT: "accepted", apis.ACK_RELEASE: "released", apis.ACK_REJE
 class News:
     """What the shell must do after a step of the machine."""
 
+    errors: list[LockLostError] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     disconnect: list[int] = field(default_factory=list)
     refresh: bool = False
@@ -146,6 +149,7 @@ class WorkerMachine:
         flights = []
         for session in self._sessions.values():
             if now >= session.renew_at:
+                self._lose_unrenewed(session, now)
                 self._renew(session, now)
         if (fetch := self._fetch(now)) is not None:
             flights.append(fetch)
@@ -199,6 +203,7 @@ class WorkerMachine:
     def failed(self, flight: Flight, error: LogeionError, now: float) -> None:
         """Takes the error of a whole request. The session ends, so that both sides agree on its locks."""
         session = self._sessions[flight.node]
+        self._lose_unrenewed(session, now)
         self._end_session(session, said(error))
         self._pause(session, error, now)
 
@@ -206,6 +211,8 @@ class WorkerMachine:
         room = self.max_jobs - self.running
         if self._closing or not self.askers or self._waiting or room <= 0 or self.fetching(now):
             return None
+        if isinstance(self.error, LockLostError):
+            return None  # that error may end the program, which would cost the next job an attempt
         leading = [session for session in self._sessions.values() if session.wanted]
         for session in leading:
             if session.flight is not None and now < session.flight.sent_at + OVERDUE_S:
@@ -232,7 +239,7 @@ class WorkerMachine:
         for lock in locks:
             if (earlier := session.locks.get((source, lock.first))) is not None:
                 self._lose(session, earlier, "the broker has handed the job out again")
-            session.locks[source, lock.first] = lock
+            session.locks[source, lock.first], lock.renewed_at = lock, now
             if lock.outcome is not None:
                 session.unsent[lock] = lock.outcome
             elif not self._closing:
@@ -259,10 +266,12 @@ class WorkerMachine:
                 lock.renewable, lock.alone = False, True
                 self._news.warnings.append(f"{lock}: the job's lock cannot be renewed: {said(error)}")
             else:
-                self._lose(session, lock, said(error))
+                has_ended = isinstance(error, InvalidRecordStateError)
+                hint = f"if the job keeps the GIL or blocks the event loop, raise {LOCK_DURATION}" if has_ended else ""
+                self._lose(session, lock, said(error), hint)
 
     def _renew(self, session: Session, now: float) -> None:
-        session.renew_at = _next_renewal(session, now)
+        session.renew_at = _next_renewal(session, now) if session.locks else math.inf
         left = not self.running and not self.askers and now - self._active_at >= LEFT_S
         for lock in session.locks.values():
             if lock.outcome is not None:
@@ -277,7 +286,29 @@ class WorkerMachine:
                 lock.outcome = session.unsent[lock] = apis.ACK_RELEASE
                 self._news.warnings.append(lock.error.message)
             elif lock.renewable:
-                session.unsent[lock] = apis.ACK_RENEW
+                session.unsent[lock], lock.renewed_at = apis.ACK_RENEW, now
+
+    def _lose_unrenewed(self, session: Session, now: float) -> None:
+        """Gives up the locks whose time has run out while the client's loop stood still."""
+        if not 0 < session.lock_s / 2 < now - session.renew_at:
+            return
+        for lock in [lock for lock in session.locks.values() if lock.error is None]:
+            # The broker may have had an outcome in time that has left already.
+            is_open = lock.outcome is None or lock in session.unsent
+            if not is_open or (silent_s := now - lock.renewed_at) <= session.lock_s:
+                continue
+            reason = (
+                f"it lasts {session.lock_s:g} s, and the client could not renew it for {silent_s:.1f} s. "
+                "A call has kept the GIL or blocked the event loop, or the process was paused"
+            )
+            longer = f"{LOCK_DURATION}={min(math.ceil(2 * silent_s) * 1000, LOCK_MAX_MS)}"
+            hint = f"`logeion queue config {shlex.quote(self._group)} --set {longer}`, or move that call to a process"
+            self._lose(session, lock, reason, hint)
+            if lock.error is not None and (lock.running_since is not None or lock.outcome is not None):
+                self._news.errors.append(lock.error)
+                # One pause of a process must not end its loop. In a later attempt the job itself is the likely cause.
+                if lock.delivery_count > 1:
+                    self.error = lock.error
 
     def _pause(self, session: Session, error: LogeionError, now: float) -> None:
         advice = advise(error)
@@ -292,11 +323,11 @@ class WorkerMachine:
         for lock in session.end():
             self._lose(session, lock, reason)
 
-    def _lose(self, session: Session, lock: Lock, reason: str) -> None:
+    def _lose(self, session: Session, lock: Lock, reason: str, hint: str = "") -> None:
         session.drop(lock)
         if lock.error is not None or lock.record is None:
             return
-        lock.error = LockLostError(f"{lock}: the job's lock is lost: {reason}")
+        lock.error = LockLostError(f"{lock}: the job's lock is lost: {reason}", hint)
         if lock.outcome is not None:
             self._fail(lock, lock.outcome)
         elif lock.running_since is None and not self._closing:

@@ -1,19 +1,16 @@
-"""A worker's membership of its share group: where a new group starts, heartbeats, and the assignment."""
+"""A worker's membership of its share group: heartbeats and the assignment."""
 
 from __future__ import annotations
 
 import base64
 import contextlib
 import logging
-import shlex
 import uuid
 from collections.abc import Sequence
 
 from logeion.wire import apis, errors
 
-from ..admin.admin import Admin
-from ..admin.queues import AUTO_OFFSET_RESET, needs_queues
-from ..errors import ConnectError, said
+from ..admin.queues import needs_queues
 from ..net.cluster import Cluster
 from ..net.coordinators import GROUP, Coordinator
 from ..net.retries import backoff_s
@@ -39,42 +36,6 @@ class ShareMember:
         self._may_have_joined = False
         self._empty_beats = 0
         self.assigned: dict[str, list[int]] = {}
-
-    async def start_at_earliest(self) -> None:
-        """Makes a new group begin at the oldest records, or warns that it may not. Raises LogeionError."""
-        admin = Admin(self._cluster)
-        with contextlib.suppress(errors.GroupIdNotFoundError):
-            await admin.queue(self._group)
-            return
-        try:
-            setting = await self._cluster.retrying(lambda: self._start_on(admin, None), what=AUTO_OFFSET_RESET)
-            if setting is None:
-                await admin.alter_queue(self._group, set_values={AUTO_OFFSET_RESET: "earliest"})
-        except (errors.GroupAuthorizationFailedError, errors.PolicyViolationError) as error:
-            log.warning(
-                "this client may not set where the new queue %r begins (%s). By default a queue skips the jobs that "
-                "were sent before its first worker. To get them, stop the workers and run "
-                "`logeion queue reset %s --to-earliest` as an administrator",
-                *(self._group, said(error), shlex.quote(self._group)),
-            )
-            return
-
-        # A leader that has not heard of the setting would begin at the end, for good.
-        async def known_to_all() -> None:
-            for node in list(self._cluster.metadata.brokers):
-                with contextlib.suppress(ConnectError):
-                    if await self._start_on(admin, node) is None:
-                        raise errors.RequestTimedOutError(f"broker {node} has not heard of {AUTO_OFFSET_RESET} yet")
-
-        await self._cluster.retrying(known_to_all, what=f"{AUTO_OFFSET_RESET} of group {self._group!r}")
-
-    async def _start_on(self, admin: Admin, node: int | None) -> str | None:
-        """The group's own setting as one broker knows it; None if only the default applies."""
-        settings = await admin.queue_configs(self._group, node=node)
-        return next(
-            (setting.value for setting in settings if setting.name == AUTO_OFFSET_RESET and setting.source == "group"),
-            None,
-        )
 
     async def beat(self) -> float:
         """Sends one heartbeat. Returns the seconds until the next one. Raises LogeionError."""

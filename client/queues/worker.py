@@ -18,6 +18,7 @@ from ..net.backoff import Troubles
 from ..net.cluster import Cluster
 from ..net.connection import Connection
 from ..net.retries import advise
+from . import preparation
 from .locks import Lock
 from .machine import QUIET_S, ROUND_MS, Answer, WorkerMachine
 from .member import ShareMember, log
@@ -44,6 +45,9 @@ class Worker:
             limits[name] = value = settings.get(name, default)
             if not isinstance(value, int) or not 1 <= value < 2**31:
                 raise ConfigError(f"{name}={value!r}: must be a whole number from 1 to {2**31 - 1}")
+        self._safe = settings.get("safe")
+        if not isinstance(self._safe, bool | None):
+            raise ConfigError(f"safe={self._safe!r}: must be True or False")
         self._cluster, self._group, self._topics = cluster, group, topics
         self._from_earliest = settings.get("auto_offset_reset", "earliest") == "earliest"
         self._purposes = cluster.own_purpose("queue"), cluster.own_purpose("heartbeat")
@@ -161,6 +165,8 @@ class Worker:
     def _step(self) -> None:
         self._step_due, now = False, clock.now()
         flights, news = self.machine.requests(now), self.machine.news()
+        for error in news.errors:
+            log.error("queue %r: %s", self._group, error)
         for warning in news.warnings:
             log.warning("queue %r: %s", self._group, warning)
         for node in news.disconnect:
@@ -222,7 +228,11 @@ class Worker:
             except UnknownTopicOrPartitionError:
                 log.warning("queue %r: there is no topic %r yet; the worker waits for it", self._group, topic)
         if self._from_earliest:
-            await self._member.start_at_earliest()
+            await preparation.start_at_earliest(self._cluster, self._group)
+        if self._safe:
+            await preparation.make_safe(self._cluster, self._group)
+        elif self._safe is None:
+            await preparation.warn_if_jobs_are_dropped(self._cluster, self._group)
 
     def _trouble(self, error: LogeionError) -> None:
         if advise(error).retry:

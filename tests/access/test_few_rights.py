@@ -101,3 +101,18 @@ def test_a_worker_says_that_it_may_not_start_a_new_queue_at_the_oldest_job(guard
     assert f"`logeion queue reset {name} --to-earliest`" in caplog.text
     assert run("queue", "reset", name, "--to-earliest", "-y", "-b", guarded.bootstrap, capsys=capsys)[0] == 0
     assert next_job(client.queue(name, group=name)).value == b"early"
+
+
+def test_a_safe_worker_with_few_rights_needs_a_queue_that_is_set_up(guarded, client, capsys):
+    name = jobs(client, [b"job"])
+    rights = [Acl("*", right, "group", name) for right in ("read", "describe_configs")]
+    rights.append(Acl("*", "write", "topic", f"dlq.{name}"))
+    client.admin.create_acls(rights)
+    with client.queue(name, group=name, safe=True) as queue:
+        with pytest.raises(logeion.ConfigError, match=f"`logeion queue setup {name}`"):
+            next_job(queue)
+    client.admin.delete_acls(rights)
+    assert run("queue", "setup", name, "-b", guarded.bootstrap, capsys=capsys)[0] == 0
+    client.admin.create_acls(rights)
+    job = next_job(client.queue(name, group=name, safe=True))
+    assert (job.value, job.delivery_count) == (b"job", 1)

@@ -117,11 +117,13 @@ def test_running_and_waiting_jobs_are_renewed_until_the_program_has_left() -> No
         answer(machine, flight, now)
     machine.end(lock, ACK_ACCEPT, 40)
     answer(machine, only(machine, 40), 40)
-    machine.ask(200)
-    machine.stop_asking(200)
-    flight = only(machine, 199 + LEFT_S)
-    assert acks(flight) == [(1, 1, ACK_RENEW)]
-    answer(machine, flight, 199 + LEFT_S)
+    for now in range(50, 200 + int(LEFT_S), 10):
+        if now == 200:
+            machine.ask(now)
+            machine.stop_asking(now)
+        flight = only(machine, now)
+        assert acks(flight) == [(1, 1, ACK_RENEW)]
+        answer(machine, flight, now)
     assert acks(only(machine, 210 + LEFT_S)) == [(1, 1, ACK_RELEASE)] and machine.take(600) is None
     assert "released" in machine.news().warnings[0]
 
@@ -239,3 +241,26 @@ def test_a_dead_letter_is_completed_only_by_its_own_original() -> None:
     assert job_of(letter, original) is original and job_of(letter, Record(7, value=b"other")) == Record(value=b"job")
     assert letter_of(Record(headers=headers), "other") is None
     assert letter_of(Record(headers=[*headers, ("__dlq.errors.offset", b"x")]), "mail") is None
+
+
+@pytest.mark.parametrize("attempt", [1, 2])
+@pytest.mark.parametrize("first", ["timer", "outcome", "timeout"])
+def test_a_loop_that_stood_still_beyond_the_lock_names_the_setting(first: str, attempt: int) -> None:
+    machine, (lock,) = running(1, fetched=2)
+    lock.delivery_count, renewal = attempt, only(machine, 10)
+    if first == "timeout":
+        machine.failed(renewal, ConnectionLostError("no answer"), 45)
+    else:
+        answer(machine, renewal, 10)
+    if first == "outcome":
+        machine.end(lock, ACK_ACCEPT, 45)
+    assert machine.requests(45) == [] and machine.take(45) is None, "the job that was fetched ahead is lost too"
+    assert machine.news().errors == [lock.error] and "share.record.lock.duration.ms=70000" in str(lock.error)
+    assert machine.error is (lock.error if attempt > 1 else None)
+
+
+def test_a_loop_that_stood_still_within_the_lock_renews_it() -> None:
+    machine, (lock,) = running(1)
+    for now in (29, 58):
+        answer(machine, flight := only(machine, now), now)
+        assert acks(flight) == [(0, 0, ACK_RENEW)] and lock.error is None

@@ -115,6 +115,7 @@ def test_a_lock_that_has_run_out_is_reported(client: logeion.Client, caplog: pyt
         with next_job(late):
             assert next_job(other).delivery_count == 2
         until(lambda: "may not be accepted" in caplog.text, PATIENCE_S, caplog.text)
+    assert LOCK in caplog.text
 
 
 def test_closing_sends_the_outcomes_and_releases_the_other_jobs(client: logeion.Client) -> None:
@@ -133,7 +134,9 @@ def test_closing_sends_the_outcomes_and_releases_the_other_jobs(client: logeion.
 
 def test_the_last_outcome_of_a_program_that_never_closes_counts(client: logeion.Client, bootstrap: str) -> None:
     name = jobs(client, [b"only"])
-    program = f"import logeion\nfor job in logeion.connect({bootstrap!r}).queue({name!r}, group={name!r}):\n"
+    program = (
+        f"import logeion\nfor job in logeion.connect({bootstrap!r}).queue({name!r}, group={name!r}, safe=False):\n"
+    )
     program += "    with job:\n        break"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=PATIENCE_S)
     assert (done.returncode, done.stderr) == (0, "")

@@ -1,4 +1,4 @@
-"""``logeion queue``: list, describe, configure, reset and delete queues, and send their dead letters back."""
+"""``logeion queue``: set up, list, describe, configure, reset and delete queues, and send their dead letters back."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from logeion.cli.kit.hints import again
 from logeion.cli.kit.terminal import note, on_terminal, person_at_stdin, say
 
 if TYPE_CHECKING:
-    from logeion.client.admin.admin import Admin
+    from logeion.client.admin.admin import Admin, ConfigValue
     from logeion.client.admin.groups import GroupInfo
     from logeion.client.admin.queues import Backlog
     from logeion.client.admin.redrive import Redriven
@@ -57,6 +57,29 @@ async def _existing(admin: Admin, name: str) -> GroupInfo:
         return await admin.queue(name)
     except GroupIdNotFoundError:
         raise await no_queue(admin, name) from None
+
+
+@queue.command()
+@click.argument("name")
+@output_option
+@connection_options
+def setup(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Make queue NAME safe: retry delays, a dead-letter topic, and read_committed.
+
+    The queue need not exist yet, and then begins at the oldest record. Settings that it has already stay.
+    """
+
+    async def work(cluster: Cluster) -> list[ConfigValue]:
+        from logeion.client.admin.queue_setup import QueueSetup
+        from logeion.client.admin.queues import AUTO_OFFSET_RESET
+
+        queue_setup = QueueSetup(cluster, name)
+        if await queue_setup.is_new():
+            await queue_setup.add({AUTO_OFFSET_RESET: "earliest"})
+        await queue_setup.make_safe()
+        return [setting for setting in await queue_setup.settings() if setting.source == "group"]
+
+    print_settings(run_client(bootstrap, timeout_s, work), output)
 
 
 @queue.command()

@@ -6,6 +6,7 @@ A job's number says what the worker does with it. Any line on the input stops th
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import random
 import sys
@@ -90,8 +91,10 @@ async def work(options: dict[str, Any]) -> None:
         asyncio.TaskGroup() as tasks,
     ):
         while not told.stop.is_set():
-            if (job := await queue.poll(0.1)) is not None:
-                tasks.create_task(do(job, chance))
+            # A busy machine may pause this process for longer than the short lock.
+            with contextlib.suppress(logeion.LockLostError):
+                if (job := await queue.poll(0.1)) is not None:
+                    tasks.create_task(do(job, chance))
             say("counts", **history.counts)
     say("ended", **history.counts)
 

@@ -1,0 +1,117 @@
+"""Makes a queue safe: delays before retries, whole dead letters, and no jobs of aborted transactions."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import re
+import zlib
+from collections.abc import Collection, Mapping
+
+from logeion.wire import errors
+
+from ..errors import ConnectError
+from ..net.cluster import Cluster
+from .admin import Admin, ConfigValue
+from .controller import Controller
+from .queues import DEAD_LETTER_TOPIC
+
+log: logging.Logger = logging.getLogger("logeion.client")
+
+RETRY_DELAY, TAKES_LETTERS = "share.retry.delay.ms", "errors.deadletterqueue.group.enable"
+SAFE = {
+    RETRY_DELAY: "10000",
+    "errors.deadletterqueue.copy.record.enable": "true",
+    "share.isolation.level": "read_committed",
+}
+# A letter is larger than its job, and is not compressed. A broker writes no letter above this size.
+LETTER_BYTES = 16 * 2**20
+
+
+def letters_topic(group: str) -> str:
+    """The default topic for a queue's dead letters. Not every name of a group fits into that of a topic."""
+    plain = re.sub(r"[^A-Za-z0-9._-]", "-", group)[:200]
+    return f"dlq.{group}" if plain == group else f"dlq.{plain}-{zlib.crc32(group.encode()):08x}"
+
+
+class QueueSetup:
+    """The settings of one queue, which need not exist yet. All methods raise LogeionError."""
+
+    def __init__(self, cluster: Cluster, group: str) -> None:
+        self._cluster, self._group = cluster, group
+        self._admin = Admin(cluster)
+
+    async def is_new(self) -> bool:
+        """Whether the group does not exist yet."""
+        try:
+            await self._admin.queue(self._group)
+        except errors.GroupIdNotFoundError:
+            return True
+        return False
+
+    async def settings(self) -> list[ConfigValue]:
+        """All settings, as the broker that takes changes knows them."""
+        return await self._cluster.retrying(
+            lambda: self._admin.queue_configs(self._group, node=Controller(self._cluster).node),
+            what=f"the settings of queue {self._group!r}",
+        )
+
+    async def make_safe(self) -> None:
+        """Adds the safe settings that the queue lacks, and its dead-letter topic."""
+        found = await self.settings()
+        known, own = {setting.name for setting in found}, _own(found)
+        if DEAD_LETTER_TOPIC not in known:
+            reason = "this cluster has no dead letters, which need Logeion or Apache Kafka 4.4"
+            raise errors.ConfigError(f"queue {self._group!r} cannot be made safe: {reason}")
+        if RETRY_DELAY not in known:
+            log.warning(
+                "queue %r: this cluster has no %s, so failed jobs are retried at once", self._group, RETRY_DELAY
+            )
+        defaults = {DEAD_LETTER_TOPIC: letters_topic(self._group)} | SAFE
+        wanted = {key: own.get(key, value) for key, value in defaults.items() if key in known}
+        await self._prepare_topic(wanted[DEAD_LETTER_TOPIC])
+        await self.add(wanted)
+
+    async def add(self, defaults: Mapping[str, str]) -> None:
+        """Sets those of the settings for which the queue has no value of its own."""
+        own = _own(await self.settings())
+        if missing := {key: value for key, value in defaults.items() if key not in own}:
+            await self._admin.alter_queue(self._group, set_values=missing)
+        # Another first worker may just have set them. A leader that has not heard of them would skip or drop jobs.
+        if missing or await self.is_new():
+            await self._cluster.retrying(lambda: self._check_known(defaults), what=f"settings of queue {self._group!r}")
+
+    async def _check_known(self, keys: Collection[str]) -> None:
+        for node in list(self._cluster.metadata.brokers):
+            with contextlib.suppress(ConnectError):
+                if unknown := set(keys) - set(_own(await self._admin.queue_configs(self._group, node=node))):
+                    raise errors.RequestTimedOutError(f"broker {node} has not heard of {min(unknown)} yet")
+
+    async def _prepare_topic(self, name: str) -> None:
+        try:
+            await self._admin.topic(name)
+        except errors.UnknownTopicOrPartitionError:
+            configs = {TAKES_LETTERS: "true", "cleanup.policy": "delete", "max.message.bytes": str(LETTER_BYTES)}
+            with contextlib.suppress(errors.TopicAlreadyExistsError):
+                await self._admin.create_topic(name, configs=configs)
+                return
+        try:
+            found = await self._cluster.retrying(lambda: self._admin.topic_configs(name), what=f"settings of {name!r}")
+        except errors.TopicAuthorizationFailedError:
+            return  # a worker needs only the right to write; a letter that the topic refuses waits
+        values = {setting.name: (setting.value or "").lower() for setting in found}
+        if "compact" in values.get("cleanup.policy", ""):
+            repair = "cleanup.policy=delete"
+        elif values.get(TAKES_LETTERS) != "true":
+            repair = f"{TAKES_LETTERS}=true"
+        else:
+            return
+        raise errors.ConfigError(
+            f"topic {name!r} exists, but cannot keep the dead letters of queue {self._group!r}: "
+            f"run `logeion topic config {name} --set {repair}`"
+        )
+
+
+def _own(settings: list[ConfigValue]) -> dict[str, str]:
+    values = {setting.name: (setting.value or "").strip() for setting in settings if setting.source == "group"}
+    return {key: value for key, value in values.items() if value}

@@ -1,0 +1,49 @@
+"""One attempt of a handler at a job, for ``Queue.run`` of the blocking and the asyncio client."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from logeion.wire.errors import ConfigError
+
+from .jobs import Job
+from .member import log
+
+
+class _NotRunError(ConfigError):
+    """A call of the handler does not do the handler's work."""
+
+
+def check_handler(handler: Callable[..., object], *, may_await: bool) -> None:
+    """Raises ConfigError for what can handle no job, before it costs any job an attempt."""
+    try:
+        with contextlib.suppress(ValueError):  # some built-in functions have no signature
+            inspect.signature(handler, follow_wrapped=False).bind(None)
+    except TypeError as error:
+        raise ConfigError(f"run() needs a function that takes one job: {error}") from None
+    if inspect.iscoroutinefunction(handler) and not may_await:
+        raise ConfigError("an async handler needs the queue of logeion.aio")
+
+
+def check_done(result: object) -> None:
+    """Raises ConfigError if the handler has returned its work undone. That job must not be accepted."""
+    if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise _NotRunError(
+            f"the handler has returned {result!r} without running it: a handler must not yield, "
+            "and an async handler needs the queue of logeion.aio"
+        )
+
+
+@contextlib.contextmanager
+def attempt(group: str, job: Job[Any, Any]) -> Iterator[None]:
+    """Like ``with job:``, but the handler's exception is logged instead of raised."""
+    try:
+        with job:
+            yield
+    except _NotRunError:
+        raise
+    except Exception:
+        log.exception("queue %r: %r has failed", group, job)

@@ -1,0 +1,205 @@
+"""``safe=True``, ``logeion queue setup`` and ``Queue.run`` against a real broker."""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import re
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import logeion
+import logeion.aio
+from logeion.client.admin.queue_setup import RETRY_DELAY, TAKES_LETTERS, letters_topic
+from tests.cli.test_usage import run
+from tests.client.brokers import some_broker
+from tests.client.queues import LOCK, PATIENCE_S, jobs, next_job, records, wait_until_finished
+from tests.harness.jobs import python, running_job
+from tests.harness.polling import until
+from tests.harness.tools import ROOT
+
+QUICK = {RETRY_DELAY: "1"}
+
+
+@pytest.fixture(scope="module")
+def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with some_broker(tmp_path_factory) as (address, _):
+        yield address
+
+
+@pytest.fixture(scope="module")
+def client(bootstrap: str) -> Iterator[logeion.Client]:
+    with logeion.connect(bootstrap) as connected:
+        yield connected
+
+
+def own_settings(client: logeion.Client, name: str) -> dict[str, str | None]:
+    return {setting.name: setting.value for setting in client.admin.queue_configs(name) if setting.source == "group"}
+
+
+@pytest.mark.parametrize("by_command", [False, True])
+def test_a_safe_queue_skips_aborted_jobs_delays_failed_ones_and_keeps_dead_ones(
+    client, bootstrap, by_command, capsys, caplog
+):
+    name, large = jobs(client, []), b"x" * 3 * 2**20
+    with client.producer(transactional_id=name, compression_type="gzip", max_request_size=2**22) as producer:
+        producer.begin_transaction()
+        producer.send(name, b"aborted").result(PATIENCE_S)
+        producer.abort_transaction()
+        with producer.transaction():
+            producer.send(name, large, b"key")
+            producer.send(name, b"fails")
+    if by_command:
+        code, out, _ = run("queue", "setup", name, "-b", bootstrap, capsys=capsys)
+        assert code == 0 and f"dlq.{name}" in out and "earliest" in out
+    with client.queue(name, group=name, **({} if by_command else {"safe": True})) as queue:
+        next_job(queue).reject()
+        job, began = next_job(queue), time.monotonic()
+        job.release().result(PATIENCE_S)
+        assert job.value == b"fails" and (queue.poll(0.2) is None or time.monotonic() - began > 9.9)
+    (letter,) = records(client, f"dlq.{name}", 1)
+    assert (letter.key, letter.value == large) == (b"key", True)
+    assert own_settings(client, name)[RETRY_DELAY] == "10000" and "drops" not in caplog.text
+
+
+def test_first_workers_set_a_queue_up_together_and_keep_its_own_settings(client: logeion.Client) -> None:
+    name = jobs(client, [b"a", b"b", b"c"])
+    own = {RETRY_DELAY: "0", "errors.deadletterqueue.topic.name": f"dlq.own-{name}"}
+    client.admin.alter_queue(name, set_values=own)
+
+    def work(_: int) -> None:
+        with client.queue(name, group=name, safe=True) as queue:
+            next_job(queue).reject()
+
+    with ThreadPoolExecutor(3) as threads:
+        list(threads.map(work, range(3)))
+    assert {letter.value for letter in records(client, f"dlq.own-{name}", 3)} == {b"a", b"b", b"c"}
+    assert own.items() <= own_settings(client, name).items()
+
+
+def test_each_name_of_a_queue_gets_its_own_valid_topic(client: logeion.Client) -> None:
+    topics = {letters_topic(group) for group in ("a b", "a/b", "a-b", "ä", "x" * 250, "x" * 251)}
+    assert len(topics) == 6
+    for topic in topics:
+        client.admin.create_topic(topic, validate_only=True)
+
+
+@pytest.mark.parametrize(
+    ("configs", "repair"),
+    [({}, f"{TAKES_LETTERS}=true"), ({TAKES_LETTERS: "true", "cleanup.policy": "compact"}, "cleanup.policy=delete")],
+)
+def test_a_topic_that_cannot_keep_letters_is_refused(client, configs, repair):
+    name = jobs(client, [b"a"])
+    client.admin.create_topic(f"dlq.{name}", configs=configs)
+    with client.queue(name, group=name, safe=True) as queue, pytest.raises(logeion.ConfigError, match=repair):
+        next_job(queue)
+
+
+def test_a_queue_that_drops_jobs_keeps_its_defaults_and_is_warned_of_once(client, caplog):
+    name = jobs(client, [b"a", b"b", b"c"])
+    for settings, warnings in (({"safe": False}, 0), ({}, 1), ({}, 1)):
+        with client.queue(name, group=name, **settings) as queue, next_job(queue):
+            assert caplog.text.count(f"`logeion queue setup {name}`") == warnings
+    assert own_settings(client, name) == {"share.auto.offset.reset": "earliest"}
+    with pytest.raises(logeion.ConfigError, match="True or False"):
+        client.queue(name, group=name, safe="no")
+
+
+def test_the_dead_letters_of_old_jobs_are_new_records(client: logeion.Client) -> None:
+    name, unreadable, now_ms = jobs(client, [], configs={"retention.ms": "-1"}), jobs(client, []), time.time() * 1000
+    with client.producer() as producer:
+        for value in (b"junk", b"1"):
+            producer.send(name, value, timestamp_ms=10**12)
+    topic = logeion.Topic(name, value=int, on_decode_error=f"dead-letter:{unreadable}")
+    with client.queue(topic, group=name, safe=True) as queue:
+        next_job(queue).reject()
+    assert all(records(client, letters, 1)[0].timestamp_ms >= now_ms for letters in (unreadable, f"dlq.{name}"))
+
+
+@pytest.mark.parametrize("blocking", [True, False])
+def test_run_survives_jobs_that_raise_or_cannot_be_decoded(client, bootstrap, blocking, caplog):
+    name, done = jobs(client, [b"0", b"junk", b"1", b"2"], QUICK), []
+    topic = logeion.Topic(name, value=int)
+
+    def divide(job: logeion.Job[bytes, int]) -> None:
+        done.append(2 // job.value)
+
+    async def main() -> None:
+        async def divide_later(job: logeion.Job[bytes, int]) -> None:
+            await asyncio.sleep(0)
+            divide(job)
+
+        async with logeion.aio.connect(bootstrap) as aio:
+            queue = aio.queue(topic, group=name, safe=True, max_jobs=3)
+            running = asyncio.create_task(queue.run(divide_later))
+            await asyncio.to_thread(wait_until_finished, client, name)
+            queue.stop()
+            await running
+
+    if blocking:
+        with ThreadPoolExecutor(1) as threads, client.queue(topic, group=name, safe=True) as queue:
+            running = threads.submit(queue.run, divide)
+            wait_until_finished(client, name)
+        running.result()
+    else:
+        asyncio.run(main())
+    assert sorted(done) == [1, 2]
+    assert {letter.value for letter in records(client, f"dlq.{name}", 2)} == {b"0", b"junk"}
+    assert (caplog.text.count("ZeroDivisionError"), caplog.text.count("a job is released")) == (5, 5)
+
+
+def test_run_accepts_no_job_whose_handler_has_not_run(client: logeion.Client, bootstrap: str) -> None:
+    name = jobs(client, [b"a"])
+
+    async def awaited(job: Any) -> None:
+        job.reject()
+
+    def yielding(job: Any) -> Iterator[None]:
+        yield job.reject()
+
+    async def main() -> None:
+        async with logeion.aio.connect(bootstrap) as aio:
+            await aio.queue(name, group=name).run(yielding)
+
+    with client.queue(name, group=name) as queue:
+        for handler, reason in ((None, "one job"), (lambda: 0, "one job"), (awaited, "aio"), (yielding, "yield")):
+            with pytest.raises(logeion.ConfigError, match=reason):
+                queue.run(handler)
+        assert next_job(queue).delivery_count == 2
+    with pytest.raises(logeion.ConfigError, match="yield"):
+        asyncio.run(main())
+
+
+@pytest.mark.second_tier
+def test_a_job_that_keeps_the_gil_gets_an_error_that_names_the_setting(client, caplog):
+    name = jobs(client, [b"slow"], {LOCK: "1000"})
+    with client.queue(name, group=name, safe=False) as queue:
+
+        def keep_the_gil(job: logeion.Job[bytes, bytes]) -> None:
+            if job.delivery_count > 2:
+                queue.stop()
+                return
+            ctypes.PyDLL(None).usleep(1_100_000)
+
+        queue.run(keep_the_gil)
+    errors = [record.getMessage() for record in caplog.records if record.levelname == "ERROR"]
+    assert errors and all("GIL" in error and f"logeion queue config {name} --set {LOCK}=" in error for error in errors)
+
+
+@pytest.mark.second_tier
+def test_bad_jobs_do_not_end_the_worker_of_the_readme(client: logeion.Client, bootstrap: str, tmp_path: Path) -> None:
+    blocks = re.findall(r"^```python\n(.*?)^```", (ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL)
+    (program,) = [block for block in blocks if "safe=True" in block]
+    bad = [b"{}", b"junk", b'{"from": 1}']
+    name = jobs(client, bad + [b'{"to": "ada"}'] * 10, QUICK)
+    program = re.sub(r'"mails?"', repr(name), program).replace("localhost:9092", bootstrap)
+    with running_job(tmp_path, bootstrap, name, python(program), environment={"PYTHONUNBUFFERED": "1"}) as runner:
+        wait_until_finished(client, name)
+        until(lambda: runner.log.read_text().count("write to ada") == 10, PATIENCE_S, runner.tail)
+        assert runner.instance(0).restarts == 0
+    assert {letter.value for letter in records(client, f"dlq.{name}", 3)} == set(bad)
