@@ -110,9 +110,7 @@ class Queue(Generic[K, V]):
         """Like ``poll(None)``, but the errors of single jobs are only logged."""
         while not self.stopped:
             try:
-                return await self.poll(None)
-            except DecodeError as error:
-                log.error("queue %r: a job is released: %s", self._group, error.message)
+                return await self._poll(None, logs=True)
             except LockLostError:
                 continue  # the worker has logged it
         return None
@@ -123,6 +121,9 @@ class Queue(Generic[K, V]):
         Raises KafkaError, DecodeError (the job is released), RegistryError (the job is kept), and ClosedError
         after ``close``. Raises LockLostError after a retried job has kept the client from renewing its lock.
         """
+        return await self._poll(timeout, logs=False)
+
+    async def _poll(self, timeout: float | None, *, logs: bool) -> Job[K, V] | None:
         self._start()
         until = None if timeout is None else clock.now() + timeout
         while (lock := await self._take(until)) is not None:
@@ -133,9 +134,13 @@ class Queue(Generic[K, V]):
                 if await self._fetch(needed, until):
                     continue
                 return None
-            except BaseException:
+            except BaseException as error:
                 self._worker.end(lock, ACK_RELEASE)
-                raise
+                # A class's own validator may raise anything for a bad record.
+                if not logs or not isinstance(error, Exception):
+                    raise
+                log.exception("queue %r: %s cannot be read, and is released", self._group, lock)
+                continue
             if job is not None:
                 return job
         return None

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 import logeion
@@ -24,6 +25,14 @@ from tests.harness.polling import until
 from tests.harness.tools import ROOT
 
 QUICK = {RETRY_DELAY: "1"}
+
+
+class Divisor(msgspec.Struct, array_like=True):
+    number: int
+
+    def __post_init__(self) -> None:
+        if self.number < 0:
+            raise KeyError(self.number)
 
 
 @pytest.fixture(scope="module")
@@ -123,14 +132,14 @@ def test_the_dead_letters_of_old_jobs_are_new_records(client: logeion.Client) ->
 
 @pytest.mark.parametrize("blocking", [True, False])
 def test_run_survives_jobs_that_raise_or_cannot_be_decoded(client, bootstrap, blocking, caplog):
-    name, done = jobs(client, [b"0", b"junk", b"1", b"2"], QUICK), []
-    topic = logeion.Topic(name, value=int)
+    name, done = jobs(client, [b"[0]", b"junk", b"[-1]", b"[1]", b"[2]"], QUICK), []
+    topic = logeion.Topic(name, value=Divisor)
 
-    def divide(job: logeion.Job[bytes, int]) -> None:
-        done.append(2 // job.value)
+    def divide(job: logeion.Job[bytes, Divisor]) -> None:
+        done.append(2 // job.value.number)
 
     async def main() -> None:
-        async def divide_later(job: logeion.Job[bytes, int]) -> None:
+        async def divide_later(job: logeion.Job[bytes, Divisor]) -> None:
             await asyncio.sleep(0)
             divide(job)
 
@@ -149,8 +158,8 @@ def test_run_survives_jobs_that_raise_or_cannot_be_decoded(client, bootstrap, bl
     else:
         asyncio.run(main())
     assert sorted(done) == [1, 2]
-    assert {letter.value for letter in records(client, f"dlq.{name}", 2)} == {b"0", b"junk"}
-    assert (caplog.text.count("ZeroDivisionError"), caplog.text.count("a job is released")) == (5, 5)
+    assert {letter.value for letter in records(client, f"dlq.{name}", 3)} == {b"[0]", b"junk", b"[-1]"}
+    assert (caplog.text.count("ZeroDivisionError"), caplog.text.count("cannot be read")) == (5, 10)
 
 
 def test_run_accepts_no_job_whose_handler_has_not_run(client: logeion.Client, bootstrap: str) -> None:

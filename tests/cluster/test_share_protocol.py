@@ -272,7 +272,7 @@ def test_a_waiting_fetch_outlasts_its_queue_and_learns_that_its_topic_is_gone(
     epoch = leader_epoch(wire, queue[0])
     assert not inject_actor_fault(broker.data, f"queue/{queue[0]}-0/{queue[0]}", "kill", WITHIN_S)
     assert acquired(waiter.end()) == {0: [(0, 0, 1)]}
-    assert leader_epoch(wire, queue[0]) > epoch, "the holder's lock has ended with its leader epoch"
+    assert leader_epoch(wire, queue[0]) == epoch, "the Queue has crashed alone"
     assert holder.ack((0, 0, ACCEPT)) == WRONG_STATE
     holder.begin(wait_ms=HOUR_MS)
     wire.delete(queue[0])
@@ -281,7 +281,7 @@ def test_a_waiting_fetch_outlasts_its_queue_and_learns_that_its_topic_is_gone(
 
 @pytest.mark.second_tier
 @pytest.mark.parametrize("has_lock", [False, True])
-def test_the_restart_of_a_queue_ends_the_leader_epoch_only_if_a_member_has_a_lock(
+def test_the_restart_of_a_queue_keeps_the_leader_epoch(
     broker: Broker, wire: WireClient, member: Members, has_lock: bool
 ) -> None:
     name, _ = queue = new_queue(wire, [1])
@@ -291,7 +291,7 @@ def test_the_restart_of_a_queue_ends_the_leader_epoch_only_if_a_member_has_a_loc
     epoch = leader_epoch(wire, name)
     assert not inject_actor_fault(broker.data, f"queue/{name}-0/{name}", "restart", WITHIN_S)
     assert member(queue).take() == [(0, 0, 1 if has_lock else 2)]
-    assert (leader_epoch(wire, name) > epoch) == has_lock
+    assert leader_epoch(wire, name) == epoch
 
 
 @pytest.mark.second_tier
