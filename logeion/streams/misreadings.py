@@ -51,7 +51,7 @@ class Comparison:
     def __init__(self, old: Outline, new: Outline, *, foreign: bool, outdated: bool = False) -> None:
         # Whether the new type has read a part that the old type passes over. An earlier type knows its meaning.
         self.reads_more: bool = False
-        self._old, self._new = old, new
+        self._old, self._new = (_without_rules(old), _without_rules(new)) if foreign else (old, new)
         self._foreign, self._outdated = foreign, outdated
         self._same = functools.cache(self._is_same)
 
@@ -115,7 +115,7 @@ class Comparison:
         if not isinstance(value, holds) or len(value) != len(data):
             return _differs(data, value)
         alike = [each for each in new if _CONTAINERS.get(each.label) is _CONTAINERS[kind.label]]
-        same_rules &= self._foreign or all(each.rules == kind.rules for each in alike)
+        same_rules &= all(each.rules == kind.rules for each in alike)
 
         def part(index: int, data: Any, value: Any) -> str | None:
             inner = tuple(branch for each in alike for branch in _part(each, index))
@@ -155,7 +155,7 @@ class Comparison:
                 field in new.fields and self._same(field.kinds, field.kinds) for field in old.fields
             )
             return None if is_kept else f": {old.name} has its own serializer, so it can only get new fields"
-        same_rules &= self._foreign or old.rules == new.rules
+        same_rules &= old.rules == new.rules
         return _first(self._fields(old, new, _by_name(data), value, same_rules))
 
     def _fields(self, old: Class, new: Class, data: dict[Any, Any], value: Any, same_rules: bool) -> Iterator[str]:
@@ -166,18 +166,30 @@ class Comparison:
             read = value.get(attribute, _NOTHING) if isinstance(value, dict) else getattr(value, attribute, _NOTHING)
             before = known.get(attribute) or next((field for field in gone if {*field.names} & {*now.names}), None)
             if before is not None and (name := _found(before, data)) is not None:
-                # Under another name, the field may have got its default.
-                is_same = same_rules and before.names == now.names
-                fault = self._union(before.kinds, now.kinds, data[name], read, is_same)
+                is_same = name == _found(now, data)
+                fault = self._union(before.kinds, now.kinds, data[name], read, same_rules and is_same)
+                if not is_same:
+                    fault = fault or f": it was stored as {name!r}, and is now read from {now.names[0]!r}"
             elif before is not None and before.omitted is not None:
-                is_same = same_rules and before.omitted == now.omitted and _found(now, data) is None
-                fault = self._union(before.kinds, now.kinds, json.loads(before.omitted), read, is_same)
+                is_same = before.omitted == now.omitted and _found(now, data) is None
+                fault = self._union(before.kinds, now.kinds, json.loads(before.omitted), read, same_rules and is_same)
+                if not is_same:
+                    fault = fault or f": its default {before.omitted:.80} was left out, so the class must still omit it"
             elif (name := _found(now, data)) is not None:
                 self.reads_more = True
                 if name in (_found(field, data) for field in old.fields) or (old.tag and name == old.tag[0]):
                     fault = f": it would get {data[name]!r:.80}, the value of another field"
             if fault:
                 yield f".{attribute}{fault}"
+
+
+def _without_rules(part: Any) -> Any:
+    if isinstance(part, msgspec.Struct):
+        kept = {name: inner for name, inner in msgspec.structs.asdict(part).items() if name != "rules"}
+        return type(part)(**_without_rules(kept))
+    if isinstance(part, dict):
+        return {name: _without_rules(inner) for name, inner in part.items()}
+    return tuple(map(_without_rules, part)) if isinstance(part, tuple) else part
 
 
 def _first(faults: Iterable[str | None]) -> str | None:

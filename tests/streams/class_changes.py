@@ -21,6 +21,7 @@ from tests.harness.classes import LEAVES, USUAL, Box, Class, Classes, Leaf, Memb
 STEPS = 5
 PLACES = ("table", "table", "key", "window", "session", "timer", "json", "msgpack", "avro", "avro key", "json-schema")
 OPTIONS = {"struct": ["camel", "array_like", "omit_defaults", "tag"], "model": ["camel", "by name", "forbid", "strip"]}
+CHANGING = ("strip", "doubled", "post_init")
 IN = Topic("in", key=str, value=int)
 
 
@@ -150,6 +151,8 @@ class Version:
 
 
 def _usable(place: str, spec: Spec, rng: random.Random) -> tuple[Version, list[Any]] | None:
+    if place in ("json", "msgpack", "json-schema", "avro") and any(f"'{rule}'" in repr(spec) for rule in CHANGING):
+        return None  # a table_of applies them as a consumer does, so they may change a value
     with contextlib.suppress(ConfigError, TypeError, ValueError, RuntimeError):
         version, values = Version(place, built(spec)), [value_of(spec, rng) for _ in range(2)]
         for value in values:

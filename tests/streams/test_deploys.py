@@ -146,6 +146,8 @@ def test_a_harmless_change_is_taken(old: Any, new: Any, data: str) -> None:
         (enum.Enum("E", "X Y"), enum.Enum("E", "W X Y"), "2", "'Y' would be read as <E.X"),
         (enum.Flag("E", "X Y"), enum.Flag("E", "W X Y"), "3", "'X|Y' would be read"),
         (int, float, str(2**53 + 1), "would be read as"),
+        (struct(("b", bytes, b"")), struct(("b", bytes, b""), rename="upper"), '{"b":"YWJj"}', "was stored as 'b'"),
+        (struct(B, omit_defaults=True), struct(B), "{}", "must still omit it"),
         (int, str, "1", "stored as json"),
         (list[date], list[str], '["2026-01-01"]', "would be read as"),
         (dict[int, int], dict[str, int], '{"1":2}', "1 would be read as '1'"),
@@ -198,6 +200,11 @@ def test_a_table_of_has_the_fields_that_only_the_producer_knew(codec: Any, how: 
         driver.crash()
         driver.send(class_changes.IN, 0, "k")
     assert found == [older(a=1), newer(a=1, b=2)]
+
+
+def test_a_table_of_applies_a_new_validator_as_a_consumer_does() -> None:
+    old = model(a=str)
+    assert deploy(started("json", old, old(a="A")), "json", model(a=LOWER)).a == "a"
 
 
 def test_avro_must_not_round_an_int() -> None:
