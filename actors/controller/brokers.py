@@ -110,23 +110,30 @@ def returned(image: MetadataImage, node: int) -> list[PartitionChanged]:
     return [after for after in changes if after is not None]
 
 
-def handed_over(image: MetadataImage, node: int) -> list[PartitionChanged]:
-    """Replace this node as leader and ISR member wherever another replica can lead.
+def handed_over(image: MetadataImage, nodes: Collection[int]) -> list[PartitionChanged]:
+    """Replace these nodes as leaders and ISR members wherever another replica can lead.
 
-    The image already says that the node is shutting down.
+    The image already says that the nodes are shutting down. Where several of them are a whole ISR, it becomes the ELR.
     """
     rules = RulesByTopic(image)
-    changes = (
-        elections.change(image, state, rules.of(state)) for state in image.partitions_of(node) if node in state.isr
-    )
+    states = {
+        (state.topic_id, state.partition): state
+        for node in nodes
+        for state in image.partitions_of(node)
+        if node in state.isr
+    }
+    changes = []
+    for state in states.values():
+        whole = len(state.isr) > 1 and all(member in nodes for member in state.isr)
+        changes.append(elections.change(image, state, rules.of(state), isr=[] if whole else None))
     return [after for after in changes if after is not None]
 
 
 def may_stop(image: MetadataImage, node: int) -> bool:
-    """Whether this node leads no partition that another in-sync replica could lead."""
+    """Whether this node is shutting down, and leads no partition that another in-sync replica could lead."""
     if node in image.fenced:
         return True
-    return not any(
+    return node in image.shutting_down and not any(
         state.leader == node and any(image.eligible(member) for member in state.isr)
         for state in image.partitions_of(node)
     )

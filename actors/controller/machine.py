@@ -44,6 +44,7 @@ from . import (
     voters,
 )
 from .sessions import Sessions
+from .stops import Stops
 
 Request = (
     m.RegisterNode
@@ -75,10 +76,11 @@ NODES_AWAITED_S = 5.0
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """``session_s``: a node without a heartbeat for so long is fenced; ``rebalance_s``: how often leaders are moved
-    back to preferred replicas (0: never)."""
+    back to preferred replicas (0: never); ``together_s``: how long a node that stops waits for another one."""
 
     session_s: float = 1.0
     rebalance_s: float = 30.0
+    together_s: float = 0.5
 
 
 class Decision(NamedTuple):
@@ -106,6 +108,7 @@ class ControllerMachine:
         # The offset that the next record gets.
         self.next_offset: int = 0
         self._sessions = Sessions(settings.session_s)
+        self._stops = Stops(settings.together_s)
         self._rebalance_at: float | None = None
         # How far each node has read the metadata log, and when it said so.
         self.followed: dict[int, tuple[int, float]] = {}
@@ -317,11 +320,13 @@ class ControllerMachine:
         self.followed[node] = (request.applied, now)
         records = self._apply(safety.reported(image, node, request.safety)) if request.safety else []
         if not request.stopping:
+            self._stops.withdraw(node, broker.broker_epoch)
             if (node in image.fenced and request.applied > broker.broker_epoch) or node in image.shutting_down:
                 records += self._unfence(node)
-        elif node not in image.fenced and node not in image.shutting_down:
-            records += self._apply([brokers.status(image, node, shutting_down=True)])
-            records += self._apply(brokers.handed_over(image, node))
+        elif image.eligible(node):
+            leaving = self._stops.ask(image, node, now)
+            records += self._apply(brokers.status(image, other, shutting_down=True) for other in leaving)
+            records += self._apply(brokers.handed_over(image, leaving))
         stopping = request.stopping and brokers.may_stop(image, node)
         return Decision(records, m.HeartbeatAnswered(fenced=node in image.fenced, may_stop=stopping))
 

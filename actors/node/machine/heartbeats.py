@@ -18,6 +18,8 @@ PATIENCE_S = 0.3
 AGAIN_S = 0.05
 # How long a detour is kept before this host's own Controller is tried again.
 DETOUR_S = 5.0
+# The longest interval of a node that waits to stop.
+STOPPING_S = 0.1
 
 
 class Heartbeats:
@@ -144,6 +146,7 @@ class Heartbeats:
     def drain(self, request: int, timeout_s: float, now: float) -> None:
         """Ask for a controlled shutdown from now on; ``request`` is answered in time, whatever comes of it."""
         self.stopping = True
+        self.interval_s = min(self.interval_s, STOPPING_S)
         self._drains[request] = now + timeout_s
         self.hurry(now)
 

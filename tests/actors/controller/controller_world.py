@@ -19,15 +19,24 @@ BEAT_S = 0.1
 
 
 class World:
-    """``nodes`` 1 to n are registered and have sent a heartbeat."""
+    """``nodes`` 1 to n are registered and have sent a heartbeat. ``file`` has the controller's defaults of topics."""
 
     def __init__(
-        self, nodes: int = 3, *, settings: Settings | None = None, racks: dict[int, str] | None = None
+        self,
+        nodes: int = 3,
+        *,
+        settings: Settings | None = None,
+        racks: dict[int, str] | None = None,
+        voters: int = 1,
+        file: dict[str, str] | None = None,
     ) -> None:
         ids = (f"{number:032x}" for number in count(1))
         self.now = 1000.0
         self.machine = ControllerMachine(
-            Defaults(), lambda: next(ids), MetadataImage(), settings or Settings(rebalance_s=0)
+            Defaults(voters=voters),
+            lambda: next(ids),
+            MetadataImage(file or {}),
+            settings or Settings(rebalance_s=0, together_s=0),
         )
         self.racks = racks or {}
         self.follower = MetadataImage()

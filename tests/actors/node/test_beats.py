@@ -159,8 +159,9 @@ def test_a_draining_node_goes_when_it_leads_nothing_any_more(host: Host) -> None
     host.settle()
     host.step(DrainAsked(request=5, timeout_s=10))
     assert not host.drained
-    host.elapse(0.3)
-    host.settle()
+    for _ in range(8):
+        host.elapse(0.1)
+        host.settle()
     assert host.controller.image.shutting_down == {1}
     host.elapse(0.3)
     host.settle()

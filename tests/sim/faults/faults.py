@@ -326,12 +326,18 @@ class Faults:
                 self.kill_tree(host)
 
     def drain(self) -> None:
-        host = self.a_host()
+        chance = self.engine.random
+        self._drain(self.a_host())
+        # Sometimes others follow: together with the first, or just too late for that.
+        for host in self.world.hosts.values() if chance.random() < 0.3 else ():
+            self.engine.after(chance.choice((0.05, 0.8)) * chance.random(), self._drain, host)
+
+    def _drain(self, host: Host | None) -> None:
         node = host.processes.get("node") if host is not None else None
-        if host is not None and isinstance(node, NodeProcess):
+        if host is not None and isinstance(node, NodeProcess) and self.engine.time < self.until:
             self.world.note(f"host {host.number} is to be stopped")
-            node.drain(1.0)
-            self.engine.after(self.engine.random.uniform(0.2, 1.2), self.kill_tree, host)
+            node.drain(1.5)
+            self.engine.after(self.engine.random.uniform(0.4, 1.7), self.kill_tree, host)
 
     # Links
 
