@@ -25,6 +25,7 @@ from ..metadata.image import (
     TopicCreated,
 )
 from ..metadata.leaps import EPOCH_LEAP, ID_LEAP
+from ..metadata.safety import UNCLEAN
 from . import brokers, comparison, voters
 from .elections import NOBODY
 
@@ -91,13 +92,13 @@ def rewrite(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Findings
     # The old quorum may never have committed the last deletions in this image.
     image.deleted.clear()
     _adopt(image, copies, findings)
+    # One node's value becomes the cluster's when the lost nodes with a safer value are removed.
+    on_a_node = "true" in image.safety_by_node(UNCLEAN).values()
     for topic in image.topics.values():
         # Otherwise the first node to start would lead, even with an empty disk.
-        if image.unclean_election(topic.name):
+        if image.unclean_election(topic.name) or (on_a_node and UNCLEAN not in image.configs_of("topic", topic.name)):
             findings.unclean.append(topic.name)
-            image.apply(
-                ConfigChanged(resource="topic", name=topic.name, key="unclean.leader.election.enable", value="false")
-            )
+            image.apply(ConfigChanged(resource="topic", name=topic.name, key=UNCLEAN, value="false"))
     survivors = {report.node for report in reports}
     for state in list(image.partitions()):
         name = f"{image.topics[state.topic_id].name}-{state.partition}"

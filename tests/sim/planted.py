@@ -28,11 +28,12 @@ from tests.sim import test_scenarios_isr as isr
 from tests.sim import test_scenarios_logs as logs
 from tests.sim import test_scenarios_queues as jobs
 from tests.sim import test_scenarios_raft as raft
+from tests.sim import test_scenarios_settings as files
 from tests.sim import test_scenarios_transactions as txn
 from tests.sim import test_unclean as unclean
 from tests.sim import test_voters as quorum
 from tests.sim.cluster_world import ClusterWorld, Crashed
-from tests.sim.plants import cluster, groups, hangs, queues, transactions, voters
+from tests.sim.plants import cluster, groups, hangs, queues, settings, transactions, voters
 from tests.sim.transaction_world import TransactionWorld
 from tests.sim.world.engine import Stuck, Violated
 from tests.sim.world.process import Process
@@ -68,6 +69,10 @@ class Plant(NamedTuple):
 NOT_DURABLE = "I2: .* holds durably only"
 
 SCENARIOS: dict[Callable[[], None], list[Plant]] = {
+    files.test_a_leader_with_a_less_safe_file_syncs_and_acknowledges_nothing_alone: [
+        Plant(settings.own_file_says_min_isr, "I8: leader 4"),
+        Plant(settings.own_file_says_flush, NOT_DURABLE),
+    ],
     isr.test_a_leader_that_is_cut_off_acknowledges_nothing_to_acks_all: [
         Plant(cluster.ack_early, "I2: an ack"),
         Plant(cluster.act_uncommitted, "answers that .* is committed"),
