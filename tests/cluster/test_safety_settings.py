@@ -36,7 +36,7 @@ def restart(cluster: Served, node: int, lines: str = "") -> None:
 
 
 @pytest.mark.parametrize(
-    ("one", "both", "verdicts"),
+    ("first", "both", "verdicts"),
     [
         ({"logeion.topics.configs": "unclean.leader.election.enable=FALSE,retention.ms=604800000"}, {}, []),
         ({"logeion.storage.flush": "os"}, {}, ["problem"]),
@@ -47,9 +47,9 @@ def restart(cluster: Served, node: int, lines: str = "") -> None:
         ({"logeion.acls.enabled": "false"}, {"logeion.acls.enabled": "true"}, ["warning"]),
     ],
 )
-def test_a_difference_is_a_problem_only_while_nodes_use_different_safety_settings(one, both, verdicts):
+def test_a_difference_is_a_problem_only_while_nodes_use_different_safety_settings(first, both, verdicts):
     plain = {"logeion.topics.configs": "", "logeion.storage.flush": "ack"} | both
-    assert [finding.verdict for finding in of_settings({1: plain | one, 2: plain, 3: {}})] == verdicts
+    assert [finding.verdict for finding in of_settings({1: plain | first, 2: plain, 3: {}})] == verdicts
 
 
 @pytest.mark.second_tier
