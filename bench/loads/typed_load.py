@@ -19,6 +19,7 @@ Wide = msgspec.defstruct("Wide", [(f"{name}{number}", kind) for number in range(
 Visit = msgspec.defstruct("Visit", [("at", datetime), ("tags", list[str]), ("events", list[Event])])
 Series = msgspec.defstruct("Series", [("values", list[float])])
 Counts = msgspec.defstruct("Counts", [("values", list[int])])
+Words = msgspec.defstruct("Words", [("values", list[str])])
 Model = pydantic.create_model("Model", **dict(FIELDS))
 Bounded = pydantic.create_model("Bounded", __base__=Model, id=(int, pydantic.Field(gt=0)))
 Checked = pydantic.create_model("Checked", __base__=Model, id=(Annotated[int, pydantic.AfterValidator(abs)], ...))
@@ -30,6 +31,7 @@ VALUES: dict[str, tuple[Any, Any]] = {
     "Struct with 3 Structs": (Visit(datetime.now(UTC), ["a", "b"], [Event(**EVENT)] * 3), "json"),
     "Struct with 100 floats": (Series([number / 7 for number in range(100)]), "json"),
     "Struct with 100 ints": (Counts(list(range(1000, 1100))), "json"),
+    "Struct with 100 strs": (Words(["teapot"] * 100), "json"),
     "Struct, msgpack": (Event(**EVENT), "msgpack"),
     "Struct, Avro": (Event(**EVENT), "avro"),
     "Struct, JSON Schema": (Event(**EVENT), "json-schema"),

@@ -200,6 +200,8 @@ class _Tests:
             return "True"
         if test == _SCALARS[float].format("item"):  # faster than a loop; an item of another type raises TypeError
             return f"sum(map(float.conjugate, {value})) * 0.0 == 0.0"
+        if test == _SCALARS[int].format("item"):  # also faster; only a bool passes the sum, and its JSON has an "e"
+            return f"type(sum({value})) is int and {ord('e')} not in {self._name(msgspec.json.encode)}({value})"
         name = self._name(None)
         self.functions.append(_LOOP.format(name=name, variables=variables, items=items, test=test))
         return f"{name}({value})"

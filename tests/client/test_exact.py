@@ -97,6 +97,8 @@ def test_ten_thousand_generated_classes() -> None:
         (Reading, Reading("1"), r"got `str` - at `\$.celsius`"),
         (Page[float | None], Page([1.0, math.nan], (1,)), r"items\[1\]: nan"),
         (Readings, Readings([math.nan]), r"items\[0\]: nan"),
+        (list[int], [1, False], "got `bool`"),
+        (list[float], [math.inf, -math.inf], "JSON has no NaN"),
         (Pair, Pair(math.nan), "Pair.left"),
         (Row, {"id": 1, "more": 2}, "would come back as {'id': 1}"),
         (Sequence[int], (1,), "reads only as tuple"),
