@@ -52,6 +52,13 @@ _SCALARS: dict[Any, str] = {
     timedelta: "type({0}) is timedelta and -99999 < {0}.days < 99999",
     datetime: "type(x := {0}) is datetime and (x.tzinfo is UTC or _has_usual_zone(x))",
 }
+# The test of an item -> a faster test of all items, which may raise TypeError. A bool passes the sum of ints, but its
+# JSON has an "e", which is byte 101.
+_AT_ONCE = {
+    _SCALARS[float].format("item"): "sum(map(float.conjugate, {0})) * 0.0 == 0.0",
+    _SCALARS[int].format("item"): "type(sum({0})) is int and 101 not in json({0})",
+    _SCALARS[str].format("item"): "''.join({0}) is not None",
+}
 _OF_JSON = (NoneType, bool, int, float, str)
 _COLLECTIONS = {list: list, abc.Sequence: list, set: set, frozenset: frozenset, tuple: tuple}
 # The constraints that have a test here, with the types for which it is exact.
@@ -95,7 +102,8 @@ class _Tests:
     """Makes expressions, and collects the functions and objects that they name."""
 
     def __init__(self, writer: Writer, converts: bool) -> None:
-        self.names: dict[str, Any] = {kind.__name__: kind for kind in (*_SCALARS, _has_usual_zone)} | {"UTC": UTC}
+        self.names: dict[str, Any] = {kind.__name__: kind for kind in (*_SCALARS, _has_usual_zone)}
+        self.names |= {"UTC": UTC, "json": msgspec.json.encode}
         self.functions: list[str] = []
         self._writer = writer
         self._converts = converts
@@ -198,10 +206,8 @@ class _Tests:
     def _loop(self, value: str, variables: str, items: str, test: str) -> str:
         if test in ("True", "True and True"):
             return "True"
-        if test == _SCALARS[float].format("item"):  # faster than a loop; an item of another type raises TypeError
-            return f"sum(map(float.conjugate, {value})) * 0.0 == 0.0"
-        if test == _SCALARS[int].format("item"):  # also faster; only a bool passes the sum, and its JSON has an "e"
-            return f"type(sum({value})) is int and {ord('e')} not in {self._name(msgspec.json.encode)}({value})"
+        if test in _AT_ONCE:
+            return _AT_ONCE[test].format(value)
         name = self._name(None)
         self.functions.append(_LOOP.format(name=name, variables=variables, items=items, test=test))
         return f"{name}({value})"
