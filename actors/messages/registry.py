@@ -116,6 +116,22 @@ class PartsDecoded(Message, frozen=True, kw_only=True):
     parts: dict[int, DecodedPart]
 
 
+class EncodePart(ForUser, frozen=True, kw_only=True):
+    """Node to its registry: encode this JSON by the subject's latest schema; for Protobuf as this ``message``."""
+
+    subject: str
+    text: str
+    message: str = ""
+
+
+class PartEncoded(Message, frozen=True, kw_only=True):
+    """The registry to Node: an HTTP status, with the key or value or else the ``problem``. 404: no such subject."""
+
+    status: int
+    data: bytes | None = None
+    problem: str = ""
+
+
 class RegistryAnswered(Message, frozen=True, kw_only=True):
     """The registry to Node: an HTTP status, with JSON for the console or else the reason."""
 
@@ -167,6 +183,8 @@ AnyRegistryMessage = (
     | ShowSubject
     | DecodeParts
     | PartsDecoded
+    | EncodePart
+    | PartEncoded
     | RegistryAnswered
     | ReadSchemas
     | SchemasRead

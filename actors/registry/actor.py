@@ -111,6 +111,8 @@ class RegistryShell(Shell):
                 return await self._validation.check(message, payload)
             case m.ListSubjects() | m.ShowSubject():
                 return await console.answer(replica.store, self.checkers, message, self._rights(message))
+            case m.EncodePart():
+                return await console.encoded(self.registry, message, self._rights(message))
             case m.DecodeParts():
                 return await console.decoded(replica.store, self.checkers, message, self._rights(message))
         return m.Refused(code=InvalidRequestError.code, reason=f"a registry does not answer {type(message).__name__}")

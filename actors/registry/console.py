@@ -1,4 +1,4 @@
-"""What the web console shows of the registry: subjects, versions, and decoded records."""
+"""What the web console asks of the registry: subjects, versions, and records to decode or encode."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from ..gateway.core.rights import Rights
 from .calls import may_read
 from .checkers import Checkers
 from .errors import Code, RegistryError
-from .jobs import Decode, Lay
+from .jobs import Decode, Encode, Lay
+from .registry import Registry
 from .store import LATEST, LEVEL, Store
 
 # How many schemas the parts of one request are decoded by.
@@ -107,3 +108,19 @@ async def decoded(store: Store, checkers: Checkers, question: m.DecodeParts, rig
         for place, (text, problem) in zip(frames, results, strict=True):
             parts[place] = m.DecodedPart(subject=version.subject, version=version.number, text=text, problem=problem)
     return m.PartsDecoded(parts=parts)
+
+
+async def encoded(registry: Registry, question: m.EncodePart, rights: Rights) -> m.PartEncoded:
+    """The right comes first, so that a refusal does not tell whether the subject exists."""
+    if not may_read(rights, question.subject):
+        return m.PartEncoded(status=403, problem=f"{rights.principal} may not describe this subject's topic")
+
+    async def job(store: Store) -> Encode:
+        version = store.version(question.subject, LATEST)
+        return Encode(store.sources(version.content), version.id, question.text, question.message)
+
+    try:
+        return m.PartEncoded(status=200, data=await registry.checkers.run(await registry.replica.read(job)))
+    except RegistryError as error:
+        status = 404 if error.code == Code.NO_SUBJECT else 400 if error.status < 500 else 503
+        return m.PartEncoded(status=status, problem=str(error))

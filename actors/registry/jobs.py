@@ -8,16 +8,22 @@ from __future__ import annotations
 import hashlib
 import json
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, cast
 
 from logeion.console.fields import has_field
-from logeion.schemas import InvalidSchemaError, PayloadError, Schema, incompatibilities, parse
+from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaError, incompatibilities, parse
 from logeion.schemas.framing import Framed
+from logeion.schemas.json_input import json_encoder
 from logeion.schemas.limits import check_size
 from logeion.schemas.showing import difference, lines_of
 
 from ..messages import SchemaSource
 
+if TYPE_CHECKING:
+    from logeion.schemas.protobuf.schema import ProtobufSchema
+
+# Defaults can make a payload far longer than its JSON.
+ENCODED_MAX = 4 * 1024 * 1024
 # A checker forgets its parsed schemas when their texts have more characters than this.
 PARSED_SIZE_MAX = 2 * 1024 * 1024
 
@@ -159,3 +165,26 @@ class Decode:
             except PayloadError as error:
                 results.append(("", str(error)))
         return results
+
+
+@dataclass
+class Encode:
+    """The text in Confluent's wire format; None for JSON's null."""
+
+    sources: list[SchemaSource]
+    schema_id: int
+    text: str
+    message: str
+
+    def run(self) -> bytes | None:
+        schema = parsed.of(self.sources)
+        if self.message and schema.format != "PROTOBUF":
+            raise SchemaError(f"only Protobuf has messages, and this schema is {schema.format}")
+        indexes = cast("ProtobufSchema", schema).indexes_of(self.message) if self.message else (0,)
+        try:
+            data = json_encoder(schema, self.schema_id, indexes)(self.text.encode())
+        except ValueError as error:
+            raise SchemaError(str(error)) from None
+        if len(data or b"") > ENCODED_MAX:
+            raise SchemaError(f"the result has more than {ENCODED_MAX:,} bytes")
+        return data

@@ -13,6 +13,7 @@ from logeion.console.routes import Call, HttpError
 from logeion.console.search import BATCH_BYTES_MAX, unpack
 from logeion.wire.records import Record
 
+from ... import messages as m
 from ...gateway.core.rights import READ, TOPIC, WRITE
 from ..monitor.queries import Number
 from .kafka import WITHIN_S, Body, Kafka, Name, Partition
@@ -20,7 +21,11 @@ from .offsets import partitions_of
 
 
 class NewRecord(Body, frozen=True, kw_only=True):
-    """A record as text. Exact bytes in base64 count before the text. A null value is a tombstone."""
+    """A record as text. Exact bytes in base64 count before the text. A null value is a tombstone.
+
+    Unless it is ``raw``, a text is JSON for the latest schema of ``TOPIC-key`` or ``TOPIC-value``, if that exists.
+    ``subject`` names another subject for the value, and ``message`` its Protobuf message.
+    """
 
     topic: Name
     partition: Partition | None = None
@@ -29,6 +34,9 @@ class NewRecord(Body, frozen=True, kw_only=True):
     key_base64: bytes | None = None
     value_base64: bytes | None = None
     headers: list[tuple[str, str | None]] = []
+    raw: bool = False
+    subject: Name | None = None
+    message: Name | None = None
 
 
 class OldRecord(Body, frozen=True, kw_only=True):
@@ -69,13 +77,34 @@ def _bytes(text: str | None, exact: bytes | None = None) -> bytes | None:
     return exact if exact is not None or text is None else text.encode()
 
 
+async def _part(kafka: Kafka, call: Call, asked: NewRecord, part: str) -> bytes | None:
+    """The bytes of the "key" or of the "value". Raises ``HttpError``."""
+    text, exact = (asked.key, asked.key_base64) if part == "key" else (asked.value, asked.value_base64)
+    subject, message = (None, None) if part == "key" else (asked.subject, asked.message)
+    # A header that names the schema says that the part is a bare payload.
+    if asked.raw or exact is not None or f"__{part}_schema_id" in dict(asked.headers):
+        if subject or message:
+            raise HttpError(400, "a subject or a message does not go with raw, base64 or a header that names a schema")
+        return _bytes(text, exact)
+    if text is None:
+        return None
+    question = m.EncodePart(subject=subject or f"{asked.topic}-{part}", text=text, message=message or "")
+    answer = await kafka.schemas.encoded(call, question)
+    if answer.status == 404 and not (subject or message):
+        return text.encode()
+    if answer.status != 200:
+        problem = f"the {part} cannot be encoded by subject {question.subject!r}: {answer.problem}"
+        raise HttpError(answer.status, problem, "" if answer.status == 400 else "to send the text as typed, choose raw")
+    return answer.data
+
+
 async def publish(kafka: Kafka, call: Call) -> object:
     """``/api/record/publish``."""
     asked = call.body(NewRecord)
     topic, partition = asked.topic, asked.partition
     kafka.users.need(call, WRITE, TOPIC, topic)
     headers = [(name, _bytes(value)) for name, value in asked.headers]
-    record = Record(0, 0, _bytes(asked.key, asked.key_base64), _bytes(asked.value, asked.value_base64), headers)
+    record = Record(0, 0, await _part(kafka, call, asked, "key"), await _part(kafka, call, asked, "value"), headers)
     text = f"published a record in topic {topic!r}"
     return await kafka.change(
         call, lambda cluster: _send(cluster, topic, partition, record), "record_published", text, topic=topic

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import heapq
-from collections import Counter
 from typing import Any
 
 import msgspec
@@ -78,6 +77,9 @@ class ClusterApi:
         cluster = msgspec.structs.asdict(whole if rights.access is None else await self._part_of(whole, rights))
         figures = rights.allows(DESCRIBE, CLUSTER)
         nodes = [_with_clients(msgspec.structs.asdict(row), answers, figures) for row in cluster["nodes"]]
+        cluster["hidden"] = cluster["topics"] < whole.topics
+        if cluster["hidden"]:
+            nodes = [node | {"leads": None, "replicas": None} for node in nodes]
         problems = {name: {"total": len(cluster[name]), "rows": _named(cluster[name])} for name in PROBLEMS}
         stalled = [
             (topic.internal, topic.name, number)
@@ -102,9 +104,7 @@ class ClusterApi:
     async def _part_of(self, cluster: ClusterRow, rights: Rights) -> ClusterRow:
         """The cluster as if it had only the topics that these rights show."""
         topics = await self._described(rights)
-        states = [state for topic in topics for state in topic.partitions.values()]
-        leads, names = Counter(state.leader for state in states), {topic.name for topic in topics}
-        replicas = Counter(node for state in states for node in state.replicas)
+        names = {topic.name for topic in topics}
         rows = {name: [row for row in getattr(cluster, name) if row.topic in names] for name in PROBLEMS}
         rows["under_min_isr"] = [
             row for row in rows["under_min_isr"] if rights.allows(DESCRIBE_CONFIGS, TOPIC, row.topic)
@@ -115,9 +115,8 @@ class ClusterApi:
         return replace(
             cluster,
             healthy=cluster.controller is not None and not troubled,
-            nodes=[replace(row, leads=leads[row.node], replicas=replicas[row.node]) for row in cluster.nodes],
             topics=len(topics),
-            partitions=len(states),
+            partitions=sum(len(topic.partitions) for topic in topics),
             losses=losses,
             **rows,
         )

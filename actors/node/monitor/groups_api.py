@@ -34,16 +34,17 @@ VIEWS_MAX = 8
 class GroupRow(msgspec.Struct, frozen=True, gc=False):
     """``committed`` is the sum of the group's offsets. ``lag`` is null while a leader does not answer.
 
-    ``members`` is null if the group reads a topic that the user may not describe.
+    All figures are null if the group reads a topic that the user may not describe. Then it is ``hidden``.
     """
 
     name: str
     members: int | None
     topics: list[str]
-    committed: int
+    committed: int | None
     lag: int | None
     # The largest lag in one partition.
-    worst: int
+    worst: int | None
+    hidden: bool = False
 
 
 class GroupsQuery(Listing, frozen=True):
@@ -126,7 +127,10 @@ class GroupsApi:
             owned = _owned(image, group, member)
             owners.update(dict.fromkeys(owned, member))
             members.append({**_member(member), "partitions": len(owned)})
-        if not all(rights.allows(DESCRIBE, TOPIC, topic) for topic in {topic for topic, _ in owners}):
+        members_hidden = not all(rights.allows(DESCRIBE, TOPIC, topic) for topic in {topic for topic, _ in owners})
+        read = {offset.topic for offset in fetched.offsets if offset.offset >= 0}
+        hidden = members_hidden or any(image.topic(name) and not rights.allows(DESCRIBE, TOPIC, name) for name in read)
+        if members_hidden:
             # The Kafka port describes the members only to a user who may describe all their topics.
             owners, members = {}, []
         committed = {
@@ -156,9 +160,11 @@ class GroupsApi:
             "state": group.state,
             "type": group.group_type,
             "members": members,
+            "member_count": None if members_hidden else len(members),
+            "hidden": hidden,
             "may": self._users.on_group(call, query.name),
-            "committed": sum(committed.values()),
-            "lag": None if None in lags else sum(lags),
+            "committed": None if hidden else sum(committed.values()),
+            "lag": None if hidden or None in lags else sum(lags),
             "at_ms": at_ms,
         }
 
@@ -170,12 +176,12 @@ def _group_row(
     if not rights.allows(DESCRIBE, GROUP, group.group):
         return None
     names, committed, lags, known = [], 0, [0], True
-    members: int | None = group.members
+    hidden = False
     for topic_id, positions in group.topics.items():
         if topic_id not in image.topics:
             continue
         if not rights.allows(DESCRIBE, TOPIC, image.topics[topic_id].name):
-            members = None
+            hidden = True
             continue
         names.append(image.topics[topic_id].name)
         for partition, offset in positions:
@@ -183,11 +189,13 @@ def _group_row(
             committed += offset
             lags.append(lag(log, offset) if log else 0)
             known = known and log is not None
-    return GroupRow(group.group, members, names, committed, sum(lags) if known else None, max(lags))
+    if hidden:
+        return GroupRow(group.group, None, names, None, None, None, hidden=True)
+    return GroupRow(group.group, group.members, names, committed, sum(lags) if known else None, max(lags))
 
 
-def _by_lag(row: GroupRow) -> tuple[bool, int, str]:
-    return row.lag is not None, -(row.lag or 0), row.name
+def _by_lag(row: GroupRow) -> tuple[bool, bool, int, str]:
+    return row.hidden, row.lag is not None, -(row.lag or 0), row.name
 
 
 def _member(member: m.DescribedMember) -> dict[str, object]:

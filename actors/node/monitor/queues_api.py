@@ -22,7 +22,7 @@ from .user_rights import UserRights
 class QueueRow(msgspec.Struct, frozen=True, gc=False):
     """One share group. ``waiting`` and ``locked`` are null while an actor that knows them does not answer.
 
-    ``members`` is null if the group reads a topic that the user may not describe.
+    All figures are null if the group reads a topic that the user may not describe. Then it is ``hidden``.
     """
 
     name: str
@@ -30,9 +30,10 @@ class QueueRow(msgspec.Struct, frozen=True, gc=False):
     topics: list[str]
     waiting: int | None
     locked: int | None
-    delayed: int
-    archiving: int
-    dead: int
+    delayed: int | None
+    archiving: int | None
+    dead: int | None
+    hidden: bool = False
 
 
 class QueuesApi:
@@ -60,7 +61,7 @@ class QueuesApi:
         rows = await mapped(
             lambda name: _row(image, name, backlogs.members.get(name, 0), entries[name], rights), groups
         )
-        rows.sort(key=lambda row: (row.waiting is not None, -(row.waiting or 0), row.name))
+        rows.sort(key=lambda row: (row.hidden, row.waiting is not None, -(row.waiting or 0), row.name))
         return {row.name: row for row in rows}
 
     async def _seen(self, rights: Rights) -> tuple[Backlogs, dict[str, QueueRow], int]:
@@ -105,11 +106,14 @@ def _shown(image: MetadataImage, entries: list[m.QueueEntry], rights: Rights) ->
 
 def _row(image: MetadataImage, name: str, members: int, entries: list[m.QueueEntry], rights: Rights) -> QueueRow:
     known, entries = sum(entry.topic_id in image.topics for entry in entries), _shown(image, entries, rights)
+    topics = sorted({image.topics[entry.topic_id].name for entry in entries})
+    if len(entries) < known:
+        return QueueRow(name, None, topics, None, None, None, None, None, hidden=True)
     waiting, locked = [entry.waiting for entry in entries], [entry.locked for entry in entries]
     return QueueRow(
         name=name,
-        members=members if len(entries) == known else None,
-        topics=sorted({image.topics[entry.topic_id].name for entry in entries}),
+        members=members,
+        topics=topics,
         waiting=None if -1 in waiting else sum(waiting),
         locked=None if -1 in locked else sum(locked),
         delayed=sum(entry.delayed for entry in entries),

@@ -1,4 +1,4 @@
-"""``/api/subjects`` and ``/api/subject``, and the decoding of records. The node's registry does all the work."""
+"""``/api/subjects`` and ``/api/subject``, and the encoding and decoding of records. The registry does the work."""
 
 from __future__ import annotations
 
@@ -81,6 +81,17 @@ class SchemasApi:
         except (LaneError, TimeoutError) as error:
             problem = f"cannot decode the values: {error}" if isinstance(error, RefusedError) else "does not answer"
             raise HttpError(503, f"this node's schema registry {problem}", "try again") from error
+
+    async def encoded(self, call: Call, question: m.EncodePart) -> m.PartEncoded:
+        """The registry's answer, or the reason why there is none."""
+        peers = self._peers
+        if not self.on:
+            return m.PartEncoded(status=404, problem="this node runs no schema registry")
+        try:
+            async with asyncio.timeout(ASK_S), self._turn:
+                return await peers.ask(peers.node, m.REGISTRY, _for(call, question), m.PartEncoded, ASK_S)
+        except (LaneError, TimeoutError):
+            return m.PartEncoded(status=503, problem="the schema registry does not answer, so nothing was published")
 
     async def without_field(self, call: Call, values: list[Whole], field: str, equals: str | None) -> set[Whole]:
         """Those of the values that lack the field, when they are decoded by their schemas. Raises ``HttpError``."""

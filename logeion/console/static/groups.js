@@ -4,7 +4,9 @@ import { get } from "./api.js";
 import { chart, rates, series, sparkline } from "./charts.js";
 import { h, show } from "./dom.js";
 import { count, duration, short } from "./format.js";
-import { badge, card, empty, filter, link, listing, notice, offered, onDemand, pager, table, tiles } from "./parts.js";
+import {
+  badge, card, empty, filter, hiddenFigures, link, listing, noneSeen, notice, offered, onDemand, pager, table, tiles,
+} from "./parts.js";
 
 // Twice the interval at which clients commit by default.
 const STUCK_MS = 10_000;
@@ -15,14 +17,15 @@ const resetGroup = onDemand("./group_acts.js", "resetGroup");
 const lags = (group, at) => series(`lag ${group.name}`).add(at, group.lag);
 const commits = (group, at) => rates(`committed ${group.name}`, at, group.committed, STUCK_MS);
 
-/** Whether a group, or its reader of one partition, gets on. */
-function progress(name, { lag, committed, worst = lag }, hasMember, at) {
+/** Whether a group, or its reader of one partition, gets on. `hasMember` is null if the members are hidden. */
+function progress(name, { lag, committed, worst = lag, hidden }, hasMember, at) {
   const behind = series(`lag ${name}`).add(at, lag).heldFor((value) => value > 0);
   const still = series(`committed ${name}`).add(at, committed).heldFor((value) => value === committed);
   // A lag of 1 may be the marker at the end of a transaction, which consumers need not commit.
   const stuck = worst > 1 ? Math.min(behind, still) : 0;
-  if (lag === null) return badge(committed === null ? "no commit" : "unknown");
+  if (lag === null) return badge(committed === null && !hidden ? "no commit" : "unknown");
   if (lag === 0) return badge("caught up", "good");
+  if (hasMember === null) return badge("unknown");
   if (!hasMember) return badge("no member", "warn");
   return stuck >= STUCK_MS ? badge(`stuck for ${duration(stuck)}`, "bad") : badge("active");
 }
@@ -33,11 +36,12 @@ export function groupsPage(visit) {
     const list = await get("groups", { topic, ...listing(visit) });
     const warning = !list.complete && notice("warn", "Groups may be missing, because a node does not answer.");
     const none = visit.parameters.match ? "No group has this in its name." : "There are no consumer groups yet.";
-    if (!list.total) return warning || card("", empty(none));
-    const largest = list.rows.slice(0, 5).sort((left, right) => left.name.localeCompare(right.name));
+    if (!list.total) return warning || card("", await noneSeen("groups", none));
+    const largest = list.rows.filter((group) => !group.hidden).slice(0, 5)
+      .sort((left, right) => left.name.localeCompare(right.name));
     return [
       warning,
-      chart("Largest lags", largest.map((group) => [group.name, lags(group, list.at_ms)])),
+      largest.length > 0 && chart("Largest lags", largest.map((group) => [group.name, lags(group, list.at_ms)])),
       card("", [groupTable(list), pager(visit, list)]),
     ];
   }
@@ -63,19 +67,21 @@ export function groupPage(visit) {
   async function draw() {
     const group = await get("group", { name, ...listing(visit) });
     show(tools, offered(group.may, ["reset", "Reset offsets", () => resetGroup(group)]));
+    const none = group.member_count === null ? "You may not see the members." : "No consumer is in this group now.";
     return [
+      hiddenFigures(group, "group"),
       tiles(
         ["Lag", count(group.lag)],
         ["State", group.state],
-        ["Members", group.members.length],
+        ["Members", count(group.member_count)],
         ["Protocol", group.type],
       ),
-      h("div.pair",
+      !group.hidden && h("div.pair",
         chart("Lag", [["records", lags(group, group.at_ms)]]),
         chart("Records per second", [["committed", commits(group, group.at_ms)]]),
       ),
       card("Partitions", [partitionTable(group), pager(visit, group)]),
-      card("Members", group.members.length ? memberTable(group) : empty("No consumer is in this group now.")),
+      card("Members", group.members.length ? memberTable(group) : empty(none)),
     ];
   }
   return { title: name, trail: [["Groups", "groups"]], tools, draw };
@@ -83,10 +89,11 @@ export function groupPage(visit) {
 
 function partitionTable(group) {
   const named = (row) => `${row.topic}-${row.partition}`;
+  const hasMember = (row) => (group.member_count === null ? null : row.member !== null);
   const next = ({ topic, partition, committed }) => ({ topic, partition, from: "offset", offset: committed ?? 0 });
   return table(group.rows, named, [
     ["Partition", (row) => link(named(row), "records", next(row)), "name"],
-    ["Progress", (row) => progress(`${group.name}\n${named(row)}`, row, row.member, group.at_ms)],
+    ["Progress", (row) => progress(`${group.name}\n${named(row)}`, row, hasMember(row), group.at_ms)],
     ["Member", ({ member }) => (member ? `${member.client_id} at ${member.host}` : "–"), "name.wide"],
     ["Committed", (row) => count(row.committed), "number.wide"],
     ["End offset", (row) => count(row.end), "number.wide"],

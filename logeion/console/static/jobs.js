@@ -3,7 +3,7 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
-import { badge, card, empty, filter, link, listing, notice, pager, table } from "./parts.js";
+import { badge, card, empty, filter, link, listing, noneSeen, notice, pager, table } from "./parts.js";
 
 const TONES = { running: "good", finished: "plain", stopped: "plain", failed: "bad", lost: "bad", unknown: "bad" };
 const state = (text) => badge(text, TONES[text] ?? "warn");
@@ -12,9 +12,9 @@ export function jobsPage(visit) {
   async function draw() {
     const list = await get("jobs", listing(visit));
     const none = visit.parameters.match
-      ? empty("No job has this in its name.")
-      : empty("No job runs.", "logeion run --name billing -n 4 -- python billing.py");
-    return card("Jobs", list.total ? [jobTable(list.rows), pager(visit, list)] : none);
+      ? ["No job has this in its name."]
+      : ["No job runs.", "logeion run --name billing -n 4 -- python billing.py"];
+    return card("Jobs", list.total ? [jobTable(list.rows), pager(visit, list)] : await noneSeen("jobs", ...none));
   }
   return { title: "Jobs", tools: filter(visit, "Filter jobs"), draw };
 }
@@ -22,15 +22,16 @@ export function jobsPage(visit) {
 export function jobPage({ parameters: { name } }) {
   async function draw() {
     const job = (await get("jobs", { match: name, limit: 1000 })).rows.find((row) => row.name === name);
-    if (!job) return notice("warn", "There is no job of this name.");
+    if (!job) return card("", await noneSeen("jobs", "There is no job of this name."));
     const rows = job.runners.flatMap((runner) => runner.instances.map((instance) => ({
       ...instance,
       id: `${job.name}.${runner.host}.${instance.number}`,
       state: runner.state === "lost" ? "lost" : instance.state,
     })));
+    const none = job.state === "unknown" ? "The instances are unknown." : "No host runs this job.";
     return [
       job.problem !== "" && notice("bad", job.problem),
-      card("Instances", rows.length ? instanceTable(rows) : empty("No host runs this job.")),
+      card("Instances", rows.length ? instanceTable(rows) : empty(none)),
       notice("plain", "To restart, pause or scale the job, see", h("code", "logeion job --help")),
     ];
   }
@@ -38,13 +39,14 @@ export function jobPage({ parameters: { name } }) {
 }
 
 function jobTable(rows) {
+  const known = (cell) => (row) => (row.state === "unknown" ? "–" : cell(row));
   const alive = (runner) => runner.state === "running" || runner.state === "paused";
   return table(rows, (row) => row.name, [
     ["Job", (row) => link(row.name, "job", { name: row.name }), "name"],
     ["State", (row) => state(row.state)],
-    ["Running", (row) => `${count(row.running)} of ${count(row.wanted)}`, "number"],
-    ["Hosts", (row) => count(row.runners.filter(alive).length), "number.wide"],
-    ["Restarts", (row) => count(row.restarts), "number"],
+    ["Running", known((row) => `${count(row.running)} of ${count(row.wanted)}`), "number"],
+    ["Hosts", known((row) => count(row.runners.filter(alive).length)), "number.wide"],
+    ["Restarts", known((row) => count(row.restarts)), "number"],
     ["Problem", (row) => row.problem, "wide"],
   ]);
 }

@@ -50,11 +50,11 @@ export function overviewPage() {
       h("div.stack", problems(cluster)),
       tiles(
         ["Nodes running", `${running} of ${cluster.nodes.length}`, running < cluster.nodes.length && "bad"],
-        ["Topics", count(cluster.topics)],
-        ["Partitions", count(cluster.partitions)],
-        ["Under-replicated", count(lacking), lacking && "warn"],
+        [cluster.hidden ? "Your topics" : "Topics", count(cluster.topics)],
+        [cluster.hidden ? "Your partitions" : "Partitions", count(cluster.partitions)],
+        ["Under-replicated", count(cluster.hidden ? lacking || null : lacking), lacking && "warn"],
       ),
-      cluster.topics
+      cluster.topics || cluster.hidden
         ? h("div.pair", recordsChart(), chart("Bytes per second", traffic, bytes))
         : card("", empty("This cluster has no topics yet. Produce a first record:", command)),
       card("Nodes", nodeTable(cluster)),
@@ -79,6 +79,7 @@ function problems(cluster) {
     cluster.losses.map((loss) => notice("bad", `${loss}. To clear this: logeion cluster losses --acknowledge`)),
     away.map((node) => notice("bad", `Node ${node.node} is ${node.state}. ${MEANINGS[node.state]}`)),
     partitions,
+    cluster.hidden && notice("plain", "Health and counts cover only the topics that you may describe."),
   ];
 }
 

@@ -1,6 +1,6 @@
 // The building blocks of the pages.
 
-import { loadModule, queryString } from "./api.js";
+import { getCalmly, loadModule, queryString } from "./api.js";
 import { h, show } from "./dom.js";
 import { count, plural, sentence } from "./format.js";
 
@@ -71,6 +71,17 @@ export function card(title, content, action) {
 
 export function empty(text, command) {
   return h("div.empty", h("p", text), command && h("code", command));
+}
+
+/** `empty` for a list of `things`. ACLs may hide its rows from a user, so a user is not told that there are none. */
+export async function noneSeen(things, text, command) {
+  const { user } = await getCalmly("access");
+  return user ? empty(`There are no ${things} here that you may see.`) : empty(text, command);
+}
+
+/** The notice for a group or queue whose figures are `hidden`. */
+export function hiddenFigures({ hidden }, kind) {
+  return hidden && notice("plain", `The totals are unknown: this ${kind} reads a topic that you may not describe.`);
 }
 
 /** Large figures, each given as [label, value, tone]. */

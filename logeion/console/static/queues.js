@@ -4,7 +4,9 @@ import { get } from "./api.js";
 import { chart, series, sparkline } from "./charts.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
-import { badge, card, empty, filter, link, listing, notice, pager, table, tiles } from "./parts.js";
+import {
+  badge, card, empty, filter, hiddenFigures, link, listing, noneSeen, notice, pager, table, tiles,
+} from "./parts.js";
 
 // A dead letter is written within moments, unless its topic is missing or refuses it.
 const HELD_MS = 5_000;
@@ -31,9 +33,10 @@ export function queuesPage(visit) {
   async function draw() {
     const list = await get("queues", listing(visit));
     const none = visit.parameters.match ? "No queue has this in its name." : "There are no queues yet.";
-    if (!list.total) return incomplete(list) || card("", empty(none));
+    if (!list.total) return incomplete(list) || card("", await noneSeen("queues", none));
     const waiting = (queue) => noted(queue, "waiting", list.at_ms);
-    const longest = list.rows.slice(0, 5).sort((left, right) => left.name.localeCompare(right.name));
+    const longest = list.rows.filter((queue) => !queue.hidden).slice(0, 5)
+      .sort((left, right) => left.name.localeCompare(right.name));
     const rows = table(list.rows, (queue) => queue.name, [
       ["Queue", (queue) => link(queue.name, "queue", { name: queue.name }), "name"],
       ["State", (queue) => state(queue, list.at_ms)],
@@ -44,7 +47,7 @@ export function queuesPage(visit) {
     ]);
     return [
       incomplete(list),
-      chart("Waiting records", longest.map((queue) => [queue.name, waiting(queue)])),
+      longest.length > 0 && chart("Waiting records", longest.map((queue) => [queue.name, waiting(queue)])),
       card("", [rows, pager(visit, list)]),
     ];
   }
@@ -56,9 +59,11 @@ export function queuePage(visit) {
   async function draw() {
     const queue = await get("queue", { name, ...listing(visit) });
     const lines = ["waiting", "locked", "delayed"].map((figure) => [figure, noted(queue, figure, queue.at_ms)]);
-    const partitions = queue.total ? [partitionTable(queue), pager(visit, queue)] : empty("No worker has fetched yet.");
+    const none = queue.hidden ? "You may see none of its partitions." : "No worker has fetched yet.";
+    const partitions = queue.total ? [partitionTable(queue), pager(visit, queue)] : empty(none);
     return [
       incomplete(queue),
+      hiddenFigures(queue, "queue"),
       holdsLetters(queue, queue.at_ms) && notice("bad",
         `${count(queue.archiving)} dead letters cannot be written. Their topic must exist, and have`,
         h("code", "errors.deadletterqueue.group.enable=true"),
@@ -69,7 +74,7 @@ export function queuePage(visit) {
         ["Delayed", count(queue.delayed)],
         ["Dead", count(queue.dead)],
       ),
-      chart("Records", lines),
+      !queue.hidden && chart("Records", lines),
       card("Partitions", partitions, h("span.muted", `Workers: ${count(queue.members)}`)),
     ];
   }

@@ -1,7 +1,7 @@
 // The forms that publish a record, send one again, and download records.
 
 import { act } from "./acts.js";
-import { getFile, post } from "./api.js";
+import { get, getFile, post } from "./api.js";
 import { dialog } from "./dialogs.js";
 import { h } from "./dom.js";
 import { bytes } from "./format.js";
@@ -19,30 +19,71 @@ export function placeOf({ topic, partition, offset }) {
   return `${topic}-${partition} at offset ${offset}`;
 }
 
-export function publish(topic) {
+/** The subject of the topic's "key" or "value"; null if there is none, and undefined on a node without a registry. */
+async function subjectOf(topic, part) {
+  const name = `${topic}-${part}`;
+  // This only explains the form. The node looks again when it publishes, and then names any error.
+  const { off, rows } = await get("subjects", { match: name, limit: 1000 }).catch(() => ({ rows: [] }));
+  return off ? undefined : (rows.find((row) => row.subject === name) ?? null);
+}
+
+export async function publish(topic) {
+  const [ofKey, ofValue] = await Promise.all(["key", "value"].map((part) => subjectOf(topic.name, part)));
+  const hasRegistry = ofValue !== undefined;
+  const encodesValue = ({ raw, tombstone }) => hasRegistry && !raw && !tombstone;
   const recordOf = ({ key, value = null, headers, partition }) =>
     ({ key: key || null, value, headers: pairs(headers), partition });
+  const explained = (part, found) =>
+    found && h("p", `Write the ${part} as JSON. The latest schema of `, h("b", found.subject), " encodes it.");
+
+  function command(logeion, values) {
+    const record = recordOf(values);
+    const encoded = (part) =>
+      !values.raw && record[part] !== null && record.headers.every(([name]) => name !== `__${part}_schema_id`);
+    return produceCommand(logeion, topic.name, record, {
+      "--key-subject": encoded("key") && ofKey?.subject,
+      "--subject": encoded("value") && (values.subject || ofValue?.subject),
+      "--message": values.message || null,
+    });
+  }
+  async function send({ raw, subject, message, ...values }) {
+    const encoding = { raw, subject: subject || undefined, message: message || undefined };
+    return published(await post("record/publish", { topic: topic.name, ...recordOf(values), ...encoding }));
+  }
   act({
     title: `Publish to ${topic.name}`,
+    intro: [explained("key", ofKey), explained("value", ofValue)],
     fields: [
       { name: "key", label: "Key", placeholder: "none", half: true },
       partitionField(topic, "by key"),
       { name: "tombstone", label: "No value (a tombstone)", type: "checkbox" },
       { name: "value", label: "Value", type: "lines", rows: 5, when: ({ tombstone }) => !tombstone },
+      { name: "raw", label: "Raw: send as typed, without a schema", type: "checkbox", when: () => hasRegistry },
+      { name: "subject", label: "Subject", placeholder: ofValue?.subject ?? "none", half: true, when: encodesValue },
+      {
+        name: "message", label: "Protobuf message", placeholder: "the first", half: true,
+        when: (values) => encodesValue(values) && (values.subject !== "" || ofValue?.type === "PROTOBUF"),
+      },
       { name: "headers", label: "Headers", type: "lines", hint: "One on each line, such as source=console" },
     ],
     verb: "Publish",
-    command: (logeion, values) => produceCommand(logeion, topic.name, recordOf(values)),
-    send: async (values) => published(await post("record/publish", { topic: topic.name, ...recordOf(values) })),
+    command,
+    send,
   });
 }
 
-function produceCommand(logeion, topic, record) {
-  const { key, value, partition } = record;
+function produceCommand(logeion, topic, record, schemas) {
+  const isJson = { key: schemas["--key-subject"], value: schemas["--subject"] };
+  // JSON is not parsed here, because that would round long numbers.
+  const line = (name) => (isJson[name] ? record[name].replace(/[\n\t] */g, " ") : record[name]);
+  const [key, value] = [line("key"), line("value")];
   const headers = record.headers.map(([name, text]) => (text === null ? name : `${name}=${text}`));
   const plain = value !== null && !UNSEEN.test([key, value, headers].join()) && record.headers.every(([name]) => name);
-  if (!plain) return piped(JSON.stringify(record)) + logeion("produce", [topic], { "--input": "json" });
-  return piped(value) + logeion("produce", [topic], { "-k": key, "-p": partition, "-H": headers });
+  const options = { "-k": key, "-p": record.partition, "-H": headers, ...schemas };
+  if (plain) return piped(value) + logeion("produce", [topic], options);
+  const fields = Object.keys(record).filter((name) => record[name] !== undefined)
+    .map((name) => `"${name}":${isJson[name] ? line(name) : JSON.stringify(record[name])}`);
+  return piped(`{${fields.join()}}`) + logeion("produce", [topic], { "--input": "json", ...schemas });
 }
 
 export function sendAgain(place, transaction) {

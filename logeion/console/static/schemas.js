@@ -3,7 +3,7 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
-import { card, choice, empty, filter, link, listing, pager, table, tiles } from "./parts.js";
+import { card, choice, empty, filter, link, listing, noneSeen, pager, table, tiles } from "./parts.js";
 
 const TYPES = { AVRO: "Avro", JSON: "JSON Schema", PROTOBUF: "Protobuf" };
 const TONES = { "+": "good", "-": "bad", "@": "muted" };
@@ -16,8 +16,10 @@ export function schemasPage(visit) {
   async function draw() {
     const list = await get("subjects", listing(visit));
     if (list.off) return off();
-    if (!list.total && visit.parameters.match) return card("", empty("No subject has this in its name."));
-    if (!list.total) return card("", empty("There are no schemas yet.", "logeion schema register SUBJECT FILE"));
+    const none = visit.parameters.match
+      ? ["No subject has this in its name."]
+      : ["There are no schemas yet.", "logeion schema register SUBJECT FILE"];
+    if (!list.total) return card("", await noneSeen("subjects", ...none));
     const rows = table(list.rows, (row) => row.subject, [
       ["Subject", (row) => link(row.subject, "subject", { name: row.subject }), "name"],
       ["Type", (row) => TYPES[row.type] ?? row.type],

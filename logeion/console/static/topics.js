@@ -5,8 +5,8 @@ import { chart, rates, sparkline } from "./charts.js";
 import { h, show } from "./dom.js";
 import { bytes, count, sentence, short } from "./format.js";
 import {
-  address, badge, button, card, empty, filter, link, listing, offered, onDemand, pager, PROBLEMS, rowButton, table,
-  tiles,
+  address, badge, button, card, empty, filter, link, listing, noneSeen, offered, onDemand, pager, PROBLEMS, rowButton,
+  table, tiles,
 } from "./parts.js";
 import { settingsTable } from "./settings.js";
 
@@ -28,8 +28,10 @@ export function topicsPage(visit) {
   async function draw() {
     const [list, { may }] = await Promise.all([get("topics", listing(visit)), getCalmly("access")]);
     show(actions, offered(may, ["create_topic", "Create topic", createTopic, "primary"]));
-    if (!list.total && visit.parameters.match) return card("", empty("No topic has this in its name."));
-    if (!list.total) return card("", empty("There are no topics yet.", "logeion topic create orders"));
+    const none = visit.parameters.match
+      ? ["No topic has this in its name."]
+      : ["There are no topics yet.", "logeion topic create orders"];
+    if (!list.total) return card("", await noneSeen("topics", ...none));
     const rows = table(list.rows, (topic) => topic.name, [
       ["Topic", (topic) => link(topic.name, "topic", { name: topic.name }), "name"],
       ["State", health],

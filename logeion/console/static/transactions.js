@@ -3,7 +3,7 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { count, duration } from "./format.js";
-import { badge, card, empty, filter, link, listing, notice, pager, table } from "./parts.js";
+import { badge, card, filter, link, listing, noneSeen, notice, pager, table } from "./parts.js";
 
 export function transactionsPage(visit) {
   async function draw() {
@@ -13,7 +13,7 @@ export function transactionsPage(visit) {
     return [
       hangs && notice("bad", "A transaction hangs. To end it, see", h("code", "logeion transaction abort --help")),
       !list.complete && notice("warn", "The list is not complete: a node does not answer, or there are too many ids."),
-      card("Transactional ids", list.total ? [idTable(list), pager(visit, list)] : empty(none)),
+      card("Transactional ids", list.total ? [idTable(list), pager(visit, list)] : await noneSeen("ids", none)),
       list.partitions.length > 0 && card("Partitions with open transactions", partitionTable(list.partitions)),
     ];
   }
