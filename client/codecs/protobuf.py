@@ -10,8 +10,7 @@ from google.protobuf import descriptor_pb2, message
 
 from logeion.schemas.framing import Framed
 from logeion.schemas.protobuf.built_in import is_built_in
-from logeion.schemas.protobuf.messages import FILE_NAME
-from logeion.schemas.protobuf.positions import meanings, paths_of
+from logeion.schemas.protobuf.positions import meanings, paths_of, written_paths
 from logeion.wire.errors import ConfigError
 
 from . import Rewriter, SchemaCodec, Source
@@ -66,7 +65,7 @@ class ProtobufCodec(SchemaCodec):
         except (ValueError, message.DecodeError):
             file = None  # this registry gives only the text of a file, which would need a compiler
         # Only our registry vouches that writers who count the messages in a file's text get the same positions.
-        known = {} if file is None else meanings(file, two_counts=file.name != FILE_NAME)
+        known = {} if file is None else meanings(file, file.name)
 
         def decode(rest: bytes) -> Any:
             payload, indexes = Framed(0, rest).payload("PROTOBUF", known)
@@ -78,7 +77,9 @@ class ProtobufCodec(SchemaCodec):
 
     def rewriter(self, subject: Source) -> Rewriter:
         files = _files(subject)
-        indexes = next((path for path, name in paths_of(files[0]).items() if name == self._name), None)
+        indexes = next(
+            (path for path, name in written_paths(files[0], files[0].name).items() if name == self._name), None
+        )
         if indexes is None:
             raise ValueError(f"the subject has no message {self._name}")
         ours, theirs, used = _members(_files(self.source)), _members(files), [f".{self._name}"]

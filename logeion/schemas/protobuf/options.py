@@ -113,7 +113,7 @@ def _custom_options(tokens: list[re.Match[str]]) -> tuple[list[_Option], set[str
 
 def _option_at(tokens: list[re.Match[str]], start: int) -> tuple[int, str]:
     """Where the option ends, and its letters for ``_WELL_FORMED``."""
-    depth, letters = 0, []
+    depth, letters = 0, list[str]()
     for at in range(start, len(tokens)):
         word = tokens[at][0]
         if word[0] in "\"'" and not re.fullmatch(r"(.)(?:[^\\]|\\.)*\1", word):

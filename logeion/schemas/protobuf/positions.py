@@ -10,10 +10,11 @@ from typing import Any
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
-from .messages import all_messages
+from .messages import FILE_NAME, all_messages
 
-# The file name in the descriptor of a stored text that lacks these declarations. Its writers have counted in both ways.
-TWO_COUNTS = "logeion-schema-two-counts.proto"
+# A stored text may lack these declarations. Its writers have counted in both ways, and the file name in its descriptor
+# tells which count decides a conflict. FILE_NAME says that there is one count.
+DESCRIPTOR_FIRST, TEXT_FIRST = "logeion-schema-descriptor-first.proto", "logeion-schema-text-first.proto"
 
 
 def paths_of(file: FileDescriptorProto, *, count_entries: bool = True) -> dict[tuple[int, ...], str]:
@@ -28,11 +29,16 @@ def paths_of(file: FileDescriptorProto, *, count_entries: bool = True) -> dict[t
     return found
 
 
-def meanings(file: FileDescriptorProto, two_counts: bool) -> dict[tuple[int, ...], list[str]]:
-    """The messages that each path may mean. That of the descriptor is the first."""
-    found = {path: [name] for path, name in paths_of(file).items()}
-    for path, name in paths_of(file, count_entries=False).items():
-        if name not in found.setdefault(path, [name]) and two_counts:
+def written_paths(file: FileDescriptorProto, counting: str) -> dict[tuple[int, ...], str]:
+    """The paths for new records. ``counting`` is the file name in the registry's descriptor."""
+    return paths_of(file, count_entries=counting != TEXT_FIRST)
+
+
+def meanings(file: FileDescriptorProto, counting: str) -> dict[tuple[int, ...], list[str]]:
+    """The messages that each path may mean. That of ``written_paths`` is the first."""
+    found = {path: [name] for path, name in written_paths(file, counting).items()}
+    for path, name in paths_of(file, count_entries=counting == TEXT_FIRST).items():
+        if name not in found.setdefault(path, [name]) and counting != FILE_NAME:
             found[path].append(name)
     return found
 
@@ -44,7 +50,7 @@ def counts_differ(file: FileDescriptorProto) -> bool:
 
 def is_confusable(file: FileDescriptorProto) -> bool:
     """Whether the two counts give one path to two messages."""
-    return any(len(names) > 1 for names in meanings(file, True).values())
+    return any(len(names) > 1 for names in meanings(file, DESCRIPTOR_FIRST).values())
 
 
 def entries_last(file: FileDescriptorProto) -> FileDescriptorProto:

@@ -26,7 +26,7 @@ from .compiler import NO_FILES, check_depth, compile_text, declares_entries, quo
 from .evolution import Evolution
 from .messages import FILE_NAME, Message, all_messages, messages_of
 from .options import CARRIER_FILE, carrier_file, for_protoc
-from .positions import TWO_COUNTS, counts_differ, entries_last, is_confusable, meanings
+from .positions import DESCRIPTOR_FIRST, TEXT_FIRST, counts_differ, entries_last, is_confusable, meanings
 from .printing import Printer, json_name
 
 _BASE64 = re.compile(r"[A-Za-z0-9+/]+={0,2}")
@@ -49,10 +49,11 @@ class ProtobufSchema(Schema):
             assert isinstance(reference, ProtobufSchema)
             self._referenced[name] = reference.file
         self.is_descriptor: bool = bool(_BASE64.fullmatch(text.strip()))
-        self._two_counts = self._short_maps = False
+        self._counting, self._short_maps = FILE_NAME, False
         if self.is_descriptor:
             file = _descriptor(text.strip())
-            self._two_counts = stored and file.name == TWO_COUNTS
+            if stored and file.name in (DESCRIPTOR_FIRST, TEXT_FIRST):
+                self._counting = file.name
             self._load(file)
             if stored:
                 return
@@ -60,12 +61,18 @@ class ProtobufSchema(Schema):
             check_size(text)
         file = self._compiled(text)
         self._short_maps = counts_differ(file) and not declares_entries(text)
-        self._two_counts = stored and self._short_maps
+        if stored and self._short_maps:
+            self._counting = DESCRIPTOR_FIRST
         self._load(file)
         if self._two_counts and is_confusable(file) and self.text.replace("(.", "(") != text.replace("(.", "("):
             # No release of ours has printed this text. With other registries, the positions in the text count.
-            self._two_counts = False
-            self._load(entries_last(file))
+            self._counting = TEXT_FIRST
+            self._load(file)
+            self.text = text
+
+    @property
+    def _two_counts(self) -> bool:
+        return self._counting != FILE_NAME
 
     def _compiled(self, text: str) -> FileDescriptorProto:
         check_depth(text)
@@ -109,8 +116,8 @@ class ProtobufSchema(Schema):
                 self._pool.AddSerializedFile(each.SerializeToString())
             # The library takes an option that it does not know yet for unknown bytes.
             message_factory.GetMessageClassesForFiles([each.name for each in self._files if each.extension], self._pool)
-            self.text: str = Printer(file, self._pool, short_maps=self._two_counts).text()
-            self._meanings = meanings(file, self._two_counts)
+            self.text = Printer(file, self._pool, short_maps=self._two_counts).text()
+            self._meanings = meanings(file, self._counting)
         except MissingExtraError:
             raise
         except _REFUSED as error:
@@ -130,7 +137,9 @@ class ProtobufSchema(Schema):
         written_out, short = (Printer(self.file, self._pool, normalize, short).text() for short in (False, True))
         maps_last = Printer(entries_last(self.file), self._pool, normalize).text()
         return Spellings(
-            offers=[short, maps_last] if self._two_counts else [written_out],
+            offers={FILE_NAME: [written_out], DESCRIPTOR_FIRST: [short, maps_last], TEXT_FIRST: [maps_last]}[
+                self._counting
+            ],
             seeks=[written_out, maps_last] if self._short_maps else [written_out],
             accepts=[short] if self.is_descriptor or not is_confusable(self.file) else [],
         )
@@ -140,13 +149,13 @@ class ProtobufSchema(Schema):
             return self
         moved = copy.copy(self)
         vars(moved).pop("paths", None)
-        moved._two_counts = False
+        moved._counting = FILE_NAME
         moved._load(entries_last(self.file))
         return moved
 
     def serialized(self) -> str:
         file = copy.deepcopy(self.file)
-        file.name = TWO_COUNTS if self._two_counts else FILE_NAME
+        file.name = self._counting
         return base64.b64encode(file.SerializeToString()).decode()
 
     def record_name(self, indexes: Sequence[int] = (0,)) -> str:
@@ -163,7 +172,8 @@ class ProtobufSchema(Schema):
 
     def indexes_of(self, name: str) -> tuple[int, ...]:
         """The path to a message, by its name with or without the package. Raises SchemaError."""
-        indexes, messages = [], self.file.message_type
+        file = entries_last(self.file) if self._counting == TEXT_FIRST else self.file
+        indexes, messages = [], file.message_type
         for step in name.removeprefix(f"{self.file.package}.").split("."):
             names = [message.name for message in messages]
             if step not in names:

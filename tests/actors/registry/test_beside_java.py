@@ -106,7 +106,13 @@ def test_a_text_of_an_earlier_release_is_read_as_before(rest: Rest, subject: str
 
 
 def test_in_the_text_of_another_registry_the_declarations_count(rest: Rest, subject: str) -> None:
-    assert served(rest, imported(rest, subject, FILE)).record_name((0, 1)) == "Lamp.Off"
+    ours = served(rest, imported(rest, subject, FILE))
+    assert [ours.record_name((0, at)) for at in range(3)] == ["Lamp.On", "Lamp.Off", "Lamp.Off"]
+    codec = schema_codec(type(ours._new((0, 0))), "protobuf")
+    source = Source("PROTOBUF", ours.serialized())
+    assert ours.indexes_of("Lamp.On") == codec.rewriter(source).indexes == (0, 0)
+    assert codec.decoder(source)(b"\4\0\2\x08\7").watts == 7  # as Python has written it
+    assert rest.ask("POST", f"/subjects/{subject}", protobuf(codec.source.text)).code == 40403
 
 
 def test_a_map_with_features_can_be_written_out() -> None:
