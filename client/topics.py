@@ -23,7 +23,7 @@ from logeion.wire.errors import ConfigError
 from logeion.wire.records import Record as RawRecord
 
 from .codecs import SchemaCodec, schema_codec
-from .codecs.exact import Coding, exact
+from .codecs.exact import Coding, check_unions, exact
 from .codecs.hints import branches, has_model
 from .codecs.models import model_coding
 from .errors import ClientError
@@ -280,6 +280,8 @@ def _coders(
 def _coding(kind: Any, codec: Codec, is_key: bool) -> Coding:
     if codec != "json" and hasattr(kind, "model_validate_json"):
         raise ConfigError(f"{kind.__name__} is a pydantic model, which can only be JSON or Avro, not {codec}")
+    if codec == "msgpack" or not has_model(kind):
+        check_unions(kind)
     try:
         if codec == "msgpack":
             return Coding(msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(kind).decode, "msgpack")

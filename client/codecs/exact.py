@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, get_args, get_origin
 
 import msgspec
 
+from logeion.wire.errors import ConfigError
+
 from .difference import NOT_FINITE, difference
-from .hints import named
+from .hints import branches, fields_of, named
 from .plain import Encode, Writer, plain_or
+
+_BOUNDS = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length")
 
 
 class Coding(NamedTuple):
@@ -54,6 +58,25 @@ def exact(kind: Any, coding: Coding, *, converts: bool) -> Encode:
         raise TypeError(reason)
 
     return plain_or(compared, write, kind, writer, converts=converts) if writer else compared
+
+
+def check_unions(kind: Any) -> None:
+    """Raises ConfigError for a union that crashes the process once msgspec 0.23 has made a decoder for it."""
+    hints = [kind]
+    for hint in hints:
+        notes: list[Any] = []
+        kinds = branches(hint, notes)
+        has_bound = any(getattr(note, name, None) is not None for note in notes for name in _BOUNDS)
+        if (
+            has_bound
+            and len(kinds) > 1
+            and any(get_origin(each) is tuple and ... not in get_args(each) for each in kinds)
+        ):
+            raise ConfigError(
+                f"{hint}: msgspec cannot read a union of a fixed tuple and a type with bounds; use a NamedTuple"
+            )
+        for each in kinds:
+            hints += [inner for inner in (*get_args(each), *(fields_of(each) or {}).values()) if inner not in hints]
 
 
 def _class_of(kind: Any) -> Any:

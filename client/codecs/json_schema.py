@@ -12,6 +12,7 @@ import msgspec
 from logeion.wire.errors import ConfigError
 
 from . import Rewriter, SchemaCodec, Source, parsed
+from .exact import check_unions
 from .hints import has_model
 from .plain import Writer
 
@@ -36,6 +37,7 @@ class JsonSchemaCodec(SchemaCodec):
                 _check_aliases(schema, adapter.json_schema())
                 dump = partial(adapter.dump_json, by_alias=True, warnings=False)
             else:
+                check_unions(kind)
                 schema, self._decode = msgspec.json.schema(kind), msgspec.json.Decoder(kind).decode
                 dump = msgspec.json.Encoder().encode
         except (TypeError, NameError, RuntimeError) as cause:

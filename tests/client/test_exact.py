@@ -12,7 +12,7 @@ import pydantic
 import pytest
 from pydantic import BaseModel, Field, create_model
 
-from logeion import Topic, streams
+from logeion import ConfigError, Topic, streams
 from logeion.client.codecs.exact import Coding, exact
 from tests.client import round_trips
 from tests.harness.protos import message_class
@@ -157,6 +157,13 @@ def test_what_is_too_deep_for_its_reader_is_refused() -> None:
     for value, codec in ((chain, "json"), (first, "protobuf")):
         with pytest.raises((TypeError, ValueError)):
             Topic("t", value=type(value), codec=codec).encode(value, None)
+
+
+def test_a_union_that_would_crash_msgspec_is_refused() -> None:
+    positive = Annotated[int, msgspec.Meta(gt=0)]
+    with pytest.raises(ConfigError, match="use a NamedTuple"):
+        Topic("t", value=msgspec.defstruct("Mixed", [("items", list[positive | tuple[str, bool]])]))
+    assert back(positive | Pair, Pair(1.5)) == Pair(1.5)
 
 
 def test_excluded_fields_and_own_codecs_are_exempt() -> None:
