@@ -243,6 +243,7 @@ class ToGateways(Effect, frozen=True, kw_only=True):
         | m.IndexRunning
         | m.IndexStopped
         | m.QueueRefused
+        | m.DiskHangs
     )
     actor: str | None = None
 
