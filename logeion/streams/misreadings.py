@@ -51,7 +51,8 @@ class Comparison:
     def __init__(self, old: Outline, new: Outline, *, foreign: bool, outdated: bool = False) -> None:
         # Whether the new type has read a part that the old type passes over. An earlier type knows its meaning.
         self.reads_more: bool = False
-        self._old, self._new = (_without_rules(old), _without_rules(new)) if foreign else (old, new)
+        self._old: Outline = _without_rules(old) if foreign else old
+        self._new: Outline = _without_rules(new) if foreign else new
         self._foreign, self._outdated = foreign, outdated
         self._same = functools.cache(self._is_same)
 
