@@ -111,6 +111,11 @@ class _Observed(LogShell[Any]):
             self.open_logs, self.rounds = OpenLogs(1), Rounds(self.loop, rest_s)
         await super().start()
 
+    async def stop(self) -> None:
+        await super().stop()
+        # The process ends within this step, which may have moved the watermark.
+        self.process.look_again()
+
     def open_log(self) -> Log:
         log = super().open_log()
         self.process.opened(log)
