@@ -55,7 +55,6 @@ SECRET = "cluster.secret"
 CLUSTER_ADDRESS = "127.0.0.1"
 # A node of a cluster is restarted without limit: the other nodes live on, and it comes back when it can.
 AGAIN = Policy(intensity=sys.maxsize, period_s=30.0, free=2, backoff_min_s=0.1, backoff_max_s=5.0)
-# This is 2 by default with three nodes or more, so that an acknowledged record is on two of them.
 
 Announce = Callable[[list[dict[str, Any]], float, Path], None]
 """Called once all nodes are ready, with their details, the seconds that took, and the data directory."""
