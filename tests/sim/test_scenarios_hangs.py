@@ -104,3 +104,28 @@ def test_a_hung_disk_that_changes_no_leader(voters: int, node: int, seconds: flo
     stage.hosts[node].disk.hangs_until = stage.engine.time + seconds
     stage.pause(seconds + 1.0)
     assert stage.leader() is leader
+
+
+def test_a_node_stays_fenced_while_each_sync_is_a_little_over_the_limit() -> None:
+    stage = Stage(nodes=4, assigned=[4, 1, 2], **DEFAULT_TIMEOUTS)
+    usual = stage.disk_time
+    stage.disk_time = lambda process: 4.5 if process.host == 4 else usual(process)
+    stage.pause(LIMIT_S)
+    for _ in range(12):
+        assert stage.isr == [1, 2]
+        stage.pause(0.5)
+    stage.disk_time = usual
+    stage.wait(lambda: 4 in stage.isr)
+    stage.calm()
+
+
+@pytest.mark.parametrize(("assigned", "hung"), [([1, 2, 3], [1, 2, 3]), ([1], [1])], ids=["all disks", "one replica"])
+def test_a_partition_whose_every_disk_hangs_goes_on_without_a_loss(assigned: list[int], hung: list[int]) -> None:
+    stage = Stage(assigned=assigned, **DEFAULT_TIMEOUTS)
+    producer = stage.producer()
+    stage.send(producer, 3)
+    for node in hung:
+        stage.hosts[node].disk.hangs_until = stage.engine.time + 8.0
+    stage.send(producer, 3)
+    stage.calm()
+    assert not stage.hosts[2].processes["node"].shell.machine.image.losses

@@ -24,7 +24,8 @@ WAITS = 4
 class DiskWatch:
     """A thread overwrites and syncs one byte, again and again, while ``needed`` holds.
 
-    ``hung`` is true while such a probe has run for more than ``limit_s``. A limit of 0 turns the watch off.
+    ``hung`` is true once such a probe has run for more than ``limit_s``, and until a later one ends in time. A limit of
+    0 turns the watch off.
     """
 
     def __init__(self, system: System, run_dir: Path, limit_s: float, needed: Callable[[], bool]) -> None:
@@ -45,22 +46,28 @@ class DiskWatch:
             await asyncio.sleep(PAUSE * self._limit_s)
             if not self._needed():
                 continue
-            began, probe = loop.time(), loop.run_in_executor(thread, self._probe)
-            for _ in range(WAITS):
-                await asyncio.wait([probe], timeout=self._limit_s / WAITS)
-                if probe.done():
-                    break
-            else:
-                self.hung = True
-                log.error(
-                    "the disk of %s hangs: a sync has run for %.1f s (node.disk_hung_ms). This node sends no "
-                    "heartbeats and takes no clients until the sync ends, so that other nodes lead its partitions",
-                    self._path.parent.parent,
-                    self._limit_s,
-                )
+            began = loop.time()
+            while await self._overdue(probe := loop.run_in_executor(thread, self._probe)):
+                if not self.hung:
+                    self.hung = True
+                    log.error(
+                        "the disk of %s hangs: a sync has run for %.1f s (node.disk_hung_ms). This node sends no "
+                        "heartbeats and takes no clients until a sync ends in time, so that other nodes lead its "
+                        "partitions",
+                        self._path.parent.parent,
+                        self._limit_s,
+                    )
                 await probe
+            if self.hung:
                 self.hung = False
                 log.warning("the disk answers again, after %.1f s", loop.time() - began)
+
+    async def _overdue(self, probe: asyncio.Future[None]) -> bool:
+        for _ in range(WAITS):
+            await asyncio.wait([probe], timeout=self._limit_s / WAITS)
+            if probe.done():
+                return False
+        return True
 
     def _probe(self) -> None:
         files = self._system.files
