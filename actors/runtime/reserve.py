@@ -19,8 +19,8 @@ from functools import cache
 from typing import TypeVar
 
 from logeion import host
+from logeion.log import journal
 from logeion.log.files import Files
-from logeion.log.journal import FULL_BYTES, STEP_BYTES
 
 from ..settings.config import Config
 
@@ -50,9 +50,9 @@ def headroom(setting: int, disk_bytes: int) -> int:
 def for_journal(config: Config, disk_bytes: int) -> int:
     """The size of a worker's journal at most. All journals together get up to three quarters of the largest file."""
     if not config.storage.reserve_bytes:
-        return FULL_BYTES
+        return journal.FULL_BYTES
     share = headroom(config.storage.reserve_bytes, disk_bytes) * 3 // 8 // config.workers(*_allowance())
-    return min(share, FULL_BYTES) // STEP_BYTES * STEP_BYTES
+    return min(share, journal.FULL_BYTES) // journal.STEP_BYTES * journal.STEP_BYTES
 
 
 @contextlib.contextmanager
