@@ -338,9 +338,9 @@ class FollowerService:
     def _cut(self, offset: int, below_watermark: bool) -> None:
         words = "%s cuts its log from %d to %d, where it parts from its leader's"
         log.info(words, self.name, self.log.end_offset, offset)
-        if below_watermark:
-            self._keep_committed(offset)
         try:
+            if below_watermark:
+                self._keep_committed(offset)
             self.log.truncate(offset)
         except StorageError as error:
             self._fatal(error)
@@ -354,9 +354,9 @@ class FollowerService:
             offset,
             self.log.end_offset,
         )
-        if offset < self.machine.acknowledged_end:
-            self._keep_committed(offset)
         try:
+            if offset < self.machine.acknowledged_end:
+                self._keep_committed(offset)
             self.log.reset(offset)
         except StorageError as error:
             self._fatal(error)
@@ -366,10 +366,7 @@ class FollowerService:
     def _keep_committed(self, offset: int) -> None:
         """The leader lacks records from this offset on that may be committed. This may be their last copy."""
         words = "%s loses committed records: its watermark was %d; see %s"
-        try:
-            log.error(words, self.name, self.log.high_watermark, self.log.set_aside(offset))
-        except StorageError as error:
-            log.error("%s: %s", self.name, error)
+        log.error(words, self.name, self.log.high_watermark, self.log.set_aside(offset))
 
     def _was_cut(self) -> None:
         of = self.log

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 from itertools import permutations
+from unittest import mock
 
 import pytest
 
@@ -15,6 +17,7 @@ from logeion.wire.batch import iter_headers
 from tests.sim.faults.bad_disk import restore, snapshot
 from tests.sim.stage import Stage
 from tests.sim.test_damage import Rotting
+from tests.sim.world.disk import ProcessFiles
 from tests.sim.world.engine import Violated
 from tests.sim.world.quorum_judge import DIRECTORY
 
@@ -81,7 +84,7 @@ def acknowledge(stage):
     stage.wait(lambda: not stage.judge.image.losses)
 
 
-def test_a_follower_cuts_committed_records_only_after_the_loss_is_in_the_metadata():
+def only_node_3_has_the_last_record():
     stage = Rotting(scrub_ms=0)
     stage.down(3)
     stage.wait(lambda: stage.isr == [1, 2])
@@ -89,6 +92,28 @@ def test_a_follower_cuts_committed_records_only_after_the_loss_is_in_the_metadat
     for node in (1, 2):
         stage.shorten(node, -1, -5)
     start(stage, 1, 2)
+    return stage
+
+
+def test_a_follower_does_not_cut_committed_records_that_it_cannot_set_aside():
+    stage = only_node_3_has_the_last_record()
+    honest = ProcessFiles.link
+
+    def link(files, source, target):
+        if names.CUT in target:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        honest(files, source, target)
+
+    with mock.patch.object(ProcessFiles, "link", link):
+        stage.hosts[3].start()
+        stage.wait(lambda: stage.judge.image.losses)
+        stage.pause(3)
+        assert stage.content(3) == stage.sound
+    stage.wait(lambda: stage.content(3) != stage.sound)
+
+
+def test_a_follower_cuts_committed_records_only_after_the_loss_is_in_the_metadata():
+    stage = only_node_3_has_the_last_record()
     stage.hosts[3].start()
     stage.wait(lambda: stage.content(3) != stage.sound)
     assert "offsets 59 to 59: node 3 keeps them in t-0.cut" in stage.judge.image.losses["t-0"]
