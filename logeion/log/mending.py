@@ -154,9 +154,11 @@ def _give_up_swap(store: Store, config: LogConfig, base: int) -> None:
     store.keep([swap], store.directory + names.CUT)
     survey = Survey(store, config)
     if survey.size(base):
-        survey.bases = [base]
+        bases, survey.bases = survey.bases, [base]
         sound = (found[2].last_offset for found in survey.walk(base) if not isinstance(found, Hole))
-        remove_replaced(store, base, max(sound, default=base))
+        last = max(sound, default=base)
+        store.keep([names.stem(old) + names.LOG for old in bases if base < old <= last], store.directory + names.CUT)
+        remove_replaced(store, base, last)
     store.unlink(swap)
 
 

@@ -63,8 +63,10 @@ class Verifier:
         self._epochs: list[tuple[int, int]] = []
         self._aborts = AbortsCheck()
         self._survey = survey = self._log.survey(LogConfig())
+        # A node syncs the recovery point before it begins a second segment. Other directories were copied here.
+        opened = names.RECOVERY_POINT in survey.sizes or (names.LOCK in survey.sizes and len(survey.bases) == 1)
         # The segments that the next start checks and indexes anew.
-        self._unsynced = survey.bases_from(survey.recovery_point) if survey.crashed else []
+        self._unsynced = survey.bases_from(survey.recovery_point) if survey.crashed and opened else []
 
     def run(self) -> Report:
         """The report; without ``problems`` all is well. Raises ``StorageError`` for a file that cannot be read."""
@@ -79,7 +81,7 @@ class Verifier:
                 )
             end = self._segment(segment, last=segment is self._log.segments[-1])
         report.end_offset = end
-        if self._unsynced and not report.problems and not self._survey.swaps:
+        if self._survey.crashed and not report.problems and not self._survey.swaps:
             self._check_complete()
         for producer, first in self._aborts.open.items():
             report.notes.append(f"producer {producer} has an open transaction from offset {first}")

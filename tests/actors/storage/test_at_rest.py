@@ -224,6 +224,7 @@ def test_a_damaged_compaction_that_has_begun_to_replace_segments_is_finished(tmp
     os.link(first, directory / SWAP)
     assert "lost offsets: 0 to 0\n" in command("accept-loss", directory).output
     assert served(directory).keys() == VALUES.keys() - {0} and not second.exists()
+    assert (tmp_path / "t-0.cut" / second.name).exists(), "it may have the only sound copy of a damaged record"
 
 
 @pytest.mark.parametrize("name", [names.STATE, names.EPOCHS, names.RECOVERY_POINT, names.SYNCED_END, names.METADATA])
@@ -258,3 +259,13 @@ def test_verify_does_not_take_missing_synced_records_for_a_power_cut(tmp_path):
     directory = written(tmp_path / "t-0", rebooted=True)
     os.truncate(max(directory.glob("*.log")), 0)
     assert "missing" in verify(directory).problems[0].what
+
+
+@pytest.mark.parametrize("segments", [1, 5])
+def test_verify_does_not_blame_a_power_cut_in_a_directory_that_no_node_has_opened(tmp_path, segments):
+    directory = written(tmp_path / "t-0")
+    spoil_record(directory, 6)
+    for segment in sorted(directory.glob("*.log"))[:segments]:
+        for file in directory.glob(f"{segment.stem}.*"):
+            file.rename(tmp_path / file.name)
+    assert "CRC" in verify(tmp_path).problems[0].what
