@@ -73,7 +73,7 @@ def places(mark: bytes, data: bytes) -> Iterator[tuple[int, int, int]]:
 
 def size_for(free: int, limit: int) -> int:
     """At which size a new journal is full on a disk with so many free bytes; 0 if the disk has no room for one."""
-    return min(limit, free // SHARE) // STEP_BYTES * STEP_BYTES
+    return min(FULL_BYTES, limit, free // SHARE) // STEP_BYTES * STEP_BYTES
 
 
 class Journal:
