@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import product
 
 from .outlines import Class, Kinds, Outline
 
@@ -17,6 +18,7 @@ _WIDER = {
     ("sint32", "sint64"),
     ("set", "list"),
 }
+_ARRAYS = ("list", "set", "tuple")  # one form in JSON and MessagePack
 
 
 def refused_change(old: Outline, new: Outline, *, is_rollback: bool) -> str | None:
@@ -56,6 +58,8 @@ class _Pairs:
     def faults(self, old: Kinds, new: Kinds, where: str) -> Iterator[str]:
         for before in old:
             alike = [kind for kind in new if kind.label == before.label or (before.label, kind.label) in _WIDER]
+            if not self._binary and not alike and before.label in _ARRAYS:
+                alike = [kind for kind in new if kind.label in _ARRAYS]
             if self._binary and not alike and before.label != "NoneType":
                 yield f"{where} was {before.name or before.label}"
             self.widens_ints |= before.label == "int" and [kind.label for kind in alike] == ["float"]
@@ -67,7 +71,8 @@ class _Pairs:
                 if self._binary and before.label == "enum":
                     moved = [name for name, value in before.choices if dict(now.choices).get(name, value) != value]
                     yield from (f"{name} of {where} has another value" for name in moved)
-                for parts in zip(before.parts, now.parts, strict=False):
+                sides = before.parts, now.parts
+                for parts in zip(*sides, strict=False) if before.label == now.label else product(*sides):
                     yield from self.faults(*parts, where)
 
     def _of_classes(self, old: Class, new: Class) -> Iterator[str]:

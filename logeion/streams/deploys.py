@@ -28,7 +28,7 @@ def check(states: Iterable[State[Any, Any]], schemas: Schemas) -> Iterator[None]
             continue
         reading, first_rows = Reading(state, schemas, _hint(state, schemas)), schemas.store.page(state.topic.name, b"")
         if first_rows:
-            reading.check_types([state.parts(*row)[0] for row in first_rows])
+            reading.check_types(first_rows)
         for row in schemas.store.items(state.topic.name):
             key, values = state.parts(*row)
             if reading.has_other_keys:
@@ -76,7 +76,7 @@ class Reading:
         self._values = [Comparison(old.value, own.value, foreign=foreign, outdated=old is not last) for old in compared]
         self._rounds = state.avro is not None and widens_ints(last.value, own.value)
 
-    def check_types(self, some_keys: list[bytes]) -> None:
+    def check_types(self, some_rows: list[tuple[bytes, bytes]]) -> None:
         """The first check of state that has rows."""
         own = self._state.schema
         for part, old, new in (("keys", self._last.key, own.key), ("values", self._last.value, own.value)):
@@ -84,10 +84,16 @@ class Reading:
                 raise self._refusal(f"the type of its {part} has changed: {reason}")
         if self._earlier:
             return
-        # A release without schemas did not check the fields of a key, so a single misfit proves no change.
-        for left, key in reversed(list(enumerate(some_keys))):
+        # A release without schemas checked neither a key nor a table_of's value, so a single misfit proves no change.
+        parts = [self._state.parts(*row) for row in some_rows]
+        self._decode_any("key", self._decode_key, [key for key, _ in parts])
+        if not self.has_other_values:
+            self._decode_any("value", self._decode, [value for _, values in parts for value in values])
+
+    def _decode_any(self, part: str, decode: Callable[[bytes], Any], some: list[bytes]) -> None:
+        for left, stored in reversed(list(enumerate(some))):
             try:
-                self._decoded("key", self._decode_key, key)
+                self._decoded(part, decode, stored)
                 return
             except StreamsError:
                 if not left:

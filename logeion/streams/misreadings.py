@@ -6,6 +6,7 @@ import contextlib
 import enum
 import functools
 import json
+import re
 from collections import abc
 from collections.abc import Iterable, Iterator
 from datetime import date, datetime, time, timedelta
@@ -88,6 +89,8 @@ class Comparison:
             (kind.label, kind.name) for kind in _bare(new)
         ]
         if not faults:
+            if len(bare := _bare(old)) == 1 and _is_pydantic_form(bare[0], data, value):
+                return None
             return None if self._outdated or (self._foreign and same_rules and same_order) else _differs(data, value)
         # Several branches may take the same data. Which one it meant is sure only while they stay in their order.
         return None if same_order and None in faults else _first(faults)
@@ -238,6 +241,16 @@ def _meant(kind: Kind, data: Any) -> Any:
         return msgspec.convert(data, _SCALARS[kind.label])
     except ValueError:
         return _NOTHING
+
+
+def _is_pydantic_form(kind: Kind, data: Any, value: Any) -> bool:
+    """Whether the data is the value in a form that only pydantic writes or takes, such as a duration with years."""
+    if kind.label == "timedelta" and isinstance(data, str):
+        data = re.sub(r"(\d+)Y(?:(\d+)D)?", lambda found: f"{int(found[1]) * 365 + int(found[2] or 0)}D", data)
+    try:
+        return kind.label in _SCALARS and _equal(msgspec.convert(data, _SCALARS[kind.label], strict=False), value)
+    except ValueError:
+        return False
 
 
 def _equal(meant: Any, value: Any) -> bool:

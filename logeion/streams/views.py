@@ -144,7 +144,7 @@ class View(Lookup[K, V]):
         if task not in self._readings:
             schemas = Schemas(self._store, f"schemas {task}")
             reading = Reading(self._table, schemas, "make the view with the types that the processor has now")
-            reading.check_types([key for key, _ in self._store.page(str(task), b"")])
+            reading.check_types(self._store.page(str(task), b""))
             for key, _ in self._store.items(str(task)) if reading.has_other_keys else ():
                 reading.check_key(key)
             self._readings[task] = reading

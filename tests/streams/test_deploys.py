@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-from datetime import date
+from datetime import date, timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, TypedDict
@@ -127,6 +127,9 @@ NEGATED = Annotated[int, pydantic.PlainSerializer(lambda n: -n), pydantic.AfterV
         (enum.Enum("E", "X Y"), enum.Enum("E", "X Y Z"), "2"),
         (dict[int, int], dict[int, float], '{"1":2}'),
         (dict, dict[str, int], '{"a":1}'),
+        (model(a=timedelta), model(a=timedelta | None), '{"a":"-P400DT1S"}'),
+        (model(a=timedelta, __config__={"ser_json_timedelta": "float"}), model(a=timedelta), '{"a":1.5}'),
+        (tuple[int, struct(A)], list[int | struct(A, B)], '[1,{"a":1}]'),
         (Tree, Bush, '{"a":[{"a":[]}]}'),
         (Packed, PackedMore, '{"a":1}'),
     ],
@@ -139,6 +142,7 @@ def test_a_harmless_change_is_taken(old: Any, new: Any, data: str) -> None:
     ("old", "new", "data", "said"),
     [
         (struct(A), struct(B), '{"a":1}', "Row.a is gone and Row.b is new"),
+        (tuple[int, struct(A)], list[int | struct(B)], '[1,{"a":1}]', "Row.a is gone and Row.b is new"),
         (struct(B), struct(A, B), "{}", "missing required field"),
         (struct(B), struct(B, rename="upper"), '{"b":5}', "value.b: 5 would be read as 0"),
         (NamedTuple("Row", [A, B[:2]]), NamedTuple("Row", [B[:2], A]), "[1,2]", "2 would be read as 1"),
@@ -230,7 +234,7 @@ def test_a_protobuf_field_must_keep_its_number_and_type() -> None:
     assert deploy(driver, "protobuf", message("TYPE_INT64", renamed=1, b=2, c=3)).renamed == 7
 
 
-@pytest.mark.parametrize("place", ["table", "avro", "key"])
+@pytest.mark.parametrize("place", ["table", "json", "avro", "key"])
 def test_state_without_a_schema_takes_the_first_class_that_decodes_it(place: str) -> None:
     first = struct(A, B)
     driver = started(place, first, first(a=7, b=5))
@@ -315,6 +319,31 @@ def test_no_task_writes_while_another_may_refuse_and_a_view_never_misreads(
             view.get("e")
     with pytest.raises(StreamsError, match="keys has changed"), streams.view(scene.client, keeper(scene, int, int)[1]):
         pass
+
+
+@pytest.mark.second_tier
+def test_two_versions_share_the_tasks_and_take_over_each_others_rows(scene: Scene) -> None:
+    source, older, newer = Topic(scene.name, key=str, value=str), struct(A, B), struct(C, B, A)
+    scene.create(source, partitions=2)
+    (old, old_table), (new, new_table) = keeper(scene, older), keeper(scene, newer)
+
+    def write(step: int, *shares: int) -> None:
+        scene.shares(*shares)
+        for task in range(2):
+            scene.send(source, [f"{step}{task}"], '{"a":1,"b":2,"c":3}', partition=task)
+        scene.read(old_table.topic, 2 * step)
+
+    scene.start(old, "a")
+    write(1, 2)
+    with streams.view(scene.client, old_table) as old_view, streams.view(scene.client, new_table) as new_view:
+        process = scene.start(new, "b")
+        write(2, 1, 1)
+        process.stop()
+        write(3, 2)
+        old_view.catch_up()
+        new_view.catch_up()
+        assert list(old_view.values()) == [older(a=1, b=2)] * 6
+        assert sorted((row.a, row.b, row.c) for row in new_view.values()) == [(1, 2, 0)] * 5 + [(1, 2, 3)]
 
 
 @pytest.mark.second_tier
