@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from logeion.client.admin.groups import Groups
 from logeion.client.blocking.background import background
 from logeion.client.consumer import classic_member
 from logeion.streams import layout, own_offsets
+from logeion.streams.repartitioning import Repartitioning
 from tests.harness.in_process import run
 from tests.harness.polling import until
 from tests.streams.programs import Counter
@@ -120,7 +122,10 @@ def test_a_compacted_changelog_is_restored(scene: Scene) -> None:
 
 
 @pytest.mark.second_tier
-def test_a_repartitioned_input_and_a_history_are_restored(scene: Scene) -> None:
+@pytest.mark.parametrize("works_meanwhile", [False, True])
+def test_a_repartitioned_input_and_a_history_are_restored(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch, works_meanwhile: bool
+) -> None:
     source, rates, sink = (Topic(f"{scene.name}-{name}", key=str, value=int) for name in ("in", "rates", "out"))
     scene.create(source, rates, sink, partitions=2)
     processor = streams.Processor(scene.name)
@@ -134,8 +139,22 @@ def test_a_repartitioned_input_and_a_history_are_restored(scene: Scene) -> None:
     for at_ms, value in ((0, 1), (100, 1000)):
         scene.send(rates, ["all"], value, timestamp_ms=at_ms)
     scene.send(source, "abcd", 0, timestamp_ms=10)
+    delete_before = Repartitioning.delete_before
+    if works_meanwhile:
+        monkeypatch.setattr(Repartitioning, "delete_before", lambda *_, at_once: asyncio.sleep(0))
     scene.run(processor)
     scene.send(source, "abcd", 0, timestamp_ms=20)
+    extend = create._extend
+
+    async def extend_late(*arguments: Any) -> None:
+        """The processor deletes records of its repartition topic before they are copied."""
+        monkeypatch.setattr(create, "_extend", extend)
+        await asyncio.to_thread(scene.run, processor)
+        await extend(*arguments)
+
+    if works_meanwhile:
+        monkeypatch.setattr(Repartitioning, "delete_before", delete_before)
+        monkeypatch.setattr(create, "_extend", extend_late)
     save(scene)
     delete(scene)
     restore(scene)
@@ -156,6 +175,20 @@ def test_an_input_may_be_restored_alone_but_checkpoints_may_not(scene: Scene) ->
     scene.run(counter.processor)
     assert scene.values(counter.sink, 4) == [1, 2, 3, 4]
     delete(scene, counter.processor.checkpoints)
+    assert "may be newer" in restore(scene, "--skip", "existing", code=1)
+
+
+@pytest.mark.second_tier
+def test_checkpoints_are_not_restored_beside_a_restored_changelog_that_has_grown(scene: Scene) -> None:
+    counter = scene.counter()
+    scene.send(counter.source, "a")
+    run_to(scene, counter.processor, 1)
+    scene.send(counter.source, "a")
+    save(scene)
+    delete(scene)
+    restore(scene)
+    run_to(scene, counter.processor, 2)
+    delete(scene, counter.source.name, counter.processor.checkpoints)
     assert "may be newer" in restore(scene, "--skip", "existing", code=1)
 
 

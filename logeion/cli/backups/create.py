@@ -2,6 +2,7 @@
 
 Compaction may remove a record before it is copied, in favour of a newer record beyond the back-up's end. The key would
 then be missing. So the end moves on, and the new records are copied too, until a round meets no such gap.
+The same goes for a processor's repartition topic, from which it may delete records that its saved checkpoint needs.
 """
 
 from __future__ import annotations
@@ -63,10 +64,11 @@ class Copy:
         self._stable_size = 0
         self.end: int = start
         self.met_gap: bool = False
+        self.lost_repartitioned: bool = False
 
     async def extend(self, tail: cut.Tail, advance: Callable[[int], None]) -> None:
         """Copies up to the tail's end. ``advance`` gets the number of offsets of each step."""
-        self.met_gap = False
+        self.met_gap = self.lost_repartitioned = False
         with self._path.open("ab") as file:
             while True:
                 file.truncate(self._stable_size)
@@ -77,7 +79,9 @@ class Copy:
                     break
                 except OffsetOutOfRangeError:
                     start = (await self._source.offsets([self._tp], START))[self._tp]
-                    if not self._stable < start <= tail.stable and not self._stable < tail.end <= start:
+                    if start > self._stable and _is_repartition(self._tp):
+                        self.lost_repartitioned = True
+                    elif not self._stable < start <= tail.stable and not self._stable < tail.end <= start:
                         raise
                     # Retention has overtaken the copy. The file begins again where the partition begins now.
                     self._start, self._stable, self._stable_size = start, start, 0
@@ -98,6 +102,10 @@ class Copy:
         with self._path.open("ab") as file:
             os.fsync(file.fileno())
         return SavedPartition(self._start, self.end, self._path.stat().st_size, archive.checksum(self._path))
+
+
+def _is_repartition(tp: TopicPartition) -> bool:
+    return tp.topic.endswith("-repartition")
 
 
 async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, whole: bool) -> Manifest:
@@ -170,17 +178,20 @@ async def _rounds(source: SourceCluster, copies: dict[TopicPartition, Copy]) -> 
         await _extend(copies, tails)
         ends = await source.offsets([tp for tp, copy in copies.items() if copy.met_gap], END)
         overtaken = {tp.topic for tp, end in ends.items() if end > copies[tp].end}
-        if not overtaken:
+        emptied = {tp.topic for tp, copy in copies.items() if copy.lost_repartitioned}
+        if not overtaken and not emptied:
             break
     warnings = [f"compaction of {name} was faster than the back-up: keys may be missing" for name in sorted(overtaken)]
+    warnings += [f"{name} lost records during the back-up: its processor may not go on" for name in sorted(emptied)]
     if not safe:
         warnings.append("commits never paused: the last transactions may be saved in only some of their partitions")
     return positions, warnings
 
 
 async def _extend(copies: dict[TopicPartition, Copy], tails: dict[TopicPartition, cut.Tail]) -> None:
+    order = sorted(copies, key=lambda tp: not _is_repartition(tp))
     with Progress(sum(tails[tp].end - copy.end for tp, copy in copies.items())) as progress:
-        await for_each(copies, lambda tp: copies[tp].extend(tails[tp], lambda step: progress.advance(step, tp.topic)))
+        await for_each(order, lambda tp: copies[tp].extend(tails[tp], lambda step: progress.advance(step, tp.topic)))
 
 
 async def _positions(cluster: Cluster) -> Positions:

@@ -13,6 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from logeion.cli.kit.common import CliError
+from logeion.client.positions import TopicPartition
 from logeion.streams import own_offsets
 from logeion.streams.changelogs import CHECKPOINT_KEY, Checkpoint
 
@@ -34,7 +35,8 @@ class Processors:
     """The checkpoints among ``topics``. Those are verified, and include the topics that the restore skips."""
 
     def __init__(self, folder: Path, manifest: archive.Manifest, topics: list[SavedTopic]) -> None:
-        self._saved_ids = {topic.name: topic.topic_id for topic in manifest.topics}
+        self._folder = folder
+        self._all = {topic.name: topic for topic in (*manifest.topics, *topics)}
         self._saved = {topic.name: topic for topic in topics}
         self._tasks = {topic.name: dict(_newest(folder, topic)) for topic in topics if topic.name.endswith(SUFFIX)}
         self._restored: dict[str, tuple[str, list[Refill]]] = {}
@@ -43,18 +45,30 @@ class Processors:
         """Whether this topic must be restored after the others."""
         return bool(self._tasks.get(topic.name))
 
-    def check(self, topics: list[SavedTopic], present_ids: Mapping[str, str]) -> None:
-        """Raises CliError if old checkpoints would meet newer state: the processor would count records twice."""
-        for topic in topics:
-            if topic.name not in self._saved_ids:  # a copy under a new name
-                continue
-            tasks = self._tasks.get(topic.name, {}).values()
-            for name in sorted({name for task in tasks for name in task.checkpoint.written}):
-                if name in present_ids and present_ids[name] == self._saved_ids.get(name):
-                    raise CliError(
-                        f"the state in {name} may be newer than the saved {topic.name}",
-                        "delete the processor's changelogs, and restore them together with its checkpoints",
-                    )
+    def changelogs(self, topics: list[SavedTopic]) -> set[str]:
+        """The topics with the state that belongs to the checkpoints among ``topics``, by their restored names."""
+        return {
+            f"{topic.name.removesuffix(SUFFIX)}-{state}-changelog"
+            for topic in topics
+            for task in self._tasks.get(topic.name, {}).values()
+            for state in task.checkpoint.shapes
+        }
+
+    def check(self, ends: Mapping[TopicPartition, int]) -> None:
+        """Raises CliError if old checkpoints would meet newer state: the processor would count records twice.
+
+        ``ends`` are those of the ``changelogs`` that exist. They may hold only what an interrupted restore has written.
+        """
+        for (name, partition), end in sorted(ends.items()):
+            topic, count = self._all.get(name), 0
+            if topic is not None and partition < len(topic.partitions):
+                path = archive.records_file(self._folder, topic.number, partition)
+                count = sum(header.count for header, _ in archive.batches(path, topic.partitions[partition].size))
+            if end > count:
+                raise CliError(
+                    f"the state in {name} may be newer than the saved checkpoints",
+                    "delete the processor's changelogs, and restore them together with its checkpoints",
+                )
 
     def marks(self, topic: SavedTopic, partition: int) -> set[int]:
         """The offsets at which processors go on in this partition."""

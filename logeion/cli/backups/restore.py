@@ -28,6 +28,7 @@ from . import archive, queues, shared
 from .archive import SavedTopic, Shared
 from .processors import Processors
 from .refill import Refill, new_producer
+from .source import END, SourceCluster
 
 BATCH_BYTES = 512 * 1024
 # The settings of a topic while it is filled. Its records may be older than the rules that the topic has today.
@@ -78,7 +79,9 @@ class Restore:
                 raise CliError(
                     f"{topic.name} needs {topic.replicas} nodes", "start more nodes, or add --replicas N"
                 ) from error
-        self._processors.check(self._topics, {topic.name: topic.topic_id for topic in await self._admin.topics()})
+        changelogs = self._processors.changelogs(self._topics)
+        present = SourceCluster(self._cluster, [each for each in await self._admin.topics() if each.name in changelogs])
+        self._processors.check(await present.offsets(present.partitions, END))
         groups = {offset.group for topic in self._topics for offset in topic.offsets}
         await for_each(groups, self._check_group)
         await queues.check(self._cluster, {saved.group for topic in self._topics for saved in topic.queues}, groups)
