@@ -115,12 +115,16 @@ async def encoded(registry: Registry, question: m.EncodePart, rights: Rights) ->
     if not may_read(rights, question.subject):
         return m.PartEncoded(status=403, problem=f"{rights.principal} may not describe this subject's topic")
 
-    async def job(store: Store) -> Encode:
+    async def job(store: Store) -> Encode | None:
+        # No error, so that the node's copy answers while there is no writer: most topics have no schema.
+        if not store.versions(question.subject):
+            return None
         version = store.version(question.subject, LATEST)
         return Encode(store.sources(version.content), version.id, question.text, question.message)
 
     try:
-        return m.PartEncoded(status=200, data=await registry.checkers.run(await registry.replica.read(job)))
+        if (encode := await registry.replica.read(job)) is None:
+            return m.PartEncoded(status=404, problem="there is no such subject")
+        return m.PartEncoded(status=200, data=await registry.checkers.run(encode))
     except RegistryError as error:
-        status = 404 if error.code == Code.NO_SUBJECT else 400 if error.status < 500 else 503
-        return m.PartEncoded(status=status, problem=str(error))
+        return m.PartEncoded(status=400 if error.status < 500 else 503, problem=str(error))

@@ -10,9 +10,12 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.gateway.core.rights import EVERYTHING
 from logeion.actors.lanes.tls import registry_context
+from logeion.actors.registry import console
 from logeion.actors.registry.checkers import Checkers
 from logeion.actors.registry.errors import Code, RegistryError
+from logeion.actors.registry.replica import Replica
 from logeion.actors.registry.store import Store
 from logeion.actors.registry.validation import Validation
 from logeion.actors.settings.config import load
@@ -31,6 +34,15 @@ def test_an_unreadable_record_is_skipped(key: bytes, value: bytes) -> None:
     store.apply(key, value)
     store.apply(KEY, VALUE)
     assert store.skipped == 1 and store.having(1)
+
+
+@pytest.mark.parametrize(("has_copy", "status"), [(True, 404), (False, 503)])
+def test_without_a_writer_the_copy_tells_the_console_that_a_topic_has_no_schema(has_copy: bool, status: int) -> None:
+    replica = Replica(Mock())
+    replica._is_whole, replica._is_fresh = has_copy, AsyncMock(return_value=False)
+    replica.refresh = AsyncMock(side_effect=RegistryError(Code.NO_WRITER, "no writer"))
+    question = m.EncodePart(subject="plain-value", text="hello", message="")
+    assert asyncio.run(console.encoded(Mock(replica=replica), question, EVERYTHING)).status == status
 
 
 @pytest.mark.parametrize("stop", ["SIGKILL", "SIGALRM", "SIGSTOP"])
