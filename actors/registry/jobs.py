@@ -145,7 +145,7 @@ class Lay:
 class Decode:
     """For each key or value: the first ``cut`` + 1 characters of its JSON, or else why it does not fit the schema.
 
-    With ``field``, the JSON that lacks this field is left out.
+    A reason beside JSON is a warning. With ``field``, the JSON that lacks this field is left out.
     """
 
     sources: list[SchemaSource]
@@ -158,10 +158,12 @@ class Decode:
         schema, results = parsed.of(self.sources), []
         for framed in self.frames:
             try:
-                text = json.dumps(schema.decode(*framed.payload(schema.format, schema.paths)), ensure_ascii=False)
+                payload, indexes = framed.payload(schema.format, schema.paths)
+                text = json.dumps(schema.decode(payload, indexes), ensure_ascii=False)
                 if self.field and not has_field(text.encode(errors="replace"), self.field, self.equals):
                     text = ""
-                results.append((text[: self.cut + 1].encode(errors="backslashreplace").decode(), ""))
+                text = text[: self.cut + 1].encode(errors="backslashreplace").decode()
+                results.append((text, schema.doubt(payload, indexes)))
             except PayloadError as error:
                 results.append(("", str(error)))
         return results

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import logging
 from collections.abc import Callable, Hashable
 from functools import partial
 from typing import Any, NamedTuple
@@ -20,6 +21,8 @@ from .jobs import Compare, Fingerprint, Print, Serialize, digest
 from .records import AVRO, Content, Version
 from .replica import Replica
 from .store import LATEST, LEVEL, NORMALIZE, POLICY, READWRITE, VALIDATE, Store
+
+log: logging.Logger = logging.getLogger(__name__)
 
 # How long the checks of one request may take. A transitive level compares with every version.
 CHECKS_S = 30.0
@@ -50,6 +53,7 @@ class Registry:
         self._fingerprints: dict[Hashable, Fingerprint] = {}
         self._serialized: dict[Hashable, str] = {}
         self._serialized_size = 0
+        self._warned: set[int] = set()
         # Registrations of one subject would make each other's comparisons outdated.
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
@@ -85,15 +89,28 @@ class Registry:
                     digest(version.content.text) not in wanted.seeks,
                 )
             )
-            for digests in (wanted.seeks, () if may_add else wanted.accepts):
-                for version in alike if digests else ():
+            # Only the latest version is added anew. A copy of an older one would be refused, or become the latest.
+            kept = [version for version in alike if not may_add or version is not versions[-1]]
+            for digests, among in ((wanted.seeks, alike), (wanted.accepts, kept)):
+                for version in among if digests else ():
                     _check_time(deadline)
                     if set(digests).intersection(await self._offers(store, version, normalize)):
+                        if among is kept:
+                            self._warn_of_positions(version)
                         return version
         hint = (
             ", with its nested messages at the same positions; let the client register it once" if has_entries else ""
         )
         raise RegistryError(Code.NO_SCHEMA, f"no version of subject {subject!r} has this schema{hint}")
+
+    def _warn_of_positions(self, version: Version) -> None:
+        if version.id not in self._warned:
+            self._warned.add(version.id)
+            log.warning(
+                "a client uses %s, and may count the messages behind a map unlike Java's consumers. If its records "
+                "are such nested messages, let it register the subject's latest schema once",
+                version,
+            )
 
     async def _offers(self, store: Store, version: Version, normalize: bool) -> tuple[bytes, ...]:
         key = version.id, version.guid, normalize

@@ -57,7 +57,7 @@ class FindNames:
             return None
         paths = schema.record_paths()
         first = schema.record_name() if paths else None
-        return [path for path in paths if schema.record_name(path) in self.names], first
+        return [path for path in paths if any(name in self.names for name in schema.record_names(path))], first
 
 
 @dataclass

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
@@ -10,10 +11,12 @@ from google.protobuf import descriptor_pb2, message
 
 from logeion.schemas.framing import Framed
 from logeion.schemas.protobuf.built_in import is_built_in
-from logeion.schemas.protobuf.positions import meanings, paths_of, written_paths
+from logeion.schemas.protobuf.positions import doubt_of, meanings, paths_of, written_paths
 from logeion.wire.errors import ConfigError
 
 from . import Rewriter, SchemaCodec, Source
+
+log: logging.Logger = logging.getLogger("logeion.client")
 
 # Protobuf writes deeper messages than it reads. Each level takes at least two bytes.
 _DEPTH_READ = 100
@@ -66,11 +69,15 @@ class ProtobufCodec(SchemaCodec):
             file = None  # this registry gives only the text of a file, which would need a compiler
         # Only our registry vouches that writers who count the messages in a file's text get the same positions.
         known = {} if file is None else meanings(file, file.name)
+        unwarned = {path for path, names in known.items() if len(names) > 1}
 
         def decode(rest: bytes) -> Any:
             payload, indexes = Framed(0, rest).payload("PROTOBUF", known)
             if known and self._name not in (names := known.get(indexes, ["an unknown message"])):
                 raise ValueError(f"the record holds {names[0]}, not {self._name}")
+            if indexes in unwarned:
+                unwarned.discard(indexes)
+                log.warning("%s", doubt_of(known[indexes], self._name))
             return self.decode(payload)
 
         return decode

@@ -51,7 +51,7 @@ _PROTOBUF_KINDS = _table(
 )
 
 
-def kind_of_schema(schema: Schema, indexes: tuple[int, ...] | None = None) -> Kind:
+def kind_of_schema(schema: Schema, indexes: tuple[int, ...] | None = None, payload: bytes | None = None) -> Kind:
     """``indexes`` lead to a Protobuf message. Without them, each message counts that is no part of another one.
 
     Raises SchemaError.
@@ -62,7 +62,7 @@ def kind_of_schema(schema: Schema, indexes: tuple[int, ...] | None = None) -> Ki
         return _of_json([cast("JsonSchema", schema).root], Path())
     file = cast("ProtobufSchema", schema)
     if indexes is not None:
-        return kind_of_message(file.descriptor(indexes), Path())
+        return kind_of_message(file.descriptor(indexes, payload), Path())
     messages = [file.descriptor(path) for path in file.record_paths()]
     parts = {name for message in messages for name in _used_by(message) if name != message.full_name}
     outermost = [message for message in messages if message.containing_type is None and message.full_name not in parts]

@@ -121,7 +121,7 @@ class _Registered:
         self._cell = converter(self._kind)
         # Other schemas that records name, and the decoder of each schema's message. A text says why there is none.
         self._others: dict[int | str, Schema | str] = {}
-        self._decoders: dict[tuple[int | str, tuple[int, ...]], Callable[[bytes], Any] | str] = {}
+        self._decoders: dict[tuple[int | str, tuple[int, ...], str | None], Callable[[bytes], Any] | str] = {}
 
     def part(self) -> Part:
         return Part(self._kind, self._read)
@@ -135,8 +135,9 @@ class _Registered:
         if isinstance(schema, str):
             raise ValueError(schema)
         payload, indexes = framed.payload(schema.format, schema.paths)
-        if (decode := self._decoders.get((schema_id, indexes))) is None:
-            keep(self._decoders, (schema_id, indexes), decode := self._decoder(schema_id, schema, indexes))
+        key = schema_id, indexes, schema.record_names(indexes, payload)[0] if len(indexes) > 1 else None
+        if (decode := self._decoders.get(key)) is None:
+            keep(self._decoders, key, decode := self._decoder(schema_id, schema, indexes, payload))
         if isinstance(decode, str):
             raise ValueError(decode)
         return self._cell(decode(payload))
@@ -153,8 +154,10 @@ class _Registered:
                 raise
         return f"the registry has no schema {schema_id}"
 
-    def _decoder(self, schema_id: int | str, schema: Schema, indexes: tuple[int, ...]) -> Callable[[bytes], Any] | str:
-        lacking = lost_column(merged([self._kind, kind_of_schema(schema, indexes)]), self._kind)
+    def _decoder(
+        self, schema_id: int | str, schema: Schema, indexes: tuple[int, ...], payload: bytes
+    ) -> Callable[[bytes], Any] | str:
+        lacking = lost_column(merged([self._kind, kind_of_schema(schema, indexes, payload)]), self._kind)
         if lacking is None:
             return partial(schema.decode, indexes=indexes)
         return (

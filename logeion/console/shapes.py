@@ -35,6 +35,8 @@ class Shown(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     subject: str = ""
     version: int = 0
     problem: str = ""
+    # Why the decoded text may be wrong.
+    warning: str = ""
 
 
 class ShownRecord(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -56,7 +56,7 @@ class Spellings(NamedTuple):
 
     offers: list[str]
     seeks: list[str]
-    # These serve only a request that cannot add a version.
+    # These serve only a request that adds no version.
     accepts: list[str]
 
 
@@ -90,6 +90,14 @@ class Schema(ABC):
     @abstractmethod
     def record_name(self, indexes: Sequence[int] = (0,)) -> str | None:
         """The name that the subject strategies use: a full name, or a JSON Schema's title."""
+
+    def record_names(self, indexes: Sequence[int], payload: bytes | None = None) -> Sequence[str | None]:
+        """The names that a record with this path and payload may have, the likeliest first."""
+        return [self.record_name(indexes)]
+
+    def doubt(self, payload: bytes, indexes: Sequence[int]) -> str:
+        """A warning if ``decode`` may read this record as another Protobuf message than was written."""
+        return ""
 
     def record_paths(self) -> list[tuple[int, ...]]:
         """All values of ``indexes`` that lead to a record."""

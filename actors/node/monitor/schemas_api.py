@@ -131,5 +131,7 @@ def _for(call: Call, question: m.ForUser) -> m.ForUser:
 def _shown(part: Shown, decoded: m.DecodedPart | None, cut: int, problem: str) -> Shown:
     if decoded is None:
         return replace(part, whole=None, problem=problem)
-    part = replace(part, whole=None, subject=decoded.subject, version=decoded.version, problem=decoded.problem)
-    return part if decoded.problem else replace(part, text=decoded.text[:cut], hex=False, cut=len(decoded.text) > cut)
+    part = replace(part, whole=None, subject=decoded.subject, version=decoded.version)
+    if decoded.problem and not decoded.text:
+        return replace(part, problem=decoded.problem)
+    return replace(part, warning=decoded.problem, text=decoded.text[:cut], hex=False, cut=len(decoded.text) > cut)

@@ -69,6 +69,7 @@ function whole(title, part) {
   const place = { name: part.subject, version: part.version };
   const schema = part.subject && [", by ", link(`${part.subject} version ${part.version}`, "subject", place)];
   const problem = part.problem && notice("warn", `Not decoded: ${part.problem}.`);
+  const warning = part.warning && notice("warn", `Uncertain: ${part.warning}.`);
   const copy = !part.cut && copyButton(`Copy ${title.toLowerCase()}`, part.text);
-  return [h("div.caption", h("h3", title, h("span.muted", about, schema)), copy), problem, block, rest];
+  return [h("div.caption", h("h3", title, h("span.muted", about, schema)), copy), problem || warning, block, rest];
 }

@@ -107,6 +107,7 @@ function valueCell(record) {
 
 function preview(part) {
   if (!part) return h("span.muted", "null");
-  const kind = part.problem ? badge("not decoded", "warn") : part.subject && badge(`v${part.version}`);
+  const trouble = part.problem ? "not decoded" : part.warning && "uncertain";
+  const kind = trouble ? badge(trouble, "warn") : part.subject && badge(`v${part.version}`);
   return [kind || (part.hex && badge("hex")), h("code", part.text, part.cut && "…")];
 }

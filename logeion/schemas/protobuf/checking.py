@@ -28,6 +28,7 @@ class Checker:
         self._at = 0
         # The fields of all messages in the payload, set or not. The library takes memory for each.
         self.slots: int = 0
+        self.has_unknown: bool = False
 
     def check(self, name: str) -> None:
         self._message(self._messages[name], len(self._payload), 0, 1)
@@ -44,7 +45,8 @@ class Checker:
                 break
             if not 0 < number < 1 << 29 or wire_type in (_GROUP_END, 6, 7):
                 raise PayloadError(f"the bytes before position {self._at} start no field")
-            field = message.fields.get(number)
+            if (field := message.fields.get(number)) is None:
+                self.has_unknown = True
             try:
                 if field is not None:
                     seen.add(number)

@@ -43,6 +43,14 @@ def meanings(file: FileDescriptorProto, counting: str) -> dict[tuple[int, ...], 
     return found
 
 
+def doubt_of(names: list[str], read_as: str) -> str:
+    """The warning for a record that may hold each of these messages."""
+    return (
+        f"a record is read as {read_as}, but may hold {next(name for name in names if name != read_as)}: clients count "
+        "the messages behind a map of its schema in two ways. Let its producer register the schema again"
+    )
+
+
 def counts_differ(file: FileDescriptorProto) -> bool:
     """Whether a message stands behind a map."""
     return paths_of(file) != paths_of(file, count_entries=False)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import base64
 import copy
+import logging
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import cached_property, partial
 from itertools import islice
 from typing import Any, Self
@@ -26,8 +28,10 @@ from .compiler import NO_FILES, check_depth, compile_text, declares_entries, quo
 from .evolution import Evolution
 from .messages import FILE_NAME, Message, all_messages, messages_of
 from .options import CARRIER_FILE, carrier_file, for_protoc
-from .positions import DESCRIPTOR_FIRST, TEXT_FIRST, counts_differ, entries_last, is_confusable, meanings
+from .positions import DESCRIPTOR_FIRST, TEXT_FIRST, counts_differ, doubt_of, entries_last, is_confusable, meanings
 from .printing import Printer, json_name
+
+log: logging.Logger = logging.getLogger(__name__)
 
 _BASE64 = re.compile(r"[A-Za-z0-9+/]+={0,2}")
 # A decoded message takes up to 16 bytes for each field of its schema, also for those that are not set.
@@ -50,6 +54,7 @@ class ProtobufSchema(Schema):
             self._referenced[name] = reference.file
         self.is_descriptor: bool = bool(_BASE64.fullmatch(text.strip()))
         self._counting, self._short_maps = FILE_NAME, False
+        self._warned: set[str] = set()
         if self.is_descriptor:
             file = _descriptor(text.strip())
             if stored and file.name in (DESCRIPTOR_FIRST, TEXT_FIRST):
@@ -131,17 +136,22 @@ class ProtobufSchema(Schema):
         return Printer(self.file, self._pool, True, self._two_counts).text()
 
     def spellings(self, normalize: bool) -> Spellings:
-        """A client finds a version only if its messages have the positions there that the client writes."""
+        """A client seeks a version with the positions that it writes. It accepts a text that is counted in two ways."""
         if not counts_differ(self.file):
             return super().spellings(normalize)
         written_out, short = (Printer(self.file, self._pool, normalize, short).text() for short in (False, True))
         maps_last = Printer(entries_last(self.file), self._pool, normalize).text()
+        # Java's text does not find another registry's text with other positions, as it did not in that registry.
+        as_descriptor = f"descriptor of {short}"
+        offers = {
+            FILE_NAME: [written_out],
+            DESCRIPTOR_FIRST: [short, maps_last],
+            TEXT_FIRST: [as_descriptor, maps_last],
+        }
         return Spellings(
-            offers={FILE_NAME: [written_out], DESCRIPTOR_FIRST: [short, maps_last], TEXT_FIRST: [maps_last]}[
-                self._counting
-            ],
+            offers=offers[self._counting],
             seeks=[written_out, maps_last] if self._short_maps else [written_out],
-            accepts=[short] if self.is_descriptor or not is_confusable(self.file) else [],
+            accepts=[short, as_descriptor] if self.is_descriptor else [short],
         )
 
     def with_maps_last(self) -> Self:
@@ -160,12 +170,24 @@ class ProtobufSchema(Schema):
 
     def record_name(self, indexes: Sequence[int] = (0,)) -> str:
         """Raises PayloadError if the path leads to no message."""
-        return self._names(indexes)[0]
+        return self.record_names(indexes)[0]
 
-    def _names(self, indexes: Sequence[int]) -> list[str]:
+    def record_names(self, indexes: Sequence[int], payload: bytes | None = None) -> list[str]:
         if (names := self._meanings.get(tuple(indexes) or (0,))) is None:
             raise PayloadError(f"the schema has no message at the path {shown(list(indexes))}")
-        return names
+        if payload is None or len(names) == 1:
+            return names
+        has_unknown = {}
+        for name in names:
+            checker = Checker(self._messages, payload)
+            with suppress(PayloadError):
+                checker.check(name)
+                has_unknown[name] = checker.has_unknown
+        return sorted(has_unknown, key=has_unknown.__getitem__) or names[:1]
+
+    def doubt(self, payload: bytes, indexes: Sequence[int]) -> str:
+        names = self.record_names(indexes, payload)
+        return doubt_of(names, names[0]) if len(names) > 1 else ""
 
     def record_paths(self) -> list[tuple[int, ...]]:
         return list(self._meanings)
@@ -190,20 +212,18 @@ class ProtobufSchema(Schema):
         return list(islice(evolution.reasons(name for name, _ in all_messages(writer.file)), REASONS_MAX))
 
     def check(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
-        first, *others = self._names(indexes)
-        try:
-            Checker(self._messages, payload).check(first)
-        except PayloadError:
-            if not others:
-                raise
-            Checker(self._messages, payload).check(others[0])
+        Checker(self._messages, payload).check(self.record_names(indexes, payload)[0])
 
     def decode(self, payload: bytes, indexes: Sequence[int] = (0,)) -> Any:
+        name, *others = self.record_names(indexes, payload)
+        if others and (doubt := doubt_of(others, name)) not in self._warned:
+            self._warned.add(doubt)
+            log.warning("%s", doubt)
         checker = Checker(self._messages, payload)
-        checker.check(self.record_name(indexes))
+        checker.check(name)
         if checker.slots > _SLOTS_MAX:
             raise PayloadError(f"the payload's messages have more than {_SLOTS_MAX:,} fields, too many to decode")
-        message = self._new(indexes)
+        message = self._new(indexes, payload)
         try:
             message.ParseFromString(payload)
         except (*_REFUSED, RecursionError) as error:
@@ -222,12 +242,12 @@ class ProtobufSchema(Schema):
         except (*_REFUSED, RecursionError) as error:
             raise PayloadError(shortened(" ".join(str(error).split()), 300)) from None
 
-    def descriptor(self, indexes: Sequence[int]) -> Any:
+    def descriptor(self, indexes: Sequence[int], payload: bytes | None = None) -> Any:
         """The library's description of the message at this path. Raises PayloadError."""
-        return self._pool.FindMessageTypeByName(self.record_name(indexes))
+        return self._pool.FindMessageTypeByName(self.record_names(indexes, payload)[0])
 
-    def _new(self, indexes: Sequence[int]) -> Any:
-        return message_factory.GetMessageClass(self.descriptor(indexes))()
+    def _new(self, indexes: Sequence[int], payload: bytes | None = None) -> Any:
+        return message_factory.GetMessageClass(self.descriptor(indexes, payload))()
 
 
 def as_json(message: Any) -> Any:

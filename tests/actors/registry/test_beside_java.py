@@ -5,18 +5,24 @@ from __future__ import annotations
 import hashlib
 import json
 import re
+import subprocess
+import sys
 import uuid
 from typing import Any
 
 import pytest
 
 import logeion
+from logeion.actors.messages import SchemaSource
 from logeion.actors.registry import changes, machine
 from logeion.actors.registry.errors import Code, RegistryError
+from logeion.actors.registry.jobs import Decode
 from logeion.actors.registry.records import SCHEMA, Content, Key
 from logeion.actors.registry.store import Store
+from logeion.actors.registry.validation import FindNames
 from logeion.client.codecs import Source, schema_codec
 from logeion.schemas import parse
+from logeion.schemas.framing import prefix, unframe
 from logeion.testing import Registry
 from tests.actors.registry.test_rest import rest, subject  # noqa: F401
 from tests.harness.registry import Rest, record
@@ -100,19 +106,51 @@ def test_a_text_of_an_earlier_release_is_read_as_before(rest: Rest, subject: str
     assert read_as_off(ours, b"\4\0\2\x0a\1x").why == read_as_off(ours, b"\4\0\4\x0a\1x").why == "x"
     assert rest.ok("POST", f"{path}/versions", protobuf(FILE)) == old
     assert rest.ok("POST", path, protobuf(ours.serialized())) == old
-    assert "register it once" in rest.ask("POST", path, protobuf(JAVAS)).body["message"]
+    assert rest.ok("POST", path, protobuf(JAVAS)) == old
     new = rest.ok("POST", f"{path}/versions", protobuf(JAVAS))
     assert declared(new) == ["TagsEntry", "On", "Off"] and rest.ok("POST", path, protobuf(ours.serialized())) == new
 
 
 def test_in_the_text_of_another_registry_the_declarations_count(rest: Rest, subject: str) -> None:
-    ours = served(rest, imported(rest, subject, FILE))
+    ours = served(rest, old := imported(rest, subject, FILE))
     assert [ours.record_name((0, at)) for at in range(3)] == ["Lamp.On", "Lamp.Off", "Lamp.Off"]
     codec = schema_codec(type(ours._new((0, 0))), "protobuf")
     source = Source("PROTOBUF", ours.serialized())
     assert ours.indexes_of("Lamp.On") == codec.rewriter(source).indexes == (0, 0)
     assert codec.decoder(source)(b"\4\0\2\x08\7").watts == 7  # as Python has written it
-    assert rest.ask("POST", f"/subjects/{subject}", protobuf(codec.source.text)).code == 40403
+    assert rest.ok("POST", f"/subjects/{subject}", protobuf(codec.source.text)) == old
+    assert "register it once" in rest.ask("POST", f"/subjects/{subject}", protobuf(JAVAS)).body["message"]
+
+
+def test_a_producer_of_an_older_version_adds_no_copy_of_it(rest: Rest, subject: str) -> None:
+    old = imported(rest, subject, EARLIER)
+    rest.register(subject, FILE + "message Later {}", schemaType="PROTOBUF")
+    for text in (JAVAS, served(rest, old).serialized()):
+        assert rest.register(subject, text, schemaType="PROTOBUF") == old
+
+
+@pytest.mark.parametrize("text", [FILE, EARLIER], ids=["of another registry", "of an earlier release"])
+def test_an_ambiguous_path_is_read_rightly_or_with_a_warning(text: str, caplog: pytest.LogCaptureFixture) -> None:
+    schema = parse("PROTOBUF", text, stored=True)
+    assert [schema.decode(payload, (0, 1)) for payload in (b"\x08\7", b"\x0a\1x")] == [{"watts": 7}, {"why": "x"}]
+    assert not caplog.messages
+    assert schema.decode(b"", (0, 1)) == schema.decode(b"", (0, 1))
+    read_as_off(schema, b"\4\0\2")
+    assert ["Lamp.On" in each and "Lamp.Off" in each for each in caplog.messages] == [True, True]
+    sources = [SchemaSource("PROTOBUF", text, [])]
+    assert all((0, 1) in FindNames(sources, {name}).run()[0] for name in ("Lamp.On", "Lamp.Off"))
+
+
+@pytest.mark.second_tier
+def test_consume_and_the_console_show_the_warning(rest: Rest, logeion_registry: Registry, logeion_topic: Any) -> None:
+    topic = logeion_topic()
+    start = prefix(imported(rest, f"{topic}-value", FILE)["id"], (0, 1))
+    with logeion.connect(logeion_registry.bootstrap) as client, client.producer() as producer:
+        producer.send(topic, start)
+    command = [sys.executable, "-m", "logeion", "consume", topic, "-n", "1", "-b", logeion_registry.bootstrap]
+    assert "may hold Lamp.On" in subprocess.run(command, capture_output=True, text=True, check=True).stderr
+    ((text, warning),) = Decode([SchemaSource("PROTOBUF", FILE, [])], [unframe(start)], 99).run()
+    assert text == '{"why": ""}' and "may hold Lamp.On" in warning
 
 
 def test_a_map_with_features_can_be_written_out() -> None:
