@@ -36,7 +36,7 @@ pytestmark = pytest.mark.second_tier
 
 OURS, THEIRS = {"item": "teapot", "quantity": 2}, {"item": "crème brûlée", "quantity": 3}
 CODECS = {"AVRO": "avro", "JSON": "json-schema", "PROTOBUF": "protobuf"}
-ORDER = "message Order { string item = 1; int32 quantity = 2; }"
+ORDER = "message Order { string item = 1; int32 quantity = 2; map<string, bool> tags = 3; message Line {} }"
 # The second version of each subject, which the other client registers.
 SCHEMAS = {
     "AVRO": json.dumps(

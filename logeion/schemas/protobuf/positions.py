@@ -1,20 +1,21 @@
 """Which message a record's index path means. Pure.
 
 A descriptor has a nested message for the entries of each map, and ``map<…>`` in a text declares none. So a message
-behind a map has two positions. The printer declares such entries, and then text and descriptor agree.
+behind a map has two positions. Our texts have a placeholder for such an entry, and then text and descriptor agree.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
-from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto
 
-from .messages import FILE_NAME, all_messages
+from .messages import FILE_NAME, all_messages, kind_of
 
 # A stored text may lack these declarations. Its writers have counted in both ways, and the file name in its descriptor
 # tells which count decides a conflict. FILE_NAME says that there is one count.
 DESCRIPTOR_FIRST, TEXT_FIRST = "logeion-schema-descriptor-first.proto", "logeion-schema-text-first.proto"
+_PLACEHOLDER = "_Placeholder"
 
 
 def paths_of(file: FileDescriptorProto, *, count_entries: bool = True) -> dict[tuple[int, ...], str]:
@@ -67,3 +68,47 @@ def entries_last(file: FileDescriptorProto) -> FileDescriptorProto:
     for _, message in all_messages(copy):
         message.nested_type.sort(key=lambda nested: nested.options.map_entry)
     return copy
+
+
+def with_placeholders(file: FileDescriptorProto) -> FileDescriptorProto:
+    """A copy in which each entry in front of a message has gone behind it, and an empty message keeps its position.
+
+    Where that is impossible, the printer writes the map out.
+    """
+    copy = FileDescriptorProto.FromString(file.SerializeToString())
+    for _, message in all_messages(copy):
+        nested, end = list(message.nested_type), _declared_end(message)
+        moved = [each for each in nested[:end] if each.options.map_entry]
+        # A group's message cannot leave the order of the fields.
+        has_group = any(kind_of(field) == "group" for field in (*message.field, *message.extension))
+        if moved and not has_group and not any(each.name.endswith(_PLACEHOLDER) for each in nested):
+            front = [_placeholder(each) if each.options.map_entry else each for each in nested[:end]]
+            _set_nested(message, [*front, *moved, *nested[end:]])
+    return copy
+
+
+def without_placeholders(file: FileDescriptorProto) -> FileDescriptorProto:
+    """The reverse of ``with_placeholders``."""
+    copy = FileDescriptorProto.FromString(file.SerializeToString())
+    for _, message in all_messages(copy):
+        nested, end = list(message.nested_type), _declared_end(message)
+        entries = {_placeholder(each).name: each for each in nested[end:]}
+        if any(each.name in entries for each in nested):
+            front = [each if each.field else entries.pop(each.name, each) for each in nested[:end]]
+            _set_nested(message, [*front, *entries.values()])
+    return copy
+
+
+def _placeholder(entry: DescriptorProto) -> DescriptorProto:
+    return DescriptorProto(name=entry.name + _PLACEHOLDER)
+
+
+def _declared_end(message: DescriptorProto) -> int:
+    """The position behind the last nested message that is no entry."""
+    return max((at + 1 for at, each in enumerate(message.nested_type) if not each.options.map_entry), default=0)
+
+
+def _set_nested(message: DescriptorProto, nested: list[DescriptorProto]) -> None:
+    holder = DescriptorProto(nested_type=nested)
+    message.ClearField("nested_type")
+    message.MergeFrom(holder)

@@ -28,7 +28,17 @@ from .compiler import NO_FILES, check_depth, compile_text, declares_entries, quo
 from .evolution import Evolution
 from .messages import FILE_NAME, Message, all_messages, messages_of
 from .options import CARRIER_FILE, carrier_file, for_protoc
-from .positions import DESCRIPTOR_FIRST, TEXT_FIRST, counts_differ, doubt_of, entries_last, is_confusable, meanings
+from .positions import (
+    DESCRIPTOR_FIRST,
+    TEXT_FIRST,
+    counts_differ,
+    doubt_of,
+    entries_last,
+    is_confusable,
+    meanings,
+    with_placeholders,
+    without_placeholders,
+)
 from .printing import Printer, json_name
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -56,7 +66,7 @@ class ProtobufSchema(Schema):
         self._counting, self._short_maps = FILE_NAME, False
         self._warned: set[str] = set()
         if self.is_descriptor:
-            file = _descriptor(text.strip())
+            self._as_sent = file = _descriptor(text.strip())
             if stored and file.name in (DESCRIPTOR_FIRST, TEXT_FIRST):
                 self._counting = file.name
             self._load(file)
@@ -68,7 +78,8 @@ class ProtobufSchema(Schema):
         self._short_maps = counts_differ(file) and not declares_entries(text)
         if stored and self._short_maps:
             self._counting = DESCRIPTOR_FIRST
-        self._load(file)
+        self._as_sent = _tidied(file)
+        self._load(file if self._two_counts else without_placeholders(file))
         if self._two_counts and is_confusable(file) and self.text.replace("(.", "(") != text.replace("(.", "("):
             # No release of ours has printed this text. With other registries, the positions in the text count.
             self._counting = TEXT_FIRST
@@ -121,7 +132,7 @@ class ProtobufSchema(Schema):
                 self._pool.AddSerializedFile(each.SerializeToString())
             # The library takes an option that it does not know yet for unknown bytes.
             message_factory.GetMessageClassesForFiles([each.name for each in self._files if each.extension], self._pool)
-            self.text = Printer(file, self._pool, short_maps=self._two_counts).text()
+            self.text = self._printed(file, False, self._two_counts)
             self._meanings = meanings(file, self._counting)
         except MissingExtraError:
             raise
@@ -133,24 +144,27 @@ class ProtobufSchema(Schema):
         return messages_of(self._files)
 
     def normalized(self) -> str:
-        return Printer(self.file, self._pool, True, self._two_counts).text()
+        return self._printed(self.file, True, self._two_counts)
+
+    def _printed(self, file: FileDescriptorProto, normalize: bool, short_maps: bool) -> str:
+        return Printer(file if short_maps else with_placeholders(file), self._pool, normalize, short_maps).text()
 
     def spellings(self, normalize: bool) -> Spellings:
         """A client seeks a version with the positions that it writes. It accepts a text that is counted in two ways."""
         if not counts_differ(self.file):
             return super().spellings(normalize)
-        written_out, short = (Printer(self.file, self._pool, normalize, short).text() for short in (False, True))
-        maps_last = Printer(entries_last(self.file), self._pool, normalize).text()
+        one_count, short = (self._printed(self.file, normalize, short) for short in (False, True))
+        maps_last = Printer(entries_last(self._as_sent), self._pool, normalize).text()
         # Java's text does not find another registry's text with other positions, as it did not in that registry.
         as_descriptor = f"descriptor of {short}"
         offers = {
-            FILE_NAME: [written_out],
+            FILE_NAME: [one_count],
             DESCRIPTOR_FIRST: [short, maps_last],
             TEXT_FIRST: [as_descriptor, maps_last],
         }
         return Spellings(
             offers=offers[self._counting],
-            seeks=[written_out, maps_last] if self._short_maps else [written_out],
+            seeks=[one_count, maps_last] if self._short_maps else [one_count],
             accepts=[short, as_descriptor] if self.is_descriptor else [short],
         )
 
@@ -160,7 +174,7 @@ class ProtobufSchema(Schema):
         moved = copy.copy(self)
         vars(moved).pop("paths", None)
         moved._counting = FILE_NAME
-        moved._load(entries_last(self.file))
+        moved._load(without_placeholders(entries_last(self._as_sent)))
         return moved
 
     def serialized(self) -> str:

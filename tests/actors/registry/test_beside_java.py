@@ -25,6 +25,7 @@ from logeion.schemas import parse
 from logeion.schemas.framing import prefix, unframe
 from logeion.testing import Registry
 from tests.actors.registry.test_rest import rest, subject  # noqa: F401
+from tests.harness.protos import message_class
 from tests.harness.registry import Rest, record
 
 # ruff: noqa: F811
@@ -80,7 +81,7 @@ def test_all_clients_agree_on_the_positions_behind_a_map(rest: Rest, subject: st
     path = f"/subjects/{subject}"
     first = rest.ok("POST", f"{path}/versions", protobuf(FILE))
     ours = served(rest, first)
-    assert declared(first) == ["TagsEntry", "On", "Off"] and ours.record_name((0, 1)) == "Lamp.On"
+    assert declared(first) == ["TagsEntry_Placeholder", "On", "Off"] and ours.record_name((0, 1)) == "Lamp.On"
     for text in (FILE, JAVAS, ours.serialized()):
         assert rest.ok("POST", path, protobuf(text)) == first
     assert rest.ok("POST", f"{path}?normalize=true", protobuf(ours.serialized())) == first
@@ -88,8 +89,7 @@ def test_all_clients_agree_on_the_positions_behind_a_map(rest: Rest, subject: st
         read_as_off(ours, b"\4\0\2\x08\1")
 
     # With normalize.schemas, Java does not count the entries.
-    for text in (JAVAS, first["schema"]):
-        assert rest.ask("POST", f"{path}?normalize=true", protobuf(text)).code == 40403
+    assert rest.ask("POST", f"{path}?normalize=true", protobuf(JAVAS)).code == 40403
     second = rest.ok("POST", f"{path}/versions?normalize=true", protobuf(JAVAS))
     assert declared(second) == ["On", "Off"] and served(rest, second).record_name((0, 1)) == "Lamp.Off"
     assert rest.ok("POST", f"{path}?normalize=true", protobuf(JAVAS)) == second
@@ -108,7 +108,10 @@ def test_a_text_of_an_earlier_release_is_read_as_before(rest: Rest, subject: str
     assert rest.ok("POST", path, protobuf(ours.serialized())) == old
     assert rest.ok("POST", path, protobuf(JAVAS)) == old
     new = rest.ok("POST", f"{path}/versions", protobuf(JAVAS))
-    assert declared(new) == ["TagsEntry", "On", "Off"] and rest.ok("POST", path, protobuf(ours.serialized())) == new
+    assert (
+        declared(new) == ["TagsEntry_Placeholder", "On", "Off"]
+        and rest.ok("POST", path, protobuf(ours.serialized())) == new
+    )
 
 
 def test_in_the_text_of_another_registry_the_declarations_count(rest: Rest, subject: str) -> None:
@@ -137,24 +140,49 @@ def test_an_ambiguous_path_is_read_rightly_or_with_a_warning(text: str, caplog: 
     assert schema.decode(b"", (0, 1)) == schema.decode(b"", (0, 1))
     read_as_off(schema, b"\4\0\2")
     assert ["Lamp.On" in each and "Lamp.Off" in each for each in caplog.messages] == [True, True]
-    sources = [SchemaSource("PROTOBUF", text, [])]
+    sources = [SchemaSource(type="PROTOBUF", text=text, references=[])]
     assert all((0, 1) in FindNames(sources, {name}).run()[0] for name in ("Lamp.On", "Lamp.Off"))
 
 
 @pytest.mark.second_tier
 def test_consume_and_the_console_show_the_warning(rest: Rest, logeion_registry: Registry, logeion_topic: Any) -> None:
     topic = logeion_topic()
-    start = prefix(imported(rest, f"{topic}-value", FILE)["id"], (0, 1))
+    start = prefix(imported(rest, topic.replace("-", "_"), FILE)["id"], (0, 1))
     with logeion.connect(logeion_registry.bootstrap) as client, client.producer() as producer:
         producer.send(topic, start)
     command = [sys.executable, "-m", "logeion", "consume", topic, "-n", "1", "-b", logeion_registry.bootstrap]
     assert "may hold Lamp.On" in subprocess.run(command, capture_output=True, text=True, check=True).stderr
-    ((text, warning),) = Decode([SchemaSource("PROTOBUF", FILE, [])], [unframe(start)], 99).run()
+    ((text, warning),) = Decode([SchemaSource(type="PROTOBUF", text=FILE, references=[])], [unframe(start)], 99).run()
     assert text == '{"why": ""}' and "may hold Lamp.On" in warning
 
 
+@pytest.mark.second_tier
+def test_protoc_takes_the_printed_text_and_its_class_finds_the_version(rest: Rest, subject: str) -> None:
+    first = rest.register(subject, FILE, schemaType="PROTOBUF")
+    codec = schema_codec(message_class("Lamp.Off", {"lamp.proto": first["schema"].partition(";")[2]}), "protobuf")
+    assert codec.indexes == served(rest, first).indexes_of("Lamp.Off") == (0, 2)
+    for text in (first["schema"] + " ", codec.source.text):
+        for query in ("", "?normalize=true"):
+            assert rest.ok("POST", f"/subjects/{subject}/versions{query}", protobuf(text)) == first
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "map<bool, A> a = 1; message A { map<bool, A> b = 1; message B {} } map<bool, A> c = 2; message C {} "
+        "map<bool, C> d = 3;",
+        "map<bool, A> a = 1; optional group G = 2 {} message A {}",
+        "message AEntry_Placeholder {} map<bool, A> a = 1; message A {}",
+    ],
+)
+def test_the_printed_text_keeps_all_positions(body: str) -> None:
+    first = parse("PROTOBUF", f'syntax = "proto2"; message M {{ {body} }}')
+    again = parse("PROTOBUF", first.text, stored=True)
+    assert (again.text, again.serialized()) == (first.text, first.serialized())
+
+
 def test_a_map_with_features_can_be_written_out() -> None:
-    field = "map<string, string> tags = 1 [features.utf8_validation = NONE];"
+    field = "map<string, string> tags = 1 [features.utf8_validation = NONE]; message TagsEntry_Placeholder {}"
     text = parse("PROTOBUF", f'edition = "2023"; message Lamp {{ {field} {NESTED} }}').text
     assert "utf8_validation" in text and parse("PROTOBUF", text, stored=True).text == text
 

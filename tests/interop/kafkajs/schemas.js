@@ -34,6 +34,7 @@ async function kafkajs({ url, topic, format, schema, value }, record) {
 const job = JSON.parse(process.argv[2]);
 ({ confluent, kafkajs })[job.client](job, Buffer.from(job.record, "hex")).then(
   ([read, written]) => {
+    if (Array.isArray(read.tags)) throw new Error("a map was read as a list");
     const plain = { item: read.item, quantity: Number(read.quantity) };
     console.log(JSON.stringify({ read: plain, written: written.toString("hex") }));
     process.exit(0);
