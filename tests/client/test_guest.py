@@ -17,7 +17,7 @@ import asyncio, os, sys
 if "preload" in sys.argv:
     from logeion import connect
 from gevent import monkey
-monkey.patch_all(ssl=False)
+monkey.patch_all()
 import django, gevent, logeion
 from django.conf import settings
 from django.db import connection
@@ -38,6 +38,7 @@ def request(value):
 
 gevent.joinall([gevent.spawn(request, b"request") for _ in range(3)], raise_error=True)
 asyncio.run(asyncio.sleep(0.01))
+logeion.client.security.tls_context({})
 with logeion.connect(bootstrap) as client:
     ticks = []
     def tick():
