@@ -62,6 +62,7 @@ class WorkerMachine:
         self._waiting: deque[Lock] = deque()
         self._empty_fetches = 0
         self._active_at = 0.0  # when the program last asked for a job, or ended one
+        self._first_stall_at = math.inf  # when a running job first lost its lock because the loop stood still
         self._closing = False
         self._news = News()
         self.running: int = 0
@@ -306,8 +307,9 @@ class WorkerMachine:
             self._lose(session, lock, reason, hint)
             if lock.error is not None and (lock.running_since is not None or lock.outcome is not None):
                 self._news.errors.append(lock.error)
-                # One pause of a process must not end its loop. In a later attempt the job itself is the likely cause.
-                if lock.delivery_count > 1:
+                # One pause of a process must not end its loop. If it happens again, the job is the likely cause.
+                self._first_stall_at = min(self._first_stall_at, now)
+                if lock.delivery_count > 1 and lock.renewed_at >= self._first_stall_at:
                     self.error = lock.error
 
     def _pause(self, session: Session, error: LogeionError, now: float) -> None:

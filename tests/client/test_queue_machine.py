@@ -256,7 +256,13 @@ def test_a_loop_that_stood_still_beyond_the_lock_names_the_setting(first: str, a
         machine.end(lock, ACK_ACCEPT, 45)
     assert machine.requests(45) == [] and machine.take(45) is None, "the job that was fetched ahead is lost too"
     assert machine.news().errors == [lock.error] and "share.record.lock.duration.ms=70000" in str(lock.error)
-    assert machine.error is (lock.error if attempt > 1 else None)
+    assert machine.error is None, "one pause of the process does not end its loop"
+    machine.askers = 1
+    answer(machine, only(machine, 50), 50, [0])
+    again = machine.take(50)
+    again.delivery_count = attempt
+    machine.requests(95)
+    assert again.error is not None and machine.error is (again.error if attempt > 1 else None)
 
 
 def test_a_loop_that_stood_still_within_the_lock_renews_it() -> None:
