@@ -1,6 +1,6 @@
 """Tells ``logeion run`` that the reader of a group has crashed, while other threads or tasks keep its process alive.
 
-A reader is the thread or asyncio task that takes a group's records. It has crashed if it ends after an exception. That
+A reader is the thread or asyncio task that takes a group's records. It has crashed if it ends by an exception. That
 counts as a hang, until the process has another reader of the group. Without a runner this module does nothing.
 """
 
@@ -32,7 +32,7 @@ def reading(group: str | None, task: asyncio.Task[Any] | None = None) -> None:
     """Notes that this task, or else the calling thread, reads ``group``."""
     if group is None or instance.name() is None:
         return
-    _install(os.getpid())
+    _take_over(os.getpid(), group)
     reader = task or threading.current_thread()
     if task is not None and task not in _groups:
         task.add_done_callback(_task_ended)
@@ -40,16 +40,33 @@ def reading(group: str | None, task: asyncio.Task[Any] | None = None) -> None:
     _failed.discard(group)
 
 
-def raised(error: object, task: asyncio.Task[Any] | None = None) -> None:
-    """Notes an exception of this task, or else of the calling thread. Ctrl-C and an exit with 0 are no failure."""
+def raised(error: object) -> None:
+    """Notes an exception that may yet be caught. That counts only in the main thread, whose exit code no hook sees."""
+    if threading.current_thread() is threading.main_thread():
+        _thread_failed(error)
+
+
+def _thread_failed(error: object) -> None:
+    """Ctrl-C and an exit with 0 are no failure."""
     if isinstance(error, Exception) or (isinstance(error, SystemExit) and error.code):
-        _failed.update(_groups.get(task or threading.current_thread(), ()))
+        _failed.update(_groups.get(threading.current_thread(), ()))
 
 
 def _task_ended(task: asyncio.Task[Any]) -> None:
     # Only a failed task has a stack now. ``exception`` would keep asyncio from logging one that nobody retrieves.
     if task.get_stack(limit=1):
         _failed.update(_groups.get(task, ()))
+
+
+def _report_of(group: str) -> instance.Progress:
+    return instance.Progress(f"the reader of group {group} has crashed", GRACE_S)
+
+
+@functools.lru_cache(maxsize=1024)
+def _take_over(pid: int, group: str) -> None:
+    """Withdraws the report of another process of this instance: the program may have replaced a crashed child."""
+    _install(pid)
+    _report_of(group).close()
 
 
 @functools.cache
@@ -64,7 +81,7 @@ def _install(pid: int) -> None:
         of_main(kind, error, traceback)
 
     def thread_ended(ended: threading.ExceptHookArgs) -> None:
-        raised(ended.exc_value)
+        _thread_failed(ended.exc_value)
         of_thread(ended)
 
     sys.excepthook, threading.excepthook = main_ended, thread_ended
@@ -91,6 +108,6 @@ def _watch() -> None:
         for group in reported.keys() - unread:
             reported.pop(group).close()
         for group in (unread & seen) - reported.keys():
-            reported[group] = instance.Progress(f"the reader of group {group} has crashed", GRACE_S)
+            reported[group] = _report_of(group)
             reported[group].alive()
         seen = unread

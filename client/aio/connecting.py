@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from typing import Any, TypeVar, Unpack, overload
 
 from logeion.wire.errors import ConfigError
 
-from .. import crashes
 from ..admin.admin import Admin
 from ..consumer.consumer import Consumer
 from ..consumer.member import Callback
@@ -52,7 +50,6 @@ class Client:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, error: object, traceback: object) -> None:
-        crashes.raised(error, asyncio.current_task())
         try:
             # After a cancellation, closing must not wait for a flush.
             await self._open_clients.close(flush=kind is None or issubclass(kind, Exception))

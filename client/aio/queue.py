@@ -91,6 +91,7 @@ class Queue(Generic[K, V]):
         logged, the job is released, and the loop goes on. Raises ConfigError, KafkaError, RegistryError, ClosedError.
         """
         check_handler(handler, may_await=True)
+        crashes.reading(self._group, asyncio.current_task())
         self._start()
 
         async def handle(job: Job[K, V]) -> None:

@@ -35,7 +35,6 @@ class Queue(Generic[K, V]):
 
         self._core = background.run(make())
         self._background, self._group = background, group
-        self._group = group
         opened(self)
 
     def __enter__(self) -> Queue[K, V]:
@@ -62,6 +61,7 @@ class Queue(Generic[K, V]):
         logged, the job is released, and the loop goes on. Raises ConfigError, KafkaError, RegistryError, ClosedError.
         """
         check_handler(handler, may_await=False)
+        crashes.reading(self._group)
         self.__enter__()
         while (job := self._background.run(self._core.next_readable())) is not None:
             with attempt(self._group, job):

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.second_tier
 
 # A thread keeps each process alive. The test reads the progress pipe in the runner's place.
 CRASHING = """
-import asyncio, os, sys, threading, time, logeion
+import asyncio, contextlib, os, sys, threading, time, logeion
 from logeion import aio, streams
 start = lambda *call: threading.Thread(target=call[0], args=call[1:]).start()
 start(time.sleep, 3600)
@@ -31,6 +31,9 @@ def work():
     for job in logeion.connect().queue("crashing", group="queue"):
         raise RuntimeError
 
+def run():
+    logeion.connect().queue("crashing", group="run").run(lambda job: sys.exit(1))
+
 def process():
     processor = streams.Processor("processor")
     processor.on(logeion.Topic("crashing"))(lambda record, task: 1 / 0)
@@ -40,7 +43,13 @@ async def serve():
     async def read(source):
         async for record in source:
             raise RuntimeError
+    async def catch():
+        with contextlib.suppress(RuntimeError):
+            async with aio.connect() as client:
+                await read(client.consume("crashing", group="caught-task", auto_offset_reset="earliest"))
+    await asyncio.create_task(catch())
     async with aio.connect() as client:
+        asyncio.create_task(client.queue("crashing", group="run-task").run(lambda job: (yield)))
         asyncio.create_task(read(client.consume("crashing", group="task", auto_offset_reset="earliest")))
         asyncio.create_task(read(client.queue("crashing", group="queue-task")))
         await asyncio.sleep(3600)
@@ -50,13 +59,11 @@ def replace():
     consume("thread", None)
 
 def catch():
-    try:
+    with contextlib.suppress(RuntimeError):
         consume("caught")
-    except RuntimeError:
-        time.sleep(3600)
 
 for call in [(consume, "finished", SystemExit(0)), (catch,), (consume, "thread"), (consume, "exit", SystemExit(1)),
-             (work,), (process,), (asyncio.run, serve()), (replace,)]:
+             (work,), (run,), (process,), (asyncio.run, serve()), (replace,)]:
     start(*call)
 consumer = logeion.Consumer("crashing", group_id="main", auto_offset_reset="earliest")
 consumer.poll(None)
@@ -86,11 +93,15 @@ def test_a_crashed_reader_counts_as_hung_until_another_takes_over(broker, client
     ):
         try:
             reports = (line.strip() for line in pipe if "crashed" in line)
-            groups = ["thread", "exit", "queue", "processor", "task", "queue-task"]
+            groups = ["thread", "exit", "queue", "processor", "task", "queue-task", "run", "run-task"]
             hung = "alive 15.000 the reader of group {} has crashed".format
-            assert {next(reports) for _ in groups} == set(map(hung, groups))
+            # The first read of a group withdraws the report of an earlier process of the instance.
+            done = "done the reader of group {} has crashed".format
+            expected = {*map(hung, groups), *map(done, [*groups, "finished", "caught", "caught-task", "main"])}
+            while expected:
+                expected.remove(next(reports))
             program.stdin.close()
-            assert next(reports) == "done the reader of group thread has crashed"
+            assert next(reports) == done("thread")
             (tmp_path / "crash").touch()
             assert next(reports) == hung("main")
         finally:
