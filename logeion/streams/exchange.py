@@ -120,6 +120,11 @@ class Receiver(Input):
             super().decode_head(stream_time, wall_ms)
             if type(mark := self.head) is Mark:  # each sender passes on the marks of all upstream tasks
                 self.head = msgspec.structs.replace(mark, processor=f"{mark.processor}/{self.where.partition}")
+            elif not self.source.handlers and not origin.is_table:
+                raise StreamsError(
+                    f"records of {self.where.topic} wait for a handler that this version lacks",
+                    f'run the earlier version with until="end", or keep a handler of {self.where.topic} itself',
+                )
         self.turn_ms, self.arrived_ms = moved.turn_ms, self.arrivals[0].at_ms
 
     def _read_moved(self, where: TopicPartition, raw: Any) -> Record[Any, Any]:

@@ -278,6 +278,25 @@ def test_a_repartition_is_neither_added_nor_removed_unnoticed(repair: dict[str, 
         driver.crash()
 
 
+def test_a_handler_that_moves_to_a_second_repartition_loses_no_record_on_its_way() -> None:
+    def copying(*, moved: bool, divisor: int = 1) -> Processor:
+        processor = grouping(check_keys=False)
+        source = processor.repartition(IN, name="second") if moved else IN
+        processor.on(source)(lambda record, task: task.send(OUT, record.value // divisor))
+        return processor
+
+    driver = Driver(copying(moved=False, divisor=0), TASKS)
+    with pytest.raises(streams.ProcessingError):
+        driver.send(IN, 7, "a")
+    driver.processor = copying(moved=True)
+    with pytest.raises(StreamsError, match="for a handler that this version lacks"):
+        driver.crash()
+    for moved in (False, True):
+        driver.processor = copying(moved=moved)
+        driver.crash()
+    assert [record.value for record in driver.output(OUT)] == [7]
+
+
 # On a broker
 
 
