@@ -43,6 +43,7 @@ class Checkpoint(msgspec.Struct):
     repartitioned: dict[str, Progress] = {}
     routes: list[str] = []  # the names of the repartitioned inputs
     horizons: dict[str, int] = {}  # by changelog of a history, the oldest time that it can tell
+    sampled_from: dict[str, int] = {}  # by input, the offset from which the check of keys counts its records
 
 
 def start_anew(processor: Processor) -> str:

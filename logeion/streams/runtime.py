@@ -268,6 +268,11 @@ class Runtime:
     def _set_up(self, task: OwnedTask) -> None:
         assert task.machine is not None
         task.machine.keys = self._keys
+        if self._keys is not None and self._tails is not None:
+            for tp in task.inputs:
+                for offset, seen in self._tails.earlier.pop(tp, {}).items():
+                    if offset >= task.sampled_from(tp.topic):
+                        self._keys.saw(tp.topic, seen)
         if self._settings.to_end:
             task.machine.runs_to(self._ends)
 

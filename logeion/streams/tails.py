@@ -7,6 +7,7 @@ from collections import Counter
 
 from logeion.client import clock
 from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
+from logeion.client.consumer.group_offsets import CommittedOffset, GroupOffsets
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.client.registry.readers import Readers, SchemaNeededError
@@ -24,10 +25,17 @@ FIRST_PAUSE_S, PAUSE_S, TIMEOUT_S = 2.0, 60.0, 10.0
 
 
 class Tails:
-    """Runs on the client's loop. Another thread may pop from ``found``, which has the last sample of each partition."""
+    """Runs on the client's loop. Another thread may pop from ``found``, which has the last sample of each partition.
+
+    ``earlier`` has a stream's keys from before the group's offset, by their offsets. Only the partition's task knows
+    whether they count: they may be from before the processor began, when the topic had fewer partitions.
+    """
 
     def __init__(self, cluster: Cluster, schemas: Readers, processor: Processor, partitions: int) -> None:
         self.found: dict[TopicPartition, list[Seen]] = {}
+        self.earlier: dict[TopicPartition, dict[int, Seen]] = {}
+        self._committed: dict[TopicPartition, CommittedOffset] | None = None  # at the first sample
+        self._processor = processor
         self._cluster = cluster
         self._schemas = schemas
         self._partitions = range(partitions)
@@ -65,6 +73,10 @@ class Tails:
                 await self._fetch(consumer)
 
     async def _fetch(self, consumer: Consumer) -> None:
+        if self._committed is None:
+            streams = [name for name, source in self._processor.sources.items() if not source.is_table]
+            every = [TopicPartition(name, index) for name in streams for index in self._partitions]
+            self._committed = await GroupOffsets(self._cluster).committed(self._processor.name, every)
         for name in self._reads:
             starts = await consumer.offsets(name, self._partitions, EARLIEST)
             for index, end in (await consumer.offsets(name, self._partitions, LATEST)).items():
@@ -76,7 +88,11 @@ class Tails:
         while consumer.assignment and (fetched := await consumer.getmany()):
             for tp, records in fetched.items():
                 distinct = {raw.key: raw for raw in records if raw.key}.values()
-                self.found[tp] = found[tp] = found.get(tp, []) + [await self._seen(tp, raw) for raw in distinct]
+                keys = {raw.offset: await self._seen(tp, raw) for raw in distinct}
+                if committed := self._committed.get(tp):
+                    earlier = {offset: keys.pop(offset) for offset in list(keys) if offset < committed.offset}
+                    self.earlier[tp] = self.earlier.get(tp, {}) | earlier
+                self.found[tp] = found[tp] = [*found.get(tp, []), *keys.values()]
                 self._ends[tp] = records[-1].offset + 1
                 sizes[tp] += sum(len(raw.key or b"") + len(raw.value or b"") for raw in records)
                 if sizes[tp] >= 4 * FETCH_BYTES:

@@ -48,6 +48,10 @@ class OwnedTask:
         """Whether the first commit of a checked task will store other types."""
         return bool(self._schemas.changed)
 
+    def sampled_from(self, topic: str) -> int:
+        """Of a started task: where it first began in this input, or went on after a reset."""
+        return self._checkpoint.sampled_from[topic]
+
     def _check(self) -> Iterator[None]:
         processor = self._processor
         self._checkpoint = checkpoint = checkpoint_of(processor, self.copy.store)
@@ -65,6 +69,9 @@ class OwnedTask:
         offsets = {tp: self._offset(checkpoint, tp, span) for tp, span in self.inputs.items()}
         checkpoint.topic_ids |= {tp.topic: span.topic_id for tp, span in self.inputs.items()}
         for tp, offset in offsets.items():
+            goes_on = checkpoint.offsets.get(tp.topic) == offset
+            if not goes_on or checkpoint.sampled_from.get(tp.topic, offset) >= offset:  # a restore lowers offsets
+                checkpoint.sampled_from[tp.topic] = offset
             if self._group_offsets.get(tp) != own_offsets.own(offset):
                 checkpoint.offsets.pop(tp.topic, None)  # so that a commit follows, which tells the group
         starts = {tp.topic: (offset, reads[tp.topic]) for tp, offset in offsets.items()}

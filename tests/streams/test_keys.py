@@ -16,6 +16,7 @@ from logeion.client.partitioner import by_crc32, by_murmur2
 from logeion.streams import Driver, Processor, StreamsError, Tumbling, keys
 from logeion.streams.runtime import Runtime
 from tests.streams.scene import WAIT_S, Scene
+from tests.streams.test_life import command
 
 Rule = Callable[[bytes, int], int]
 
@@ -162,3 +163,20 @@ def test_a_process_sees_the_keys_of_the_tasks_of_others(scene: Scene, monkeypatc
     with pytest.raises(StreamsError, match="the key 'a' lies in"):
         (process if running else scene.start(counter.processor)).ended.result(WAIT_S)
     assert scene.values(counter.sink) == [1] * running
+
+
+@pytest.mark.second_tier
+def test_records_from_before_the_first_start_are_no_finding_but_those_of_an_earlier_run_are(scene: Scene) -> None:
+    counter = scene.counter(partitions=2)
+    scene.send(counter.source, "a", partition=0)  # as before the topic grew
+    command(scene, "group", "reset", scene.name, "-t", counter.source.name, "--to-latest", "--yes")
+    for _ in range(2):
+        scene.send(counter.source, "a", partition=1)
+        scene.run(counter.processor)
+    scene.send(counter.source, "a", partition=0)
+    with pytest.raises(StreamsError, match="the key 'a' lies in"):
+        scene.run(counter.processor)
+    command(scene, "group", "reset", scene.name, "-t", counter.source.name, "--to-latest", "--yes")
+    scene.send(counter.source, "a", partition=1)
+    scene.run(counter.processor)
+    assert scene.values(counter.sink, 3) == [1, 2, 3]
