@@ -101,6 +101,14 @@ class Use(msgspec.Struct):
     inputs: set[str] = set()
     keys: dict[Hashable, Seen] = {}
     others: dict[Hashable, Seen] = {}
+    leads: dict[str, int] = {}  # by input, its calls that use the record's key, less those that use only other keys
+
+    def count(self, name: str, *, by_own_key: bool) -> bool:
+        """Returns whether ``inputs`` has changed. The majority decides: an order's id may equal its user's."""
+        self.leads[name] = lead = self.leads.get(name, 0) + (1 if by_own_key else -1)
+        if changed := (lead > 0) != (name in self.inputs):
+            self.inputs ^= {name}
+        return changed
 
 
 class KeyCheck:
@@ -137,6 +145,7 @@ class KeyCheck:
         """Notes the (state, key) that a call has used for a record of this input. A timer's record has no key."""
         task = record.partition
         self.saw(name, record)
+        by_own_key: dict[Any, bool] = {}
         for state, key in used:
             try:
                 use, seen = self._uses[state], Seen(key, task, state.encoded_key(key))
@@ -154,13 +163,15 @@ class KeyCheck:
                     f"{state!r} has the equal keys {known.encoded!r:.80} and {seen.encoded!r:.80} with different bytes",
                     "give each key one form: processor.repartition(topic, by=lambda record: …)",
                 )
+            by_own_key.setdefault(state, False)
             if key == record.key:
-                self._has_news |= name not in use.inputs
-                use.inputs.add(name)
+                by_own_key[state] = True
             elif not isinstance(state, TableOf) and known.partition != task:
                 self._warn(state, f"the tasks {known.partition} and {task} each have their own key {key!r:.80}")
             elif not isinstance(state, TableOf) or rows[state].get(seen.encoded)[0] is None:
                 self._has_news |= _keep(use.others, (identity, task), seen, 4 * FIRST_CALLS) is seen
+        for state, own in by_own_key.items():
+            self._has_news |= self._uses[state].count(name, by_own_key=own)
 
     def judge(self) -> None:
         """Raises StreamsError, from the first finding on. Call it before each commit."""

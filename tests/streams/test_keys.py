@@ -180,3 +180,11 @@ def test_records_from_before_the_first_start_are_no_finding_but_those_of_an_earl
     scene.send(counter.source, "a", partition=1)
     scene.run(counter.processor)
     assert scene.values(counter.sink, 3) == [1, 2, 3]
+
+
+def test_a_key_that_equals_the_records_key_by_chance_makes_no_join_by_that_key(caplog: Any) -> None:
+    driver, users = joining(key_of=lambda order: Key(order.value)), [number * number % 11 for number in range(1, 40)]
+    send(driver, USERS, range(11))
+    for number, user in enumerate(users, 1):  # the writer places each order beside its user
+        driver.send(ORDERS, user, Key(number), partition=by_murmur2(msgspec.json.encode(Key(user)), 4))
+    assert ([record.value for record in driver.output(OUT)], caplog.messages) == (users, [])
