@@ -23,7 +23,8 @@ class Repartitioned(Topic[K, V]):
     def __init__(self, name: str, origin: Topic[Any, V], key: type[K], by: Callable[[Any], K | None] | None) -> None:
         _, value, codec = origin.types
         policy = ":".join(filter(None, (origin.policy, origin.dead_letters)))
-        super().__init__(name, key=key, value=value, codec=codec, on_decode_error=policy)
+        super().__init__(name, key=origin.types[0], value=value, codec=codec, on_decode_error=policy)
+        self._types = key, value, codec  # ``keys`` encodes the new keys, so they need not fit the codec
         self.origin: Topic[Any, V] = origin
         self.by: Callable[[Any], K | None] | None = by
         self.keys: Topic[K, bytes] = placed_keys(key, codec)
@@ -35,9 +36,10 @@ class Repartitioned(Topic[K, V]):
 
 def placed_keys(key: type[K], codec: Codec) -> Topic[K, bytes]:
     """Encodes the bytes by which a key is placed. They are JSON if possible, so that inputs of two codecs meet."""
-    if not hasattr(key, "DESCRIPTOR"):  # a Protobuf message
-        with contextlib.suppress(ConfigError):
-            return Topic("keys", key=key)
+    if hasattr(key, "DESCRIPTOR"):
+        return Topic("keys", key=key, codec="protobuf")
+    with contextlib.suppress(ConfigError):
+        return Topic("keys", key=key)
     return Topic("keys", key=key, codec=codec)
 
 

@@ -8,16 +8,17 @@ from typing import Any
 
 import msgspec
 import pytest
+from google.protobuf.wrappers_pb2 import Int32Value
 
 import logeion
-from logeion import ConfigError, Topic, TopicPartition, streams
-from logeion.client.admin.admin import Admin
+from logeion import Acl, ConfigError, Topic, TopicPartition, streams
 from logeion.client.partitioner import by_murmur2
 from logeion.streams import MINUTE, Driver, Processor, StreamsError, Tumbling, exchange, machine, repartitioning
 from logeion.streams.changelogs import checkpoint_of
 from logeion.streams.inputs import Fetched
 from logeion.streams.store import Store
 from logeion.streams.stored_schemas import Schemas
+from logeion.testing.secured import secured_broker
 from logeion.wire.records import Record as RawRecord
 from tests.harness.polling import until
 from tests.streams.scene import WAIT_S, Scene
@@ -297,6 +298,18 @@ def test_a_handler_that_moves_to_a_second_repartition_loses_no_record_on_its_way
     assert [record.value for record in driver.output(OUT)] == [7]
 
 
+@pytest.mark.parametrize("key", [7, (7, "a")])
+@pytest.mark.parametrize(("codec", "value"), [("protobuf", Int32Value(value=1)), ("avro", 1)])
+def test_new_keys_of_a_stream_need_not_fit_its_codec(codec: Any, value: Any, key: Any) -> None:
+    processor, topic, seen = Processor("p"), Topic("in", value=type(value), codec=codec), []
+    by_key = processor.repartition(topic, by=lambda record: key, key=int if key == 7 else tuple[int, str])
+    processor.window("w", by_key, Tumbling(10), start=0, to=lambda window, _: seen.append(window.key))(lambda n, _: n)
+    driver = Driver(processor, TASKS)
+    driver.send(topic, value)
+    driver.advance(MINUTE)
+    assert seen == [key]
+
+
 # On a broker
 
 
@@ -375,13 +388,7 @@ class User(msgspec.Struct):
 
 
 @pytest.mark.second_tier
-def test_avro_keys_of_two_schema_ids_meet_after_the_repair_also_if_nothing_may_be_deleted(
-    logeion_registry: Any, tmp_path: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    async def refused(*_: object) -> None:
-        raise logeion.errors.TopicAuthorizationFailedError("no ACL")
-
-    monkeypatch.setattr(Admin, "delete_records", refused)
+def test_avro_keys_of_two_schema_ids_meet_after_the_repair(logeion_registry: Any, tmp_path: Any) -> None:
     bootstrap, seen = logeion_registry.bootstrap, []
     with logeion.connect(bootstrap) as client, Scene(bootstrap, client, tmp_path) as scene:
         friends, visits = (Topic(f"{scene.name}-{name}", key=User, value=User, codec="avro") for name in "ab")
@@ -401,7 +408,37 @@ def test_avro_keys_of_two_schema_ids_meet_after_the_repair_also_if_nothing_may_b
         with pytest.raises(StreamsError, match="do not meet"):
             join(lambda _, topic: topic)
         join(Processor.repartition)
-    assert sorted(seen) == list(range(12)) and "needs the right Delete" in caplog.text
+    assert sorted(seen) == list(range(12))
+
+
+@pytest.mark.second_tier
+def test_protobuf_keys_meet_whether_a_writer_or_a_function_gives_them(logeion_registry: Any, tmp_path: Any) -> None:
+    bootstrap, seen = logeion_registry.bootstrap, []
+    with logeion.connect(bootstrap) as client, Scene(bootstrap, client, tmp_path) as scene:
+        names = Topic(f"{scene.name}-names", key=Int32Value, value=Int32Value, codec="protobuf")
+        visits = Topic(f"{scene.name}-visits", key=str, value=int)
+        scene.create(names, visits, partitions=TASKS)
+        fill(scene, [(names, Int32Value(value=n), Int32Value(value=n), n % TASKS, 0) for n in range(12)])
+        fill(scene, [(visits, n, "a", None, 1) for n in range(12)])
+        processor = Processor(scene.name)
+        table = processor.table_of(processor.repartition(names))
+        by_user = processor.repartition(visits, by=lambda visit: Int32Value(value=visit.value), key=Int32Value)
+        processor.on(by_user)(lambda visit, task: seen.append(table[visit.key].value))
+        scene.run(processor)
+    assert sorted(seen) == list(range(12))
+
+
+@pytest.mark.second_tier
+def test_a_missing_right_delete_costs_only_a_warning(tmp_path: Any, caplog: pytest.LogCaptureFixture) -> None:
+    with secured_broker() as broker, logeion.connect(**broker.admin) as client, Scene("", client, tmp_path) as scene:
+        user = broker.user("ada")
+        rights = [(right, "topic") for right in ("create", "read", "write")]
+        rights += [("read", "group"), ("write", "transactional-id")]
+        client.admin.create_acls([Acl("ada", right, kind, "*") for right, kind in rights])
+        scene.create(IN, OUT, partitions=TASKS)
+        fill(scene, [(IN, 1, None, at_ms % TASKS, at_ms) for at_ms in range(11)])
+        streams.run(grouping(), until="end", state_dir=tmp_path, **user)
+        assert scene.values(OUT, 1) == [10] and "needs the right Delete: TopicAuthorizationFailed" in caplog.text
 
 
 @pytest.mark.second_tier
