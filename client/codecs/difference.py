@@ -56,16 +56,23 @@ def difference(written: Any, read: Any, hints: list[Any]) -> Difference | None:
             return None
     except (ValueError, TypeError, ArithmeticError, AttributeError):
         pass  # as for an array, a signalling NaN or an unset field; the parts decide
+    if _is_numpy(written) and (not written.shape or _is_numpy(read)):
+        return difference(written.tolist(), read.tolist() if _is_numpy(read) else read, hints)
     hints = [branch for hint in hints for branch in branches(hint)]
     if (Any in hints and read is not _ABSENT) or _same_scalar(written, read):
         return None
-    parts = _parts(written, read, [hint for hint in hints if _describes(hint, read)])
+    parts = _parts(written, read, [hint for hint in hints if hint is not Any and _describes(hint, read)])
     if parts is None:
         return Difference("", written, read)
     for step, ours, theirs, inner in parts:
         if (found := difference(ours, theirs, inner)) is not None:
             return found._replace(path=step + found.path)
     return None
+
+
+def _is_numpy(value: Any) -> bool:
+    """Whether this is one of NumPy's arrays or scalars, whose ``==`` gives no bool."""
+    return type(value).__module__ == "numpy" and hasattr(value, "tolist")
 
 
 def _same_scalar(written: Any, read: Any) -> bool:
@@ -88,6 +95,8 @@ def _parts(written: Any, read: Any, hints: list[Any]) -> Iterable[Part] | None:
         return None
     if (fields := fields_of(type(read))) is not None:
         return _fields(written, read, fields, hints)
+    if type(read).__eq__ is object.__eq__ and (state := object.__getstate__(written)) is not None:
+        return [("", state, object.__getstate__(read), [])]  # a class without ``==``, with the user's serializer
     if not isinstance(read, list | tuple | deque | set | frozenset) or len(written) != len(read):
         return None
     if isinstance(read, set | frozenset):

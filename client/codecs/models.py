@@ -30,7 +30,7 @@ def model_coding(kind: Any, *, is_key: bool) -> Coding:
     own_read = read
     lacks_names = any(name not in taken for name, _, taken in fields)
     if (lacks_names or not is_built) and can_read_names():
-        read = partial(read, by_alias=True, by_name=True)
+        read = partial(read, by_name=True)
     if is_key:
         return Coding(_default_json if is_model(kind) else write, read, "pydantic")
     if lacks_names and all(alias in taken for _, alias, taken in fields):
@@ -78,5 +78,7 @@ def _names(schema: Any, config: dict[str, Any]) -> Iterator[tuple[str, str, list
                 taken.append(name)
             yield name, field.get("serialization_alias", name), taken
             yield from _names(field["schema"], config)
+    elif schema.get("type") == "tagged-union":  # its keys are the user's tags
+        yield from _names(list(schema["choices"].values()), config)
     else:
         yield from _names([part for key, part in schema.items() if key not in ("default", "metadata")], config)

@@ -32,7 +32,7 @@ def encode(value):
     try:
         if {test}:
             return write(value)
-    except (AttributeError, TypeError):
+    except (AttributeError, KeyError, TypeError):
         pass
     return otherwise(value)
 """
@@ -216,7 +216,10 @@ class _Tests:
         if is_model(kind):
             if self._writer not in ("pydantic", "avro") or not _is_plain_model(kind):
                 return ["False"]
-        elif self._writer == "pydantic" or any(map(is_model, self._open)) or not _is_plain_class(kind):
+            # The attribute of a deprecated field warns. ``model_validate`` can allow extra fields for one object.
+            tests = [self.of(inner, f"{value}.__dict__[{name!r}]") for name, inner in (fields_of(hint) or {}).items()]
+            return [f"not {value}.__pydantic_extra__", *tests]
+        if self._writer == "pydantic" or any(map(is_model, self._open)) or not _is_plain_class(kind):
             return ["False"]
         return [
             self.of(inner, f"{value}.{name}") if name.isidentifier() and not keyword.iskeyword(name) else "False"

@@ -5,9 +5,10 @@ import math
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from ipaddress import IPv4Address
-from typing import Annotated, Any, Generic, NamedTuple, TypedDict, TypeVar
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
 
 import msgspec
+import numpy as np
 import pydantic
 import pytest
 from pydantic import BaseModel, Field, create_model
@@ -103,6 +104,7 @@ def test_ten_thousand_generated_classes() -> None:
         (Row, {"id": 1, "more": 2}, "would come back as {'id': 1}"),
         (Sequence[int], (1,), "reads only as tuple"),
         (Login, Login(word="hidden"), "hides a secret"),
+        (Stats, Stats.model_validate({"more": 1}, extra="allow"), "Stats.more: 1 would come back as nothing"),
         (set, {(1, 2)}, "does not fit"),
     ],
 )
@@ -133,6 +135,49 @@ def test_special_fields_of_models_come_back() -> None:
     text = create_model("Text", numbers=(pydantic.Json[list[int]], ...))
     for value in (Square(side=2), nested(a=[5]), text(numbers="[1]"), pydantic.RootModel[list[int]]([1])):
         assert back(type(value), value) == value
+
+
+def test_a_nested_model_keeps_its_own_rule_for_aliases() -> None:
+    class Swapped(BaseModel, validate_by_name=True, validate_by_alias=False):
+        a: int = Field(alias="b")
+        b: int = Field(alias="a")
+
+    outer = create_model("Outer", __base__=Stats, inner=(Swapped, ...))
+    stored = b'{"order_count":5,"inner":{"a":1,"b":2}}'
+    assert Topic("t", value=outer).decode_value(stored) == outer(orderCount=5, inner=Swapped(a=1, b=2))
+
+
+def test_aliases_are_found_behind_any_tag() -> None:
+    usual = create_model("Usual", __base__=Stats, tag=(Literal["default"], "default"))
+    other = create_model("Other", tag=(Literal["type"], "type"))
+    assert back(Annotated[usual | other, Field(discriminator="tag")], usual(orderCount=5)).order_count == 5
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_deprecated_field_is_written_without_a_warning() -> None:
+    old = create_model("Old", count=(int, Field(deprecated=True)))
+    assert back(old, old(count=1)) == old(count=1)
+
+
+def test_avro_takes_numpys_numbers() -> None:
+    assert [back(float, number, "avro") for number in (np.float32(0.5), np.int64(2))] == [0.5, 2]
+    assert math.isnan(back(list[float], [np.float32("nan")], "avro")[0])
+
+
+def test_a_field_without_a_usual_equality_is_compared_by_its_content() -> None:
+    class Path:
+        def __init__(self, steps: list[float]) -> None:
+            self.steps = steps
+
+        def __iter__(self) -> Any:
+            return iter(self.steps)
+
+    whole = pydantic.PlainSerializer(lambda numbers: [int(number) for number in numbers])
+    for kind, make in ((np.ndarray, np.array), (Path, Path)):
+        model = create_model("Own", numbers=(Annotated[kind, pydantic.PlainValidator(make), whole], ...))
+        assert list(back(model, model(numbers=[1.0, 2.0])).numbers) == [1, 2]
+        with pytest.raises(TypeError, match=r"2\.5 would come back as 2"):
+            back(model, model(numbers=[1.0, 2.5]))
 
 
 def test_avro_takes_addresses() -> None:
