@@ -196,6 +196,7 @@ bench: tools ## every figure of docs/internals/performance.md (two hours, needs 
 	$(PY) -m bench.transactions --flush ack
 	$(PY) -m bench.queues
 	$(PY) -m bench.streams
+	$(PY) -m bench.typed_sends --earlier c6cf3d73
 	$(PY) -m bench.jobs
 	$(PY) -m bench.neighbours
 	$(PY) -m bench.large_work

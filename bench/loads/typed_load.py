@@ -20,6 +20,7 @@ Visit = msgspec.defstruct("Visit", [("at", datetime), ("tags", list[str]), ("eve
 Series = msgspec.defstruct("Series", [("values", list[float])])
 Counts = msgspec.defstruct("Counts", [("values", list[int])])
 Words = msgspec.defstruct("Words", [("values", list[str])])
+Totals = msgspec.defstruct("Totals", [("values", dict[str, int])])
 Model = pydantic.create_model("Model", **dict(FIELDS))
 Bounded = pydantic.create_model("Bounded", __base__=Model, id=(int, pydantic.Field(gt=0)))
 Checked = pydantic.create_model("Checked", __base__=Model, id=(Annotated[int, pydantic.AfterValidator(abs)], ...))
@@ -29,6 +30,8 @@ VALUES: dict[str, tuple[Any, Any]] = {
     "Struct, 5 fields": (Event(**EVENT), "json"),
     "Struct, 20 fields": (Wide(*[*EVENT.values()] * 4), "json"),
     "Struct with 3 Structs": (Visit(datetime.now(UTC), ["a", "b"], [Event(**EVENT)] * 3), "json"),
+    "Struct with 30 Structs": (Visit(datetime.now(UTC), ["a", "b"], [Event(**EVENT)] * 30), "json"),
+    "Struct with a dict of 30 ints": (Totals({f"page{number}": number for number in range(30)}), "json"),
     "Struct with 100 floats": (Series([number / 7 for number in range(100)]), "json"),
     "Struct with 100 ints": (Counts(list(range(1000, 1100))), "json"),
     "Struct with 100 strs": (Words(["teapot"] * 100), "json"),

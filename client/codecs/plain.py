@@ -32,13 +32,13 @@ def encode(value):
     try:
         if {test}:
             return write(value)
-    except (AttributeError, KeyError, TypeError):
+    except (AttributeError, KeyError, TypeError, ValidationError):
         pass
     return otherwise(value)
 """
 _LOOP = """
 def {name}(items):
-    for {variables} in {items}:
+    for item in items:
         if not ({test}):
             return False
     return True
@@ -52,12 +52,16 @@ _SCALARS: dict[Any, str] = {
     timedelta: "type({0}) is timedelta and -99999 < {0}.days < 99999",
     datetime: "type(x := {0}) is datetime and (x.tzinfo is UTC or _has_usual_zone(x))",
 }
-# The test of an item -> a faster test of all items, which may raise TypeError. A bool passes the sum of ints, but its
-# JSON has an "e", which is byte 101.
+# The test of an item -> a faster test of a list, which may raise an error. ``convert`` takes a Decimal as a float, but
+# the sum does not. It gets a Struct because msgspec analyses any other type at each call.
 _AT_ONCE = {
-    _SCALARS[float].format("item"): "sum(map(float.conjugate, {0})) * 0.0 == 0.0",
-    _SCALARS[int].format("item"): "type(sum({0})) is int and 101 not in json({0})",
+    _SCALARS[float].format("item"): "convert((x := {0},), Floats).items == x and sum(x, 0.0) * 0.0 == 0.0",
+    _SCALARS[int].format("item"): "convert(({0},), Ints) is not None",
     _SCALARS[str].format("item"): "''.join({0}) is not None",
+}
+_LISTS = {
+    name: msgspec.defstruct(name, [("items", hint)], array_like=True, gc=False)
+    for name, hint in (("Floats", list[float]), ("Ints", tuple[int, ...]))
 }
 _OF_JSON = (NoneType, bool, int, float, str)
 _COLLECTIONS = {list: list, abc.Sequence: list, set: set, frozenset: frozenset, tuple: tuple}
@@ -103,7 +107,7 @@ class _Tests:
 
     def __init__(self, writer: Writer, converts: bool) -> None:
         self.names: dict[str, Any] = {kind.__name__: kind for kind in (*_SCALARS, _has_usual_zone)}
-        self.names |= {"UTC": UTC, "json": msgspec.json.encode}
+        self.names |= {"UTC": UTC, "convert": msgspec.convert, "ValidationError": msgspec.ValidationError, **_LISTS}
         self.functions: list[str] = []
         self._writer = writer
         self._converts = converts
@@ -189,27 +193,30 @@ class _Tests:
             item = self.of(arguments[0] if arguments else Any, "item")
             # An untyped item of a set may come back as a list, which no set holds.
             is_unsure = kind in (set, frozenset) and "True" in item and self._writer != "avro"
-            kind, parts = _COLLECTIONS[kind], [self._loop(value, "item", "items", "False" if is_unsure else item)]
+            kind = _COLLECTIONS[kind]
+            parts = [self._each(value, "False" if is_unsure else item, is_list=kind is list)]
         else:
             parts = self._fields(hint, kind, value)
         return " and ".join([f"type({value}) is {self._name(kind)}", *parts])
 
     def _entries(self, value: str, key: Any, item: Any) -> str:
-        if key in (str, int, UUID, date) or (isinstance(key, enum.EnumType) and issubclass(key, str)):
-            of_key = self.of(key, "key")
+        if key is Any and not self._converts:
+            key = str
+        if key is str and self._writer == "pydantic":
+            of_keys = f"''.join({value}).isprintable()"  # pydantic replaces a surrogate in a key
+        elif key in (Any, str, int, UUID, date) or (isinstance(key, enum.EnumType) and issubclass(key, str)):
+            of_keys = self._each(value, self.of(key, "item"))
         else:
-            of_key = "False" if key is not Any else "True" if self._converts else "type(key) is str"
-        if self._writer == "pydantic" and of_key == "type(key) is str":
-            of_key += " and key.isprintable()"  # pydantic replaces a surrogate in a key
-        return self._loop(value, "key, item", "items.items()", f"{of_key} and {self.of(item, 'item')}")
+            of_keys = f"not {value}"
+        return f"{of_keys} and {self._each(f'{value}.values()', self.of(item, 'item'))}"
 
-    def _loop(self, value: str, variables: str, items: str, test: str) -> str:
-        if test in ("True", "True and True"):
+    def _each(self, value: str, test: str, *, is_list: bool = False) -> str:
+        if test == "True":
             return "True"
         if test in _AT_ONCE:
-            return _AT_ONCE[test].format(value)
+            return _AT_ONCE[test].format(value if is_list else f"[*{value}]")
         name = self._name(None)
-        self.functions.append(_LOOP.format(name=name, variables=variables, items=items, test=test))
+        self.functions.append(_LOOP.format(name=name, test=test))
         return f"{name}({value})"
 
     def _fields(self, hint: Any, kind: Any, value: str) -> list[str]:

@@ -252,7 +252,8 @@ class Producer:
         if isinstance(topic, Topic):
             if topic.schemas:
                 return topic.name, *self._registered.encode(topic, value, key)
-            return topic.name, *topic.encode(value, key)
+            value, key = topic.encode(value, key)  # faster than a star
+            return topic.name, value, key
         if self._value_serializer is not None:
             value = self._value_serializer(value)
         if self._key_serializer is not None:

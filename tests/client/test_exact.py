@@ -4,6 +4,7 @@ import dataclasses
 import math
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from decimal import Decimal
 from ipaddress import IPv4Address
 from typing import Annotated, Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
 
@@ -100,6 +101,11 @@ def test_ten_thousand_generated_classes() -> None:
         (Readings, Readings([math.nan]), r"items\[0\]: nan"),
         (list[int], [1, False], "got `bool`"),
         (list[float], [math.inf, -math.inf], "JSON has no NaN"),
+        (list[float], [1.0, Decimal(1)], "got `str`"),
+        (tuple[float, ...], (1.0, True), "got `bool`"),
+        (dict[str, float], {"a": 2**53 + 1}, "would come back as 9007199254740992.0"),
+        (dict[str, int], {1: 1}, "1 would come back as '1'"),
+        (dict[int, int], {"1": 1}, "'1' would come back as 1"),
         (Pair, Pair(math.nan), "Pair.left"),
         (Row, {"id": 1, "more": 2}, "would come back as {'id': 1}"),
         (Sequence[int], (1,), "reads only as tuple"),
