@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 from decimal import Decimal
+from enum import Enum
 from typing import Any, NamedTuple, get_args, get_origin
 
 from .hints import branches, fields_of
@@ -95,7 +96,8 @@ def _parts(written: Any, read: Any, hints: list[Any]) -> Iterable[Part] | None:
         return None
     if (fields := fields_of(type(read))) is not None:
         return _fields(written, read, fields, hints)
-    if type(read).__eq__ is object.__eq__ and (state := object.__getstate__(written)) is not None:
+    lacks_equality = _class_of(read).__eq__ is object.__eq__ and not isinstance(read, Enum)
+    if lacks_equality and (state := object.__getstate__(written)) is not None:
         return [("", state, object.__getstate__(read), [])]  # a class without ``==``, with the user's serializer
     if not isinstance(read, list | tuple | deque | set | frozenset) or len(written) != len(read):
         return None
