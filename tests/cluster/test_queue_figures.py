@@ -43,7 +43,7 @@ def worker(nodes: Cluster) -> Iterator[Member]:
 def test_every_node_shows_the_counts_in_its_api_its_metrics_and_top(nodes: Cluster, worker: Member) -> None:
     for node in nodes.nodes:
         with httpx.Client(base_url=address(nodes, node), trust_env=False, timeout=WITHIN_S) as http:
-            wanted = {"name": "mail", "members": 1, "topics": ["mail"], "archiving": 0, **COUNTS}
+            wanted = {"name": "mail", "members": 1, "topics": ["mail"], "archiving": 0, "hidden": False, **COUNTS}
             until(
                 lambda http=http, wanted=wanted: http.get("/api/queues").json()["rows"] == [wanted],
                 WITHIN_S,

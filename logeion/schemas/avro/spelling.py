@@ -10,7 +10,7 @@ from ..errors import InvalidSchemaError, shown
 from ..limits import SCHEMA_DEPTH_MAX, is_deeper, too_deep
 from .types import NAMED, PRIMITIVES
 
-_COMMENT = re.compile(r'"(?:[^"\\]|\\.)*+"?|(//[^\r\n]*|/\*.*?\*/)|/\*.*', re.DOTALL)
+_COMMENT = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"?|(//[^\r\n]*|/\*.*?\*/)|/\*.*', re.DOTALL)
 
 
 def without_comments(text: str) -> str:
