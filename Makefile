@@ -17,7 +17,7 @@ MINUTES ?= 10
 HOSTS ?= 0
 VOTERS ?= 0
 KILLS ?= 500
-EARLIER ?= a7d2373
+EARLIER ?= c6cf3d73
 
 .PHONY: help
 help: ## list the commands

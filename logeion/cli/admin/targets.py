@@ -31,10 +31,10 @@ def preview_option(command: F) -> F:
     return click.option("-y", "--yes", is_flag=True, help=text)(command)
 
 
-def time_of(text: str | None, option: str = "--to-time") -> int | None:
+def time_of(text: str | None, option: str = "--to-time", warn_below: float = 1 << 63) -> int | None:
     """The option's time in milliseconds since 1970. A time without a zone is local time. Raises click.UsageError."""
     try:
-        return None if text is None else milliseconds(text)
+        return None if text is None else milliseconds(text, warn_below)
     except ValueError as cause:
         raise click.UsageError(
             f"{option} {text!r}: {cause}; write 2026-11-01T12:30, or milliseconds since 1970"

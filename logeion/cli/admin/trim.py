@@ -54,8 +54,9 @@ def trim(
     """Delete the oldest records of topics or partitions. Shows the new starts, and asks. A script needs --yes."""
     if [before_offset is not None, before_time is not None, everything].count(True) != 1:
         raise click.UsageError("give exactly one of --before-offset, --before-time and --all")
-    when = time_of(before_time, "--before-time")
-    if when is not None and when > time.time() * 1000:
+    now_ms = time.time() * 1000
+    when = time_of(before_time, "--before-time", warn_below=now_ms)
+    if when is not None and when > now_ms:
         raise click.UsageError(f"--before-time {before_time} is in the future; --all deletes all records")
     plan = run_client(bootstrap, timeout_s, lambda cluster: _plan(cluster, topics, before_offset, when))
     rows = [(*where, *placed) for where, placed in plan.items()]

@@ -352,11 +352,11 @@ def size_text(size: int | None) -> str | None:
     return f"{size / 1000**power:.1f} {' kMGT'[power]}B" if power else f"{size} B"
 
 
-def milliseconds(text: str) -> int:
+def milliseconds(text: str, warn_below: float = 1 << 63) -> int:
     """Milliseconds since 1970, from a number or a time in ISO form, such as 20261101. Raises ValueError.
 
     A time without a zone is local time. Times before 1970 become 0, because negative timestamps have special meanings
-    in Kafka's protocol.
+    in Kafka's protocol. An unlikely number gets a warning, unless the caller refuses it: from ``warn_below`` on.
     """
     from datetime import datetime
 
@@ -365,7 +365,7 @@ def milliseconds(text: str) -> int:
     is_date = re.fullmatch(r"(19|20)\d\d(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])", text)
     if text.removeprefix("-").isdecimal() and not is_date:
         found = int(text)
-        if found < 1 << 63 and (doubt := doubt_about(found)):
+        if found < warn_below and (doubt := doubt_about(found)):
             note(f"warning: {doubt}; a time such as 2026-11-01T12:30 needs no unit")
     else:
         when = datetime.fromisoformat(text)
