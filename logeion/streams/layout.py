@@ -73,8 +73,11 @@ async def prepare(cluster: Cluster, processor: Processor) -> dict[str, TopicInfo
         if is_missing(name):
             replicas = min(len(partition.replicas) for partition in first)
             with contextlib.suppress(TopicAlreadyExistsError):
-                await Admin(cluster).create_topic(
-                    name, partitions=len(first), replication_factor=replicas, configs=configs
+                await cluster.retrying(
+                    lambda: Admin(cluster).create_topic(
+                        name, partitions=len(first), replication_factor=replicas, configs=configs
+                    ),
+                    what=f"the creation of {name!r}",
                 )
         elif name != processor.exchange and (policy := await _setting(cluster, name, "cleanup.policy")) not in (
             "compact",
@@ -101,7 +104,7 @@ async def prepare(cluster: Cluster, processor: Processor) -> dict[str, TopicInfo
 async def _grown(cluster: Cluster, topic: str, partitions: int) -> TopicInfo:
     try:
         with contextlib.suppress(InvalidPartitionsError):  # another process was faster
-            await Admin(cluster).grow_topic(topic, partitions)
+            await cluster.retrying(lambda: Admin(cluster).grow_topic(topic, partitions), what=f"growing {topic!r}")
     except TopicAuthorizationFailedError as error:
         raise StreamsError(
             f"{topic} must grow with the inputs, which needs the right Alter",
@@ -158,7 +161,7 @@ async def tombstones_kept_ms(cluster: Cluster, topic: str) -> int:
 
 async def _setting(cluster: Cluster, topic: str, name: str) -> str | None:
     try:
-        settings = await Admin(cluster).topic_configs(topic)
+        settings = await cluster.retrying(lambda: Admin(cluster).topic_configs(topic), what=f"settings of {topic!r}")
     except TopicAuthorizationFailedError:
         return None
     return next((setting.value for setting in settings if setting.name == name), None)

@@ -12,6 +12,7 @@ from logeion.cli.backups import create
 from logeion.client.admin.groups import Groups
 from logeion.client.blocking.background import background
 from logeion.client.consumer import classic_member
+from logeion.client.errors import ConnectionLostError
 from logeion.streams import layout, own_offsets
 from logeion.streams.repartitioning import Repartitioning
 from tests.harness.in_process import run
@@ -266,3 +267,22 @@ def test_a_processor_without_state_follows_inputs_that_grow(scene: Scene, monkey
     grow(second, 4, "f")
     with pytest.raises(streams.StreamsError, match="need equal numbers"):
         process.ended.result(WAIT_S)
+
+
+@pytest.mark.parametrize("call", ["create_topic", "topic_configs"])
+def test_a_start_survives_a_broker_that_dies_during_an_admin_call(scene, monkeypatch, call):
+    source, processor = Topic(f"{scene.name}-in"), streams.Processor(scene.name)
+    scene.admin.create_topic(source.name)
+    processor.on(source)(lambda record, task: None)
+    failures, real = [ConnectionLostError("the broker closed the connection")], getattr(layout.Admin, call)
+
+    async def unanswered(*given, **named):
+        result = await real(*given, **named)
+        if failures:
+            raise failures.pop()
+        return result
+
+    monkeypatch.setattr(layout.Admin, call, unanswered)
+    for _ in range(2):
+        scene.run(processor)
+    assert not failures
