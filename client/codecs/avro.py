@@ -15,13 +15,14 @@ from .avro_reader import decoder
 from .avro_rewriter import rewriter
 from .avro_schema import schema_of
 from .avro_writer import encoder
+from .plain import Writer
 from .shapes import shape_of
 
 
 class AvroCodec(SchemaCodec):
     """Writes by the type's own schema, and reads by Avro's rules of resolution."""
 
-    writer = "avro"
+    writer: Writer | None = "avro"
 
     def __init__(self, kind: Any) -> None:
         """Raises ConfigError."""

@@ -22,7 +22,7 @@ from .changelogs import Checkpoint, start_anew
 from .draft import RECORD_BYTES_MAX, Draft
 from .errors import StreamsError
 from .inputs import Fetched, Input
-from .processor import Processor
+from .processor import Processor, Source
 from .routes import DIRECT, Batch, Entry, Progress, Reached, Repartitioned
 from .rows import OVERHEAD_BYTES
 from .stream_time import AHEAD_MS, Mark, StreamTime, Times
@@ -60,6 +60,14 @@ class Receiver(Input):
     """The records from one sender. ``where`` is the partition from which they come, and ``source`` the head's route."""
 
     records: deque[Any]  # of Moved
+    source: Source
+    head: Any
+    reached: Reached
+    lags: bool
+    fresh: bool
+    calls: int
+    turn_ms: int
+    arrived_ms: int
 
     def __init__(self, origin: Input, sender: int, topic_id: str, progress: Progress) -> None:
         super().__init__(origin.source, TopicPartition(origin.where.topic, sender), self._read_moved, 0)
@@ -223,6 +231,8 @@ class Sender:
 
 class Exchange(Input):
     """The task's partition of ``<processor>-repartition``. ``inputs`` are those that take turns, in their order."""
+
+    fresh: bool
 
     def __init__(
         self, processor: Processor, fetched: Mapping[str, Input], tasks: int, draft: Draft, checkpoint: Checkpoint

@@ -39,7 +39,7 @@ class Heartbeats:
     ) -> None:
         self.node = node
         self._safety = safety
-        self.interval_s = interval_s
+        self.interval_s: float = interval_s
         self._configured = list(voters)
         self.voters: list[int] = []
         self.stopping: bool = False

@@ -55,6 +55,7 @@ _to_dict = partial(
 
 class ProtobufSchema(Schema):
     format = "PROTOBUF"
+    text: str
 
     def __init__(self, text: str, references: Mapping[str, Schema], stored: bool) -> None:
         super().__init__(references)
