@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 import shutil
 import time
 from collections.abc import Iterator
@@ -11,6 +12,7 @@ from pathlib import Path
 
 from logeion.log import names
 from logeion.log.at_rest import LogAtRest
+from logeion.log.checkpoints import encode_topic_id
 from logeion.log.files import Files
 from logeion.log.redo import Journals
 
@@ -23,7 +25,7 @@ from ..controller.storage import DIRECTORY, VoterStorage
 from ..messages.quorum import Snapshot
 from ..metadata.image import MetadataImage
 from ..metadata.leaps import EPOCH_LEAP, ID_LEAP
-from ..node.disk.directories import Found, partitions
+from ..node.disk.directories import Found, partitions, without_id
 from ..settings.config import Config
 from ..storage import identity
 from . import generation
@@ -60,7 +62,7 @@ class Survivor:
                 log = RaftLog(stored.snapshot, stored.entries)
                 metadata = (log.last_term, log.end) if log.end else None
         journals = Journals()
-        copies = [_copy(partition, journals) for partition in sorted(partitions(self._directory))]
+        copies = [_copy(partition, journals) for partition in self._partitions()]
         return SurvivorReport(self._node, self._cluster_id, self.generation, metadata, copies)
 
     def image(self) -> MetadataImage:
@@ -88,7 +90,7 @@ class Survivor:
 
     def mark_uncompared(self) -> None:
         """Have the node set aside, not delete, the logs whose partitions have moved to other nodes."""
-        for partition in partitions(self._directory):
+        for partition in self._partitions():
             (partition.path / names.UNCOMPARED).touch()
             Files().sync_dir(str(partition.path))
 
@@ -97,6 +99,22 @@ class Survivor:
         with contextlib.suppress(FileNotFoundError):
             (self._directory / DIRECTORY).rename(self.old_metadata)
         generation.write(self._directory, self.config.cluster.generation)
+
+    def _partitions(self) -> list[Found]:
+        """A log of an unknown topic can be neither compared nor left out, because it may be the only copy."""
+        if not (unknown := without_id(self._directory)):
+            return sorted(partitions(self._directory))
+        path = min(unknown)
+        repair = "copy that file from another replica or partition of the topic"
+        topics = self.image().topics if (self._directory / DIRECTORY).exists() else {}
+        for topic_id, topic in topics.items():
+            if topic.name == path.name.rpartition("-")[0]:
+                content, file = encode_topic_id(topic_id).decode(), shlex.quote(str(path / names.METADATA))
+                repair = f"if the log belongs to the topic {topic.name}, run `printf {content!r} > {file}`"
+        raise StartError(
+            f"{path} has records, but its {names.METADATA} is missing or damaged",
+            f"{repair}; or move the directory out of {self._directory}",
+        )
 
     @contextlib.contextmanager
     def _opened(self) -> Iterator[tuple[VoterStorage, Stored]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -105,6 +106,12 @@ def test_one_survivor_with_old_metadata_and_two_empty_hosts_become_a_whole_clust
     shutil.rmtree(metadata)
     old.rename(metadata)
 
+    late, orders = (site.folder / "data-1" / name / names.METADATA for name in ("late-0", "orders-0"))
+    kept = late.rename(site.folder / "kept")
+    assert "another replica" in site.recover("inspect", 1, code=1)
+    kept.rename(late)
+    orders.write_text("damaged")
+    subprocess.run(site.recover("inspect", 1, code=1).split("`")[1], shell=True, check=True)
     report = site.report(1)
     assert "cluster.generation = 1" in site.recover("apply", 1, *LOST, report, "-y", code=1)
     site.next_generation(1, 2, 3)

@@ -100,16 +100,22 @@ def leftovers(data_dir: Path, files: Files = DISK) -> list[Path]:
 
 def partitions(data_dir: Path, files: Files = DISK) -> list[Found]:
     """All directories of partitions that name their topic's id."""
-    found = []
-    for name in _names(data_dir, files):
-        match = _PARTITION.fullmatch(name)
-        if match is None or name in _OURS:
-            continue
-        path = data_dir / name
-        topic_id = _topic_id(path, files)
-        if topic_id is not None:
-            found.append(Found(path, topic_id, int(match[2])))
-    return found
+    return [
+        Found(path, topic_id, partition)
+        for path, partition in _directories(data_dir, files)
+        if (topic_id := _topic_id(path, files)) is not None
+    ]
+
+
+def without_id(data_dir: Path, files: Files = DISK) -> list[Path]:
+    """The directories of partitions that may have records, and whose topic's id cannot be read."""
+    paths = [path for path, _ in _directories(data_dir, files)]
+    return [path for path in paths if _topic_id(path, files) is None and not _is_empty(path, files)]
+
+
+def _directories(data_dir: Path, files: Files) -> list[tuple[Path, int]]:
+    matches = [_PARTITION.fullmatch(name) for name in _names(data_dir, files) if name not in _OURS]
+    return [(data_dir / match[0], int(match[2])) for match in matches if match]
 
 
 def kept(data_dir: Path, files: Files = DISK) -> dict[Path, str | None]:
