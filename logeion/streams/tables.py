@@ -5,7 +5,6 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
-from functools import cached_property
 from operator import itemgetter
 from typing import Any, Generic, NamedTuple, TypeVar, overload
 
@@ -47,21 +46,21 @@ class State(Generic[K, V]):
         self.by_wall_clock: bool = False
         self.copy_of: str | None = None  # the table_of whose payloads it holds
         self._encode_key, self._encode_value, self._decode_value = topic.state_coders
+        # The codec of its values, if they are Avro.
+        self.avro: SchemaCodec | None = topic.schemas.get("value") if topic.types[2] == "avro" else None
+        self._schema: Schema | None = None  # a cached_property would make all attributes slower in Python 3.11
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.name!r})"
 
-    @cached_property
+    @property
     def schema(self) -> Schema:
         """Its types. They are described at the start of a task, when all their classes are defined."""
-        (key, value, codec), of_key = self.topic.types, self.topic.schemas.get("key")
-        avro_key = of_key.source if of_key and codec == "avro" else None
-        return Schema(outline_of(key, codec), outline_of(value, codec), avro_key)
-
-    @cached_property
-    def avro(self) -> SchemaCodec | None:
-        """The codec of its values, if they are Avro."""
-        return self.topic.schemas.get("value") if self.topic.types[2] == "avro" else None
+        if self._schema is None:
+            (key, value, codec), of_key = self.topic.types, self.topic.schemas.get("key")
+            avro_key = of_key.source if of_key and codec == "avro" else None
+            self._schema = Schema(outline_of(key, codec), outline_of(value, codec), avro_key)
+        return self._schema
 
     def parts(self, key: bytes, value: bytes) -> tuple[bytes, list[bytes]]:
         """The encoded key and values in a row."""

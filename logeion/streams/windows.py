@@ -159,17 +159,21 @@ class FixedWindows(Windows):
         # Checkpoints keep this text, and those of earlier versions name no zone.
         super().__init__(name, topic, repr(kind).replace(", zone=None", ""), kind.grace, aggregation)
         self._size_ms = kind.size
+        self._open_ms = kind.size + kind.grace
         self._every_ms = kind.every if isinstance(kind, Hopping) else kind.size
 
     def _add(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
-        time_ms, open_ms = draft.time_ms, self._size_ms + self.delay_ms
-        start_ms = newest_ms = time_ms - time_ms % self._every_ms
-        while start_ms >= 0 and start_ms + self._size_ms > time_ms and start_ms + open_ms > draft.time.now_ms:
+        time_ms, add = draft.time_ms, self._aggregation.add
+        age_ms = newest_ms = time_ms % self._every_ms  # how long before the record a window starts
+        while age_ms < self._size_ms and age_ms <= time_ms:
+            start_ms = time_ms - age_ms
+            if (due_ms := start_ms + self._open_ms) <= draft.time.now_ms:
+                break
             row_key = start_ms.to_bytes(8) + key
-            total = self._aggregation.add(self._total(rows.get(row_key)[0]), value)
-            draft.put(rows, row_key, self.encoded_value(total), start_ms + open_ms)
-            start_ms -= self._every_ms
-        return start_ms != newest_ms
+            total = add(self._total(rows.get(row_key)[0]), value)
+            draft.put(rows, row_key, self.encoded_value(total), due_ms)
+            age_ms += self._every_ms
+        return age_ms != newest_ms
 
     def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due:
         """Deletes a window. Returns the call that emits it."""
