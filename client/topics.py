@@ -216,11 +216,18 @@ class Topic(Generic[K, V]):
 
     def read(self, where: TopicPartition, raw: RawRecord) -> Record[K, V]:
         """The record with its key and value decoded. Raises DecodeError."""
-        if self.is_raw:  # the fast path for the most common kind of topic
-            key: Any = raw.key
-            value: Any = raw.value
-            return Record(where.topic, where.partition, raw.offset, raw.timestamp, key, value, raw.headers)
-        return self.read_by(None, None, where, raw)
+        key: Any = raw.key
+        value: Any = raw.value
+        if not self.is_raw:
+            part = "key"
+            try:
+                if key is not None:
+                    key = self.decode_key(key)
+                part = "value"
+                value = self.decode_value(value)
+            except ValueError as cause:
+                raise _undecodable(where, raw, part, cause) from cause
+        return Record(where.topic, where.partition, raw.offset, raw.timestamp, key, value, raw.headers)
 
     def read_by(
         self, read_key: ReadPart | None, read_value: ReadPart | None, where: TopicPartition, raw: RawRecord
@@ -235,7 +242,7 @@ class Topic(Generic[K, V]):
             part = "value"
             value = self.decode_value(value) if read_value is None or value is None else read_value(value, raw.headers)
         except ValueError as cause:
-            raise DecodeError(where, raw, f"the {part} cannot be decoded: {cause}") from cause
+            raise _undecodable(where, raw, part, cause) from cause
         return Record(where.topic, where.partition, raw.offset, raw.timestamp, key, value, raw.headers)
 
 
@@ -259,6 +266,10 @@ def failure_headers(where: TopicPartition, raw: RawRecord, error: str) -> list[t
         ("logeion.dead-letter.timestamp", b"%d" % raw.timestamp),
         ("logeion.dead-letter.error", error.encode(errors="backslashreplace")),
     ]
+
+
+def _undecodable(where: TopicPartition, raw: RawRecord, part: str, cause: ValueError) -> DecodeError:
+    return DecodeError(where, raw, f"the {part} cannot be decoded: {cause}")
 
 
 def _coders(
@@ -309,7 +320,7 @@ def _encode_text(value: Any) -> bytes:
 
 
 def _decode_text(data: bytes) -> str:
-    return str(data, "utf-8")
+    return data.decode() if type(data) is bytes else str(data, "utf-8")  # the method is faster
 
 
 def _allows_none(kind: Any) -> bool:

@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import CancelledError
 from typing import Any, TypeVar, Unpack, overload
 
+import msgspec
+
 from logeion.wire.errors import LogeionError
 
 from ..aio.subscriber import source_of
@@ -38,19 +40,21 @@ STAGE_BYTES = 1024 * 1024
 STAGE_S = 0.001
 
 
-class SendFuture:
+class SendFuture(msgspec.Struct, eq=False):
     """The result of sending one record.
 
     Callbacks run on the client's own thread, so they must not call anything of the client that waits.
     """
 
-    __slots__ = ("_batch", "_error", "_index", "_producer", "_timestamp_ms", "_waiting")
+    # A Struct, because each record makes one, and an ``__init__`` in Python is slow.
+    _producer: Producer
+    _batch: OutgoingBatch | None = None
+    _timestamp_ms: int = -1
+    _index: int = -1
+    _error: BaseException | None = None
+    _waiting: list[Callable[[], object]] | None = None  # made at the first callback: few records have one
 
-    def __init__(self, producer: Producer) -> None:
-        self._producer = producer
-        self._batch: OutgoingBatch | None = None
-        self._error: BaseException | None = None
-        self._waiting: list[Callable[[], object]] | None = None  # made at the first callback: few records have one
+    __repr__ = object.__repr__
 
     def done(self) -> bool:
         """Whether the record is acknowledged or has failed."""
@@ -289,6 +293,9 @@ class Producer:
         number = 0 if transaction is None else transaction.number
         if self._plain and type(value) is bytes and (key is None or type(key) is bytes) and type(topic) is str:
             name, data, key_data = topic, value, key
+        elif type(topic) is Topic and not topic.schemas:
+            name = topic.name
+            data, key_data = topic.encode(value, key)
         else:
             try:
                 name, data, key_data = self._core.encoded(topic, value, key)

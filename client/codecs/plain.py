@@ -10,7 +10,9 @@ from __future__ import annotations
 import dataclasses
 import enum
 import functools
+import gc
 import keyword
+import re
 from collections import abc
 from collections.abc import Callable, Iterator
 from datetime import UTC, date, datetime, time, timedelta
@@ -37,7 +39,7 @@ def encode(value):
     return otherwise(value)
 """
 _LOOP = """
-def {name}(items):
+def {name}(items, {constants}):
     for item in items:
         if not ({test}):
             return False
@@ -102,11 +104,20 @@ def _has_usual_zone(moment: datetime) -> bool:
     return offset is None or (not offset.seconds % 60 and not offset.microseconds and 1 < moment.year < 9999)
 
 
+def _values_of(entries: dict[Any, Any]) -> list[Any]:
+    """The values of a dict. Raises TypeError unless each key is a str."""
+    # A dict's referents are its values and its keys. CPython leaves the keys out if it knows that each is a str.
+    if len(referents := gc.get_referents(entries)) == len(entries):
+        return referents
+    "".join(entries)
+    return [*entries.values()]
+
+
 class _Tests:
     """Makes expressions, and collects the functions and objects that they name."""
 
     def __init__(self, writer: Writer, converts: bool) -> None:
-        self.names: dict[str, Any] = {kind.__name__: kind for kind in (*_SCALARS, _has_usual_zone)}
+        self.names: dict[str, Any] = {kind.__name__: kind for kind in (*_SCALARS, type, _has_usual_zone, _values_of)}
         self.names |= {"UTC": UTC, "convert": msgspec.convert, "ValidationError": msgspec.ValidationError, **_LISTS}
         self.functions: list[str] = []
         self._writer = writer
@@ -202,13 +213,17 @@ class _Tests:
     def _entries(self, value: str, key: Any, item: Any) -> str:
         if key is Any and not self._converts:
             key = str
+        of_item = self.of(item, "item")
         if key is str and self._writer == "pydantic":
             of_keys = f"''.join({value}).isprintable()"  # pydantic replaces a surrogate in a key
+        elif key is str and self._writer != "avro":
+            values = f"_values_of({value})"
+            return f"{values} is not None" if of_item == "True" else self._each(values, of_item, is_list=True)
         elif key in (Any, str, int, UUID, date) or (isinstance(key, enum.EnumType) and issubclass(key, str)):
             of_keys = self._each(value, self.of(key, "item"))
         else:
             of_keys = f"not {value}"
-        return f"{of_keys} and {self._each(f'{value}.values()', self.of(item, 'item'))}"
+        return f"{of_keys} and {self._each(f'{value}.values()', of_item)}"
 
     def _each(self, value: str, test: str, *, is_list: bool = False) -> str:
         if test == "True":
@@ -216,7 +231,10 @@ class _Tests:
         if test in _AT_ONCE:
             return _AT_ONCE[test].format(value if is_list else f"[*{value}]")
         name = self._name(None)
-        self.functions.append(_LOOP.format(name=name, test=test))
+        # As defaults, the names are local variables, which saves a fifth of the loop's time.
+        used = sorted(self.names.keys() & re.findall(r"\w+", test))
+        constants = ", ".join(f"{each}={each}" for each in used)
+        self.functions.append(_LOOP.format(name=name, constants=constants, test=test))
         return f"{name}({value})"
 
     def _fields(self, hint: Any, kind: Any, value: str) -> list[str]:

@@ -86,17 +86,17 @@ def checked_timestamp(timestamp_ms: Any) -> int:
 
 def encode_entries(entries: Sequence[Entry]) -> tuple[bytes, int, int]:
     """(the records' bytes, first timestamp, highest timestamp); offsets count from 0."""
-    base = entries[0][0]
-    highest = base
+    base = highest = latest = entries[0][0]
+    start = b"\0\0"  # a record's attributes, and the time from ``base`` to ``latest``
     table, small = _TABLE, _SMALL
     join = b"".join
     pieces: list[bytes] = []
-    push = pieces.append
     for delta, (timestamp, key, value, headers) in enumerate(entries):
-        if timestamp > highest:
-            highest = timestamp
-        since = timestamp - base
-        stamp = table[since] if 0 <= since < small else _varint(since)
+        if timestamp != latest:
+            latest, since = timestamp, timestamp - base
+            start = b"\0" + (table[since] if 0 <= since < small else _varint(since))
+            if timestamp > highest:
+                highest = timestamp
         number = table[delta] if delta < small else _varint(delta)
         tail = _headers(headers) if headers else b"\0"
         if key is None:
@@ -109,10 +109,9 @@ def encode_entries(entries: Sequence[Entry]) -> tuple[bytes, int, int]:
         else:
             size = len(value)
             value_size = table[size] if size < small else _varint(size)
-        record = join((b"\0", stamp, number, key_size, key, value_size, value, tail))
-        size = len(record)
-        push(table[size] if size < small else _varint(size))
-        push(record)
+        head = join((start, number, key_size, key, value_size))  # without the value, which is copied only once
+        size = len(head) + len(value) + len(tail)
+        pieces += (table[size] if size < small else _varint(size), head, value, tail)
     return join(pieces), base, highest
 
 
@@ -135,7 +134,7 @@ class Encoded:
 
     def __init__(self, entries: Sequence[Entry], codec: int) -> None:
         body, self.base_timestamp, self.max_timestamp = encode_entries(entries)
-        self.body: bytes = compress(codec, body) if codec else body
+        self.body: bytes | memoryview = compress(codec, body) if codec else body
         self.attributes: int = codec
         self.count: int = len(entries)
 
@@ -161,4 +160,6 @@ class Encoded:
             base_sequence=base_sequence,
             count=self.count,
         )
-        return pack_batch(header, self.body)
+        batch = pack_batch(header, self.body)
+        self.body = memoryview(batch)[BATCH_OVERHEAD:]  # frees a copy, whose memory the request can use
+        return batch

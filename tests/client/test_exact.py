@@ -263,3 +263,23 @@ def test_a_plain_value_is_not_decoded() -> None:
         for each in (writer, "avro"):
             coding = Coding(lambda value: b"written", lambda data: pytest.fail("decoded"), each)
             assert exact(kind, coding, converts=False)(kind(**given)) == b"written"
+
+
+@pytest.mark.parametrize("codec", ["json", "msgpack"])
+@pytest.mark.parametrize(
+    ("kind", "item"), [(int, 1), (float, 0.5), (str, "a"), (list[int], [1]), (Reading, Reading(0.5)), (Any, 1)]
+)
+def test_each_key_and_value_of_a_dict_is_checked(codec: Any, kind: Any, item: Any) -> None:
+    _, encode, decode = Topic("t", value=dict[str, kind], codec=codec).coders
+    for size in (0, 1, 30):
+        right: dict[Any, Any] = {f"key{number}": item for number in range(size)}
+        mended = right | {1: item}
+        with pytest.raises(TypeError):
+            encode(mended)
+        del mended[1]  # CPython keeps the layout for keys of any type
+        for entries in (right, mended):
+            assert decode(encode(entries)) == entries
+            if kind is not Any:
+                entries["last"] = None
+                with pytest.raises(TypeError):
+                    encode(entries)

@@ -116,7 +116,10 @@ def test_murmur2_places_a_known_key() -> None:
 names = st.text(max_size=5) | st.binary(max_size=5).map(lambda name: name.decode("utf-8", "surrogateescape"))
 headers = st.lists(st.tuples(names, st.none() | st.binary(max_size=5)), max_size=2)
 entries = st.tuples(
-    st.integers(0, 2**45), st.none() | st.binary(max_size=200), st.none() | st.binary(max_size=9000), headers
+    st.integers(0, 2) | st.integers(0, 2**45),
+    st.none() | st.binary(max_size=200),
+    st.none() | st.binary(max_size=9000),
+    headers,
 )
 
 
@@ -126,7 +129,9 @@ def test_batches_hold_the_records_that_went_in(
     given_entries: list[tuple[int, bytes | None, bytes | None, list[tuple[str, bytes | None]]]], codec: int
 ) -> None:
     assert all(checked_headers(entry[3]) == entry[3] for entry in given_entries)
-    data = Encoded(given_entries, codec).batch(5, 1, 9)
+    encoded = Encoded(given_entries, codec)
+    first, data = encoded.batch(5, 0, 0), encoded.batch(5, 1, 9)
+    assert encoded.batch(5, 0, 0) == first and encoded.size == len(data)
     header = check_produced(data, 1 << 30)
     assert (header.producer_id, header.producer_epoch, header.base_sequence) == (5, 1, 9)
     assert header.max_timestamp == max(entry[0] for entry in given_entries)
