@@ -16,7 +16,7 @@ import socket
 import ssl
 import struct
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import NamedTuple, cast
 
 from logeion.addresses import canonical
@@ -36,6 +36,8 @@ API_VERSIONS = 18
 UNSUPPORTED_VERSION = 35
 FRAME_MAX = 256 * 1024 * 1024
 SCRATCH = 256 * 1024
+# A longer record batch is written by itself: a copy would cost more than the system call.
+JOINED_MAX = 256 * 1024
 # A host that has lost its power has closed no connection, and a JoinGroup may wait for five minutes. So the system asks
 # after 3 s of silence, then every 2 s, and gives up after 15 questions. TCP_KEEPALIVE is macOS's name for TCP_KEEPIDLE.
 KEEPALIVE = {"TCP_KEEPIDLE": 3, "TCP_KEEPALIVE": 3, "TCP_KEEPINTVL": 2, "TCP_KEEPCNT": 15}
@@ -484,7 +486,10 @@ class Connection(asyncio.BufferedProtocol):
             self._renewing = self._loop.create_task(self._renew())
         if ahead or not self._holding:
             # On early releases of Python 3.12 and 3.13, ``writelines`` never pauses the writer (CVE-2024-12254).
-            transport.write(b"".join(cast("list[bytes]", frame)))
+            for part in _parts(cast("list[bytes]", frame)):
+                transport.write(part)
+                if self._socket is not None and self._socket.is_closing():
+                    break  # asyncio would warn of further writes
         else:
             self._held += cast("list[bytes]", frame)
         return correlation_id
@@ -535,6 +540,17 @@ class Connection(asyncio.BufferedProtocol):
                 self.versions[ours.key] = newest
             if ours.key in LAST_BY_NAME and theirs.min_version <= LAST_BY_NAME[ours.key] + 1 <= theirs.max_version:
                 self._takes_ids.add(ours.key)
+
+
+def _parts(frame: list[bytes]) -> Iterator[bytes | memoryview]:
+    """The frame in few writes. All that the caller could still change is copied."""
+    start = 0
+    for index, piece in enumerate(frame):
+        if len(piece) > JOINED_MAX and type(piece) is bytes:
+            yield b"".join(frame[start:index])
+            yield memoryview(piece)  # asyncio slices it
+            start = index + 1
+    yield b"".join(frame[start:])
 
 
 def _said(cause: OSError) -> str:

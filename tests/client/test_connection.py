@@ -13,12 +13,13 @@ import pytest
 
 from logeion.client.errors import ConnectError, ConnectionLostError, DeadlineError
 from logeion.client.net.addresses import Address
-from logeion.client.net.connection import API_VERSIONS, THROTTLE_MAX_S, Connection, throttle_s
+from logeion.client.net.connection import API_VERSIONS, JOINED_MAX, THROTTLE_MAX_S, Connection, throttle_s
+from logeion.wire import apis
 from logeion.wire.apis import ApiVersion, ApiVersionsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse
-from logeion.wire.codec import encode_response, parse_header, unsupported_api_versions
+from logeion.wire.codec import encode_request, encode_response, parse_header, unsupported_api_versions
 from tests.harness import waiting_clock
 
-METADATA = 3
+PRODUCE, METADATA = 0, 3
 Answer = Callable[[bytes], bytes | Awaitable[bytes] | None]
 
 
@@ -299,3 +300,35 @@ def test_a_name_that_no_host_can_have_is_said_so() -> None:
             await Connection.open(Address("a..b", 1), client_id="test", timeout_s=5, learned_from="metadata")
 
     waiting_clock.run(main())
+
+
+def large_and_small_batches() -> apis.ProduceRequest:
+    sizes = [JOINED_MAX + 1, 10, JOINED_MAX, 8 * JOINED_MAX] * 4
+    data = [apis.PartitionProduceData(index=index, records=bytes([index]) * size) for index, size in enumerate(sizes)]
+    return apis.ProduceRequest(topic_data=[apis.TopicProduceData(name="t", partition_data=data)])
+
+
+def test_a_request_in_several_writes_arrives_whole() -> None:
+    request, frames = large_and_small_batches(), list[bytes]()
+
+    async def work(address: Address) -> None:
+        connection = await opened(address)
+        connection.versions[PRODUCE] = 3
+        with pytest.raises(ConnectionLostError):
+            await connection.request(PRODUCE, request, timeout_s=15.0)
+
+    with_peer([version_answer, frames.append], work)
+    whole = encode_request(PRODUCE, 3, parse_header(frames[0]).correlation_id, "t", request)
+    assert frames == [b"".join(whole)[4:]]
+
+
+def test_a_request_ends_at_its_first_failed_write(caplog: pytest.LogCaptureFixture) -> None:
+    async def work(address: Address) -> None:
+        connection = await opened(address)
+        connection.versions[PRODUCE] = 3
+        connection._socket.get_extra_info("socket").shutdown(socket.SHUT_WR)
+        with pytest.raises(ConnectionLostError):
+            await connection.send(PRODUCE, large_and_small_batches(), timeout_s=15.0)
+
+    with_peer([version_answer], work)
+    assert "socket.send()" not in caplog.text
