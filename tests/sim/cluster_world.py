@@ -248,6 +248,7 @@ class ClusterWorld(PopulatedWorld):
         self.faults = (hangs.Hangs if self.settings.hangs else Faults)(self, until, self.pace)
         self.faults.begin()
         self.run(until + 1e-6)
+        self.run(max(until, self.faults.stops_until) + 1e-6)
         self.run_until(self.settled, CALM_S, "without faults, and not settled")
         self.check_equal()
         if self.settings.moves_voters:

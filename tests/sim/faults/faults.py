@@ -31,6 +31,8 @@ class Faults:
     def __init__(self, world: PopulatedWorld, until: float, pace: float) -> None:
         self.world = world
         self.until = until
+        # When the last orderly stop ends, which may be after ``until``.
+        self.stops_until = 0.0
         self.pace = pace
         self.engine = world.engine
         chance = world.engine.random
@@ -337,7 +339,9 @@ class Faults:
         if host is not None and isinstance(node, NodeProcess) and self.engine.time < self.until:
             self.world.note(f"host {host.number} is to be stopped")
             node.drain(1.5)
-            self.engine.after(self.engine.random.uniform(0.4, 1.7), self.kill_tree, host)
+            stop_s = self.engine.random.uniform(0.4, 1.7)
+            self.stops_until = max(self.stops_until, self.engine.time + stop_s)
+            self.engine.after(stop_s, self.kill_tree, host)
 
     # Links
 
