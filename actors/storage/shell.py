@@ -14,7 +14,7 @@ from typing import Generic, NoReturn, Protocol, TypeVar
 from logeion.log import held, names
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
-from logeion.log.opening import has_to_be_checked
+from logeion.log.opening import has_to_be_checked, topic_id_in
 from logeion.log.store import DamageError, Store
 from logeion.wire.errors import CorruptMessageError, KafkaStorageError, StorageError
 
@@ -35,6 +35,8 @@ MEET_NODE_S = 2.0
 # How long to wait for the log's lock. The earlier actor of this replica has ended, or is ending.
 LOCK_S = 2.0
 LOCK_AGAIN_S = 0.01
+# How long to wait until Node has renamed the directory of a deleted topic of the same name.
+RENAME_S, RENAME_AGAIN_S = 30.0, 0.1
 
 # A log of at most so many bytes is checked quickly, also without the mark of a clean close.
 SMALL = 1024 * 1024
@@ -135,7 +137,14 @@ class LogShell(Shell, Generic[S]):
         elif self.serving.rest():
             self.open_logs.closed(self.serving)
 
+    async def _await_rename(self) -> None:
+        """A node that has missed a topic's deletion finds the old directory only while its actors start."""
+        deadline, files = self.loop.time() + RENAME_S, self.system.files
+        while topic_id_in(files, self._directory) not in (None, self.spec.topic_id) and self.loop.time() < deadline:
+            await asyncio.sleep(RENAME_AGAIN_S)
+
     async def _unlocked(self) -> Log:
+        await self._await_rename()
         deadline = self.loop.time() + LOCK_S
         thread: Executor | None = None
         if self.syncs is not None and (

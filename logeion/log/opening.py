@@ -145,6 +145,14 @@ def _failure(store: Store) -> checkpoints.Failure | None:
     return None if data is None else checkpoints.decode_failure(data)
 
 
+def topic_id_in(files: Files, directory: str) -> str | None:
+    """The id of the topic whose log lies in this directory; None if that cannot be read."""
+    try:
+        return checkpoints.decode_topic_id(files.read_file(f"{directory}/{names.METADATA}", checkpoints.LIMIT))
+    except (OSError, MalformedError):
+        return None
+
+
 def _check_topic_id(store: Store, topic_id: str | None) -> None:
     path = store.path(names.METADATA)
     data = store.read(names.METADATA, checkpoints.LIMIT)

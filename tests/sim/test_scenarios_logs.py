@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 from types import SimpleNamespace
 from typing import Any
@@ -12,6 +13,7 @@ from logeion.actors import messages as m
 from logeion.actors.gateway.core.cluster_view import ClusterView
 from logeion.actors.gateway.records.fetch import _Reading
 from logeion.actors.gateway.records.partitions import Partitions
+from logeion.actors.node.disk.sweeper import Sweeper
 from logeion.actors.partition.effects import Tell
 from logeion.actors.replica.machine import Effect, Hangup
 from logeion.actors.settings.config import Config, NodeSection
@@ -324,8 +326,18 @@ def test_a_roll_exactly_at_the_watermark_exposes_nothing() -> None:
     stage.calm()
 
 
-def test_a_topic_that_was_made_again_while_a_broker_was_down_takes_nothing_from_the_old_one() -> None:
+@pytest.mark.parametrize("sweep_s", [0.0, 3.0])
+def test_a_topic_that_was_made_again_while_a_broker_was_down_takes_nothing_from_the_old_one(
+    monkeypatch: pytest.MonkeyPatch, sweep_s: float
+) -> None:
     """KAFKA-14616, KAFKA-12257."""
+    sweep = Sweeper.sweep
+
+    async def slow_sweep(*arguments: Any) -> None:
+        await asyncio.sleep(sweep_s)
+        await sweep(*arguments)
+
+    monkeypatch.setattr(Sweeper, "sweep", slow_sweep)
     stage = Stage()
     producer = stage.producer()
     stage.send(producer, 5)
@@ -343,6 +355,7 @@ def test_a_topic_that_was_made_again_while_a_broker_was_down_takes_nothing_from_
     consumer = stage.add_consumer(stage.key)
     stage.calm()
     assert consumer.position == 2 and stage.truth.key != old.key
+    assert not stage.said("belongs to topic id"), "the new replica was taken for failed"
     for host in stage.hosts.values():
         assert stage.topic_id_in(host, "/data/t-0") == stage.key[0]
 

@@ -15,12 +15,12 @@ from typing import NamedTuple
 
 from logeion.log import redo
 from logeion.log.at_rest import LogAtRest
-from logeion.log.checkpoints import LIMIT, decode_topic_id
 from logeion.log.files import Files
-from logeion.log.names import DELETED, FAILED_LOG, METADATA, SET_ASIDE, STRAY, UNCOMPARED
+from logeion.log.names import DELETED, FAILED_LOG, SET_ASIDE, STRAY, UNCOMPARED
 from logeion.log.names import FAILED as SYNC_FAILED
+from logeion.log.opening import topic_id_in
 from logeion.log.store import Store
-from logeion.wire.errors import MalformedError, StorageError
+from logeion.wire.errors import StorageError
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -52,7 +52,7 @@ def put_aside(
 ) -> Path | None:
     """Rename a partition's directory; None if there is none of that topic. Raises ``OSError``."""
     path = data_dir / f"{topic}-{partition}"
-    if not files.is_directory(str(path)) or (named := _topic_id(path, files)) not in (topic_id, None):
+    if not files.is_directory(str(path)) or (named := topic_id_in(files, str(path))) not in (topic_id, None):
         return None
     if suffix == DELETED and named is None and not _is_empty(path, files):
         # These records may belong to a newer topic of the same name.
@@ -103,14 +103,14 @@ def partitions(data_dir: Path, files: Files = DISK) -> list[Found]:
     return [
         Found(path, topic_id, partition)
         for path, partition in _directories(data_dir, files)
-        if (topic_id := _topic_id(path, files)) is not None
+        if (topic_id := topic_id_in(files, str(path))) is not None
     ]
 
 
 def without_id(data_dir: Path, files: Files = DISK) -> list[Path]:
     """The directories of partitions that may have records, and whose topic's id cannot be read."""
     paths = [path for path, _ in _directories(data_dir, files)]
-    return [path for path in paths if _topic_id(path, files) is None and not _is_empty(path, files)]
+    return [path for path in paths if topic_id_in(files, str(path)) is None and not _is_empty(path, files)]
 
 
 def _directories(data_dir: Path, files: Files) -> list[tuple[Path, int]]:
@@ -124,16 +124,9 @@ def kept(data_dir: Path, files: Files = DISK) -> dict[Path, str | None]:
     for name in _names(data_dir, files):
         if name.endswith(SET_ASIDE):
             named = _NAMED.search(name)
-            found[data_dir / name] = named[1] if named else _topic_id(data_dir / name, files)
+            found[data_dir / name] = named[1] if named else topic_id_in(files, str(data_dir / name))
     return found
 
 
 def _names(data_dir: Path, files: Files) -> list[str]:
     return [entry.name for entry in files.list(str(data_dir)) if not entry.regular]
-
-
-def _topic_id(path: Path, files: Files) -> str | None:
-    try:
-        return decode_topic_id(files.read_file(f"{path}/{METADATA}", LIMIT))
-    except (OSError, MalformedError):
-        return None
