@@ -198,15 +198,16 @@ class Segment:
         For a sealed segment this is the last entry of the time index, read at the first call.
         """
         if self._newest is None:
-            self._newest = (-1, self.base)
+            newest = (-1, self.base)
             if self.time_count:
                 size = indexes.TIME_ENTRY.size
                 with self.reading(TIME_INDEX) as fd:
                     data = self._pread(fd, TIME_INDEX, size, (self.time_count - 1) * size)
                 if len(data) == size:
                     timestamp, relative = indexes.TIME_ENTRY.unpack(data)
-                    self._newest = (timestamp, self.base + relative)
+                    newest = (timestamp, self.base + relative)
                     self.indexed_time = timestamp
+            self._newest = newest
         return self._newest
 
     def note_newest(self, timestamp: int, offset: int) -> None:
