@@ -387,7 +387,7 @@ class _Reading:
         ):
             raise error
         if link.offline is not None:
-            raise link.offline
+            raise link.offline.with_traceback(None)  # the traceback would grow with each request
         source = link.source
         sure = source.current or source.look() or call.heard.get(link.key, False)
         if not sure:

@@ -135,7 +135,7 @@ class Partitions:
                 raise for_code(code)(f"partition {partition} of topic {topic_id}")
             link = self.links.get((topic_id, partition))
             if link is not None and link.offline is not None:
-                raise link.offline
+                raise link.offline.with_traceback(None)  # the traceback would grow with each request
             if link is not None and link.lane is not None:
                 break  # otherwise the lane has closed again: wait once more
         message, left = make(link.epoch), max(0.05, deadline - self.cluster.loop.time())
