@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -23,6 +25,7 @@ from logeion.wire.errors import (
     MessageTooLargeError,
     OffsetOutOfRangeError,
     OutOfOrderSequenceNumberError,
+    StorageError,
     UnknownLeaderEpochError,
 )
 from logeion.wire.records import Record, build_batch
@@ -227,6 +230,21 @@ def test_the_first_record_not_older_than_a_time_is_found_inside_its_batch(codec:
     log.delete_before(50)
     assert find_offset(log, 0) == (50, NOW + 162, 3)
     assert find_offset(log, -2) == (50, -1, 3)
+
+
+def test_a_failed_read_of_the_time_index_hides_no_segment_from_the_next_search(monkeypatch: pytest.MonkeyPatch) -> None:
+    disk = MemoryDisk()
+    log = open_log(disk, segment_bytes=2_000)
+    log.become_leader(0)
+    for number in range(6):
+        append(log, b"a" * 900, timestamp=NOW + number)
+    log.advance_high_watermark(log.end_offset)
+    log.close()
+    log = open_log(disk, segment_bytes=2_000)
+    with monkeypatch.context() as patch, pytest.raises(StorageError, match="timeindex"):
+        patch.setattr(disk, "pread", Mock(side_effect=OSError(errno.ENOMEM, "Cannot allocate memory")))
+        find_offset(log, NOW)
+    assert find_offset(log, NOW) == (0, NOW, 0)
 
 
 def test_the_newest_record_is_found_below_the_watermark_only() -> None:

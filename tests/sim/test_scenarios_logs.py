@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.controller import subscribers
 from logeion.actors.gateway.core.cluster_view import ClusterView
 from logeion.actors.gateway.records.fetch import _Reading
 from logeion.actors.gateway.records.partitions import Partitions
@@ -326,11 +327,11 @@ def test_a_roll_exactly_at_the_watermark_exposes_nothing() -> None:
     stage.calm()
 
 
-@pytest.mark.parametrize("sweep_s", [0.0, 3.0])
+@pytest.mark.parametrize(("recent", "sweep_s"), [(subscribers.RECENT_RECORDS, 0.0), (1, 3.0)])
 def test_a_topic_that_was_made_again_while_a_broker_was_down_takes_nothing_from_the_old_one(
-    monkeypatch: pytest.MonkeyPatch, sweep_s: float
+    monkeypatch: pytest.MonkeyPatch, recent: int, sweep_s: float
 ) -> None:
-    """KAFKA-14616, KAFKA-12257."""
+    """KAFKA-14616, KAFKA-12257. A snapshot lacks the old topic, so then only the sweep finds its directory."""
     sweep = Sweeper.sweep
 
     async def slow_sweep(*arguments: Any) -> None:
@@ -338,10 +339,11 @@ def test_a_topic_that_was_made_again_while_a_broker_was_down_takes_nothing_from_
         await sweep(*arguments)
 
     monkeypatch.setattr(Sweeper, "sweep", slow_sweep)
-    stage = Stage()
+    monkeypatch.setattr(subscribers, "RECENT_RECORDS", recent)
+    stage = Stage(voters=1 if sweep_s else 3)
     producer = stage.producer()
     stage.send(producer, 5)
-    old, away = stage.truth, stage.followers()[0]
+    old, away = stage.truth, max(stage.followers())
     stage.down(away)
     controller = next(host for host in stage.hosts.values() if host.up).processes["controller"]
     assert isinstance(stage.ask(controller, m.DeleteTopics(names=["t"])), m.TopicsChanged)

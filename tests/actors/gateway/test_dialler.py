@@ -355,6 +355,19 @@ def test_who_waits_for_a_leader_that_ends_while_it_is_dialled_gets_the_next_one(
     on_demand(tmp_path, body)
 
 
+def test_the_error_of_an_offline_partition_keeps_no_earlier_request(tmp_path: Path) -> None:
+    async def body(world: OnDemand) -> None:
+        world.dialler.node_said(m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3, cause="its disk", code=56))
+        depths = set()
+        for _ in range(3):
+            with pytest.raises(KafkaError, match="its disk") as raised:
+                await world.gateway.partitions.ask_partition(ORDERS, 0, lambda epoch: m.Ping(), 5.0)
+            depths.add(len(raised.traceback))
+        assert len(depths) == 1
+
+    on_demand(tmp_path, body)
+
+
 def test_a_partition_is_offline_until_node_names_a_leader_again(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
         gateway, part = world.gateway, Part()
