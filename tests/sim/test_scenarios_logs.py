@@ -335,7 +335,7 @@ def test_a_topic_that_was_made_again_while_a_broker_was_down_takes_nothing_from_
     sweep = Sweeper.sweep
 
     async def slow_sweep(*arguments: Any) -> None:
-        await asyncio.sleep(sweep_s)
+        await asyncio.sleep(sweep_s)  # nothing may happen to the new replica in this virtual time
         await sweep(*arguments)
 
     monkeypatch.setattr(Sweeper, "sweep", slow_sweep)
