@@ -54,7 +54,8 @@ class SendFuture(msgspec.Struct, eq=False):
     _error: BaseException | None = None
     _waiting: list[Callable[[], object]] | None = None  # made at the first callback: few records have one
 
-    __repr__ = object.__repr__
+    def __repr__(self) -> str:
+        return object.__repr__(self)
 
     def done(self) -> bool:
         """Whether the record is acknowledged or has failed."""
