@@ -361,7 +361,7 @@ class ActorProcess(Actor):
             self._shell = shell_class(self._spec.kind)(self._spec, loop, supervisor.tell, system)
             self._shell.debug_requests = DebugRequests(self._shell)
             self._main = loop.create_task(self._shell.live())
-            GarbageCollector(loop, self._shell if self._shell.serves_clients else None)
+            GarbageCollector(loop, serves_clients=self._shell.serves_clients)
             loop.run_forever()
         except BaseException as error:
             log.critical("actor ends actor=%s error=%s", self._spec.actor, error, exc_info=error)

@@ -22,7 +22,6 @@ from ..partition.actor import PartitionShell
 from ..replica.actor import ReplicaShell
 from ..replica.finder import Finder
 from ..runtime.debug_requests import crash
-from ..runtime.garbage import note_ended
 from ..runtime.pacer import Line
 from ..runtime.resident import KILLED, Resident
 from ..runtime.shell import ActorSpec, Shell, shell_class
@@ -209,7 +208,6 @@ class WorkerShell(Shell):
         """Nothing of this actor is left: Node may start the next one."""
         spec = resident.spec
         del self.residents[spec.actor]
-        note_ended(resident)
         self._paused.discard(resident)
         restarts = self._restarts.pop(spec.actor, 0) + 1
         log.log(

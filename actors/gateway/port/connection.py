@@ -38,7 +38,6 @@ from logeion.wire.errors import EncodeError, KafkaError, UnknownApiError, Unknow
 from ...lanes.kept_lane import raise_errors
 from ...lanes.stream import Frame, FrameError
 from ...lanes.taps import taps
-from ...runtime.garbage import note_ended
 from ...settings.listeners import ANONYMOUS, Listener
 from ..core.cluster_view import ClusterView
 from ..core.pace import SMALL, begin_pace, finished, freed
@@ -264,7 +263,6 @@ class Connection:
             task.cancel()
         self.clients.on_lost(self)
         self._on_closed(self)
-        note_ended(self)
 
     # In -------------------------------------------------------------------------------------------------------------
 

@@ -14,7 +14,7 @@ from logeion.actors.lanes.lane import dial, introduce, socket_path
 from logeion.actors.messages import Hello, leader_socket
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.runtime import garbage
-from logeion.actors.runtime.garbage import BLOCKS_MIN, GarbageCollector, note_ended
+from logeion.actors.runtime.garbage import BLOCKS_MIN, GarbageCollector
 from logeion.actors.runtime.shell import shell_class
 from tests.actors.partition.test_leader import TOPIC, append, batch
 from tests.actors.runtime.test_resident import House
@@ -33,11 +33,11 @@ def settings_of_the_collector_stay():
     gc.set_threshold(*thresholds)
 
 
-def started(serving=None):
+def started(serves_clients=False):
     """A collector's loop, whose clock stands, and its look."""
     loop = Mock(time=Mock(return_value=0.0))
     gc.collect()
-    GarbageCollector(loop, serving)
+    GarbageCollector(loop, serves_clients=serves_clients)
     return loop, loop.call_later.call_args.args[1]
 
 
@@ -64,7 +64,7 @@ def test_an_old_cycle_is_freed_and_a_process_that_has_not_grown_is_left_alone():
 def test_a_large_process_that_serves_puts_a_full_collection_off(monkeypatch, cause):
     # Only growth may take more than the share of the time.
     monkeypatch.setattr(garbage, "TIME_SHARE", float("inf") if cause == "PUT_OFF_S" else 1e-9)
-    _, look = started(serving=object())
+    _, look = started(serves_clients=True)
     kept = [[] for _ in range(2 * garbage.LARGE_BLOCKS)]
     before = full_collections()
     kept += [[] for _ in range(2_000_000)]
@@ -75,31 +75,31 @@ def test_a_large_process_that_serves_puts_a_full_collection_off(monkeypatch, cau
     assert full_collections() == before + 1
 
 
-def test_a_large_worker_frees_an_ended_leader_and_keeps_a_running_one(tmp_path, monkeypatch):
+def test_a_large_worker_frees_an_ended_leader_later_and_keeps_a_running_one(tmp_path, monkeypatch):
     monkeypatch.setattr(garbage, "LARGE_BLOCKS", float("-inf"))
-    monkeypatch.setattr(garbage, "TURN_S", 60.0)
+    monkeypatch.setattr(garbage, "BLOCKS_MIN", 0)
     monkeypatch.setattr(PartitionShell, "tells_node", False)
     introduce(Hello(actor="test", kind="gateway", node=1, pid=1))
     (tmp_path / "run").mkdir()
 
     async def run():
         house = House(tmp_path)
-        _, look = started(serving=house)
+        clock, look = started(serves_clients=True)
         leaders = [house.start(str(at), PartitionShell, topic_id=TOPIC, partition=at, epoch=1) for at in (0, 1)]
         await house.until(lambda: all(leader.serves for leader in leaders))
         lanes = [await dial(house.loop, socket_path(tmp_path / "run", leader_socket(TOPIC, at))) for at in (0, 1)]
         for lane in lanes:
             await lane.request(append(), [batch(b"first")], timeout_s=20)
         gc.collect()
-        parts = [weakref.ref(part) for part in (leaders[0], leaders[0].shell.serving, leaders[0].shell.serving.log)]
-        note_ended(leaders[0])
-        note_ended(leaders[1])
+        # Compiled classes have no weak references.
+        parts = [weakref.ref(part) for part in (leaders[0], leaders[0].shell, leaders[0].system)]
         leaders.pop(0).crash()
         await house.until(lambda: house.ended and lanes[0].closed)
-        before = full_collections()
-        assert all(part() is not None for part in parts)
         look()
-        assert [part() for part in parts] == [None] * 3 and full_collections() == before
+        assert all(part() is not None for part in parts)
+        clock.time.return_value = 1e6
+        look()
+        assert [part() for part in parts] == [None] * 3
         assert (await lanes[1].request(append(), [batch(b"second")], timeout_s=20)).base_offset == 1
         leaders[0].crash()
         await house.until(lambda: len(house.ended) == 2)
@@ -126,33 +126,3 @@ def test_no_struct_hides_a_way_back_to_its_actor_from_the_collector():
         if leads_back.search(str(annotation))
     ]
     assert hidden == []
-
-
-def test_an_ended_object_may_hold_a_released_view_or_a_dead_proxy(monkeypatch):
-    monkeypatch.setattr(garbage, "LARGE_BLOCKS", float("-inf"))
-    _, look = started(serving=object())
-    cycle = Cycle()
-    cycle.parts = [cycle, memoryview(b"gone"), weakref.proxy(set())]
-    cycle.parts[1].release()
-    gc.collect()
-    note_ended(cycle)
-    ended, before = weakref.ref(cycle), full_collections()
-    del cycle
-    look()
-    assert ended() is None and full_collections() == before
-
-
-def test_young_objects_do_not_pile_up_while_old_ones_are_freed(monkeypatch):
-    monkeypatch.setattr(garbage, "LARGE_BLOCKS", float("-inf"))
-    old = [[] for _ in range(20 * garbage.YOUNG)]
-    loop, _ = started(serving=object())
-    loop.is_closed.return_value = False
-    gc.collect(1)
-    count, worked_s = loop.call_soon_threadsafe.call_args.args
-    new = [old.pop() or [] for _ in range(len(old))]
-    assert len(gc.get_objects(0)) > len(new) / 2, "Python itself starts no collection here"
-    count(worked_s)
-    assert len(gc.get_objects(0)) < garbage.YOUNG
-    assert loop.call_later.call_args.args[0] == garbage.COUNT_S
-    count(float("inf"))
-    assert loop.call_later.call_args.args[0] == garbage.IDLE_COUNT_S
