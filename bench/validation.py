@@ -12,12 +12,12 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import psutil
-from msgspec.structs import replace
 
 from bench.harness import report
 from bench.large_work import BODY, LIMITS, WAIT_MS, WITHIN_S

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 import msgspec
 
@@ -187,7 +188,7 @@ def checked(view: memoryview, limit: int, writer: str) -> BatchHeader | errors.K
         header = check_produced(view, limit, sequenced=not writer)
     except errors.KafkaError as error:
         return error.with_traceback(None)
-    return msgspec.structs.replace(header, base_sequence=-1) if writer and header.is_transactional else header
+    return replace(header, base_sequence=-1) if writer and header.is_transactional else header
 
 
 def _control_batch(marker: WriteMarker, now_ms: int) -> tuple[bytes, BatchHeader]:

@@ -23,6 +23,7 @@ After a failed or doubtful append the content of the log is unknown. So the acto
 
 from __future__ import annotations
 
+import dataclasses
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
@@ -130,7 +131,7 @@ class _Batch:
             yield None
             part = self._part(first, timestamp)
             body += part[HEADER_SIZE:]
-        return pack_batch(replace(read_header(part), count=len(self.records)), body)
+        return pack_batch(dataclasses.replace(read_header(part), count=len(self.records)), body)
 
     def _part(self, first: int, timestamp: int) -> bytes:
         records = self.records[first : first + STEP_RECORDS]

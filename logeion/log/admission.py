@@ -6,10 +6,9 @@ limit on a record's age, or a header without the newest timestamp. The caller ha
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
-
-from msgspec.structs import replace
 
 from logeion.wire.batch import (
     CODEC_MASK,

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from itertools import compress
-
-from msgspec.structs import replace
 
 from logeion.wire.batch import CODEC_MASK, DELETE_HORIZON, BatchHeader, pack_batch
 from logeion.wire.errors import CorruptMessageError
@@ -76,6 +75,7 @@ def rebuilt(kept: bytes | bytearray, horizon: int | None, header: BatchHeader, b
                 yield None
             out += body[rest:stop]
         yield None
+    assert base is not None, "a batch without a horizon keeps a record"
     attributes = header.attributes & ~DELETE_HORIZON | (0 if horizon is None else DELETE_HORIZON)
     header = replace(header, attributes=attributes, base_timestamp=base, max_timestamp=newest, count=kept.count(1))
     return pack_batch(header, (yield from compressed(header.codec, out)))

@@ -22,8 +22,9 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final, final
 
-import msgspec
 from fastcrc import crc32
 
 from .errors import (
@@ -33,29 +34,34 @@ from .errors import (
     UnsupportedForMessageFormatError,
 )
 
-HEADER_SIZE = 61
-MAGIC = 2
+HEADER_SIZE: Final = 61
+MAGIC: Final = 2
 
 # Bytes before the length counts, and the offsets of the fields that are patched.
-LENGTH_OVERHEAD = 12
-MAGIC_AT = 16
-CRC_AT = 17
-CRC_FROM = 21
-MAX_TIMESTAMP_AT = 35
+LENGTH_OVERHEAD: Final = 12
+MAGIC_AT: Final = 16
+CRC_AT: Final = 17
+CRC_FROM: Final = 21
+MAX_TIMESTAMP_AT: Final = 35
 
-CODEC_MASK = 0x07
-LOG_APPEND_TIME = 0x08
-TRANSACTIONAL = 0x10
-CONTROL = 0x20
-DELETE_HORIZON = 0x40
+CODEC_MASK: Final = 0x07
+LOG_APPEND_TIME: Final = 0x08
+TRANSACTIONAL: Final = 0x10
+CONTROL: Final = 0x20
+DELETE_HORIZON: Final = 0x40
 
-ZSTD = 4
+ZSTD: Final = 4
 
 Bytes = bytes | bytearray | memoryview
 
 
-class BatchHeader(msgspec.Struct, frozen=True, gc=False):
-    """The 61 bytes before the records. ``length`` counts from byte 12; ``size`` is the whole batch."""
+@final
+@dataclass(init=False, slots=True)
+class BatchHeader:
+    """The 61 bytes before the records. ``length`` counts from byte 12; ``size`` is the whole batch.
+
+    Headers are shared, so never change one: ``dataclasses.replace`` makes a changed copy.
+    """
 
     base_offset: int
     length: int
@@ -70,6 +76,37 @@ class BatchHeader(msgspec.Struct, frozen=True, gc=False):
     producer_epoch: int
     base_sequence: int
     count: int
+
+    # The ``__init__`` that ``dataclass`` generates would not be compiled.
+    def __init__(
+        self,
+        base_offset: int,
+        length: int,
+        leader_epoch: int,
+        magic: int,
+        crc: int,
+        attributes: int,
+        last_offset_delta: int,
+        base_timestamp: int,
+        max_timestamp: int,
+        producer_id: int,
+        producer_epoch: int,
+        base_sequence: int,
+        count: int,
+    ) -> None:
+        self.base_offset = base_offset
+        self.length = length
+        self.leader_epoch = leader_epoch
+        self.magic = magic
+        self.crc = crc
+        self.attributes = attributes
+        self.last_offset_delta = last_offset_delta
+        self.base_timestamp = base_timestamp
+        self.max_timestamp = max_timestamp
+        self.producer_id = producer_id
+        self.producer_epoch = producer_epoch
+        self.base_sequence = base_sequence
+        self.count = count
 
     @property
     def size(self) -> int:
@@ -101,16 +138,16 @@ class BatchHeader(msgspec.Struct, frozen=True, gc=False):
     @property
     def log_append_time(self) -> bool:
         """Whether all records have the broker's time, ``max_timestamp``."""
-        return bool(self.attributes & LOG_APPEND_TIME)
+        return self.attributes & LOG_APPEND_TIME != 0
 
     @property
     def is_transactional(self) -> bool:
-        return bool(self.attributes & TRANSACTIONAL)
+        return self.attributes & TRANSACTIONAL != 0
 
     @property
     def is_control(self) -> bool:
         """Whether this is a marker written by the broker, not a client's records."""
-        return bool(self.attributes & CONTROL)
+        return self.attributes & CONTROL != 0
 
     @property
     def delete_horizon_ms(self) -> int | None:
@@ -129,9 +166,10 @@ def read_header(buf: Bytes, at: int = 0) -> BatchHeader:
     Raises CorruptMessageError: fewer than 61 bytes, another magic than 2, or an impossible length or count.
     """
     try:
-        header = BatchHeader(*_unpack(buf, at))
+        base, length, epoch, magic, crc, bits, delta, first, newest, pid, pid_epoch, sequence, count = _unpack(buf, at)
     except struct.error:
         raise CorruptMessageError(f"batch header cut short: {len(buf) - at} of {HEADER_SIZE} bytes") from None
+    header = BatchHeader(base, length, epoch, magic, crc, bits, delta, first, newest, pid, pid_epoch, sequence, count)
     if header.magic != MAGIC or header.length < HEADER_SIZE - LENGTH_OVERHEAD or header.count < 0:
         raise CorruptMessageError(
             f"no record batch at byte {at}: magic {header.magic}, length {header.length}, count {header.count}"
@@ -251,12 +289,12 @@ def pack_batch(header: BatchHeader, body: Bytes) -> bytes:
     return b"".join((_PREFIX.pack(header.base_offset, length, header.leader_epoch, MAGIC, crc), checked, body))
 
 
-_crc32c = crc32.iscsi
-_unpack = struct.Struct(">qiibIhiqqqhii").unpack_from
-_PREFIX = struct.Struct(">qiibI")
-_CHECKED = struct.Struct(">hiqqqhii")
-_STAMP = struct.Struct(">qii")
-_LENGTH = struct.Struct(">i")
-_ATTRIBUTES = struct.Struct(">h")
-_TIMESTAMP = struct.Struct(">q")
-_CRC = struct.Struct(">I")
+_crc32c: Final = crc32.iscsi
+_unpack: Final = struct.Struct(">qiibIhiqqqhii").unpack_from
+_PREFIX: Final = struct.Struct(">qiibI")
+_CHECKED: Final = struct.Struct(">hiqqqhii")
+_STAMP: Final = struct.Struct(">qii")
+_LENGTH: Final = struct.Struct(">i")
+_ATTRIBUTES: Final = struct.Struct(">h")
+_TIMESTAMP: Final = struct.Struct(">q")
+_CRC: Final = struct.Struct(">I")

@@ -6,8 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-
-from msgspec.structs import replace
+from dataclasses import replace
 
 from .batch import HEADER_SIZE, BatchHeader, pack_batch, read_header
 from .errors import CorruptMessageError

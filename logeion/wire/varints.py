@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import struct
+from typing import Final
 
 from .error_base import MalformedError, TruncatedError
 
 # The most tagged fields of one struct. Kafka's own structs have fewer than ten.
-TAGS_MAX = 1_024
+TAGS_MAX: Final = 1_024
 
-_TWO_BYTES = struct.Struct("BB").pack
+_TWO_BYTES: Final = struct.Struct("BB").pack
 
 
 def uvarint(value: int) -> bytes:

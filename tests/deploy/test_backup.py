@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import itertools
 import random
 import re
@@ -228,7 +229,7 @@ def test_every_damage_is_refused_before_anything_changes(case: Case) -> None:
 
 def test_an_unreadable_batch_is_found_before_a_restore_and_can_be_left_out(case: Case) -> None:
     good = build_batch([Record(0, int(time.time() * 1000), None, b"one of two")])
-    short = pack_batch(replace(read_header(good), count=2, last_offset_delta=1), good[HEADER_SIZE:])
+    short = pack_batch(dataclasses.replace(read_header(good), count=2, last_offset_delta=1), good[HEADER_SIZE:])
     case.send(b"a")
     run_client(case.bootstrap, 30, lambda to: refill._produce(to, TopicPartition(case.name, 0), short))
     case.send(b"b")
