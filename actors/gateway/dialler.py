@@ -1,6 +1,6 @@
 """The lanes that a gateway dials: to the Controller, whose metadata log it follows, and to this host's leaders.
 
-A leader is dialled when a link first needs it (``want``): an unused partition costs no lane.
+A leader is dialled when a link first needs it (``want_leader``): an unused partition costs no lane.
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ from ..metadata.image import Key, MetadataRecord, PartitionChanged
 from ..metadata.security import SecurityRecord
 from ..runtime.pacer import Line
 from .core.requests import PIECE
-from .records.verification import verify
 from .state import GatewayState
 
 # The longest pauses between two attempts to dial. The one for the Controller is short, because clients wait for it; for
@@ -48,7 +47,7 @@ class Dialler:
         self._dialling: dict[Key, asyncio.Task[None]] = {}
         # The partitions whose link waits for a lane.
         self._wanted: dict[Key, None] = {}
-        self._partitions.want = self._want
+        cluster.want_leader = self._want
         self._controller: MetadataLane | None = None
         self._closed = False
         # The metadata up to this offset is applied, or waits in the line.
@@ -212,9 +211,9 @@ class Dialler:
         if isinstance(message, m.Advanced):
             link.source.learn(message)
         elif isinstance(message, m.WatchEnded):
-            link.source.unwatched()
+            link.source.unsubscribed()
         elif isinstance(message, m.VerifyTransaction):
-            verify(link, lane, request, message)
+            link.verify(lane, request, message)
         elif isinstance(message, m.HoldAppends):
             link.hold(request)
         elif isinstance(message, m.ResumeAppends):

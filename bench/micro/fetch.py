@@ -1,6 +1,6 @@
 """Measures a gateway's CPU time for a fetch of many partitions without new records: `python -m bench.micro.fetch`.
 
-The gateway runs in this process, without sockets. Each partition has a leader that tells each new state. A fetch
+The gateway runs in this process. Each partition has a leader that tells each new state. A fetch
 either waits at the ends of all partitions, or is answered at once because it also names a partition that does not
 exist, or waits within a session. Prints the CPU time of a fetch in microseconds, the lowest of some rounds.
 """
@@ -21,7 +21,7 @@ from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
 from logeion.log.files import Files
 from logeion.wire.apis import FetchPartition, FetchRequest, FetchTopic
-from tests.harness.fetch_fakes import Exchange, Leader, state
+from tests.harness.fetch_fakes import Leader, Request, stalled_connection, state
 
 TOPIC, END = "c" * 32, 5
 FETCHES = 200
@@ -30,9 +30,7 @@ IN_SESSION = "waits in a session"
 
 def open_session(gateway: GatewayState, request: FetchRequest) -> int:
     """The id of a new session with the partitions of this request."""
-    exchange = Exchange()
-    fetch(gateway.partitions, exchange, FetchRequest(session_epoch=0, topics=request.topics))  # type: ignore[arg-type]
-    return exchange.answers[0].session_id
+    return Request(gateway, fetch, FetchRequest(session_epoch=0, topics=request.topics)).answers[0].session_id
 
 
 async def measure(folder: Path, partitions: int, rounds: int) -> dict[str, float]:
@@ -49,16 +47,15 @@ async def measure(folder: Path, partitions: int, rounds: int) -> dict[str, float
     topic = gateway.cluster.image.topic_by_id(TOPIC)
     assert topic is not None
     (folder / "run").mkdir()
+    connection, leaders = stalled_connection(gateway), []
     for number in range(partitions):
         directory = folder / f"many-{number}"
         directory.mkdir()
         StateFile(Files(), str(directory)).write(state(END))
-        leader = Leader()
         link = gateway.partitions.link(topic, number)
-        link.connected(leader, 3)  # type: ignore[arg-type]
-        link.source.watch()
-        for _, on_reply in leader.asked:
-            on_reply(state(END))
+        leaders.append(await Leader.of(link, state(END)))
+        link.source.subscribe()
+        leaders[-1].answer(state(END))
     figures = {}
     for name, count in (("waits", partitions), ("answered at once", partitions + 1), (IN_SESSION, partitions)):
         asked = [FetchPartition(partition=number, fetch_offset=END) for number in range(count)]
@@ -71,16 +68,16 @@ async def measure(folder: Path, partitions: int, rounds: int) -> dict[str, float
         for _ in range(rounds):
             began = time.process_time()
             for _ in range(FETCHES):
-                exchange = Exchange()
                 request.session_epoch += name == IN_SESSION
-                fetch(gateway.partitions, exchange, request)  # type: ignore[arg-type]
-                while not exchange.small and not gateway.partitions.parked_fetches:
+                reader = Request(gateway, fetch, request, connection=connection)
+                while not reader.exchange.small and not gateway.partitions.parked_fetches:
                     await asyncio.sleep(0)
-                if not exchange.answers:
-                    exchange.on_closed()
+                reader.leave()
             least = min(least, time.process_time() - began)
         figures[name] = least / FETCHES * 1e6
     gateway.close()
+    for leader in leaders:
+        leader.close()
     return figures
 
 

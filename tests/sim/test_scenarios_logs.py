@@ -14,6 +14,7 @@ from logeion.actors.controller import subscribers
 from logeion.actors.gateway.core.cluster_view import ClusterView
 from logeion.actors.gateway.records.fetch import _Reading
 from logeion.actors.gateway.records.partitions import Partitions
+from logeion.actors.gateway.records.visibility import Leadership
 from logeion.actors.node.disk.sweeper import Sweeper
 from logeion.actors.partition.effects import Tell
 from logeion.actors.replica.machine import Effect, Hangup
@@ -486,7 +487,7 @@ def test_only_the_leader_is_read_from() -> None:
             visit=SimpleNamespace(topics=[(stage.key[0], [asked])]),
             exchange=SimpleNamespace(header=SimpleNamespace(api_version=16), connection=Client()),
         )
-        reading = _Reading(call, final=False, certain=True)
+        reading = _Reading(call, final=False, leadership=Leadership.CONFIRMED)
         list(reading.read())
         [topics] = reading.response.responses
         return topics.partitions[0]

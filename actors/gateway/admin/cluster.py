@@ -13,7 +13,8 @@ from ..core.pace import in_order, paced
 from ..core.requests import Deadline, ask_replica, each, error_text
 from ..core.rights import CLUSTER, NOT_ASKED
 from ..port.connection import Exchange
-from ..records.partitions import Partitions, ask_partition
+from ..records.leader_requests import ask_partition
+from ..records.partitions import Partitions
 
 BROKERS, CONTROLLERS = 1, 2
 

@@ -40,6 +40,8 @@ class ClusterView:
         self.changes: int = 0
         # The epochs of the leaders that run on this host, as Node says.
         self.leaders: dict[Key, int] = {}
+        # Has this partition's leader dialled as soon as one runs here; the dialler's.
+        self.want_leader: Callable[[Key], None] = lambda key: None
         # The partitions that are offline here, and how often one was or ceased to be.
         self._offline: set[Key] = set()
         self._offline_changes = 0

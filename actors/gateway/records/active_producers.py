@@ -10,8 +10,9 @@ from ..core.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, each_once, error_text
 from ..port.connection import Exchange
+from .leader_requests import ask_partition
 from .list_offsets import DEFAULT_MS
-from .partitions import Partitions, ask_partition
+from .partitions import Partitions
 
 
 async def describe_producers(

@@ -16,7 +16,8 @@ from ..core.pace import paced
 from ..core.requests import Deadline, each
 from ..port.connection import Exchange
 from ..transactions.routing import Transactions
-from .partitions import Partitions, ask_partition
+from .leader_requests import ask_partition
+from .partitions import Partitions
 
 # OffsetForLeaderEpoch and WriteTxnMarkers carry no timeout; their clients wait 30 s.
 TIMEOUT_S = 10.0

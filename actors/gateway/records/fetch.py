@@ -1,12 +1,8 @@
 """Fetch (1): the newest batches come from memory, others from segment files by ``sendfile``; at the end a fetch waits.
 
 Each attempt reads all that was committed when the fetch came, as a rule without a request to the leader (``sources``).
-A fetch that finds too little sleeps at its sources until ``min_bytes`` are there or ``max_wait_ms`` is over. An offset
-beyond the known end is refused only after the leader has said how far its log reaches.
-
-A client that gets no records takes the high watermark for the end of the acknowledged records. So the response carries
-it only if this node is certain to lead, and only once it has reached what earlier leaders may have acknowledged;
-otherwise it is -1, which means unknown.
+``visibility`` decides what the client may be told of each partition. A fetch that finds too little waits at its sources
+until ``min_bytes`` are there or ``max_wait_ms`` is over.
 
 A ``read_committed`` fetch ends at the last stable offset. It gets the records of aborted transactions too, with a list
 of these transactions, and the client drops them.
@@ -15,13 +11,13 @@ of these transactions, and the client drops them.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Coroutine, Generator
 from functools import partial
+from typing import Final
 
-from logeion.log.view import ByteRange, LogView
+from logeion.log.view import ByteRange
 from logeion.wire import errors
 from logeion.wire.apis import (
-    AbortedTransaction,
     FetchableTopicResponse,
     FetchPartition,
     FetchRequest,
@@ -29,10 +25,9 @@ from logeion.wire.apis import (
     PartitionData,
 )
 from logeion.wire.buffers import FileRange
-from logeion.wire.records import build_batch
 
 from ...lanes.kept_lane import raise_errors
-from ...messages import Advanced, ReadFailed, Traffic
+from ...messages import Advanced, Traffic
 from ...metadata.image import Key, Topic
 from ..core.brokers import tell_leader
 from ..core.cluster_view import ClusterView
@@ -41,44 +36,57 @@ from ..core.pace import SMALL, begin_pace, finished, paced
 from ..core.requests import most_named
 from ..core.rights import READ, TOPIC
 from ..port.connection import Exchange
-from .fetch_sessions import Bed, Visit
+from .fetch_sessions import Visit
 from .links import Link, check_client_epoch
 from .partitions import Partitions
-from .sources import Source
+from .slices import last_gap, take_slice
+from .sources import UNSUBSCRIBED, Source
+from .visibility import (
+    CHECKED,
+    IDLE,
+    LIVE,
+    POSSIBLE,
+    SEND_RECORDS,
+    SHOWN,
+    STALE,
+    UNCONFIRMED,
+    Action,
+    Leadership,
+    Question,
+    Watermark,
+    decide,
+)
+from .wait_lists import WaitingFetch, WaitList
 
 # The first version that names topics by id.
-IDS_SINCE = 13
+IDS_SINCE: Final = 13
 
-READ_COMMITTED = 1
-
-# How often a slice is taken if its segment is replaced meanwhile.
-SLICE_ATTEMPTS = 3
+READ_COMMITTED: Final = 1
 
 # The most bytes of records in one response, whatever the client asks for (Kafka's fetch.max.bytes of the broker).
-RESPONSE_MAX = 57_671_680
+RESPONSE_MAX: Final = 57_671_680
 # The most partitions with records in one response. Each holds a file open until its records are sent.
-SLICES_MAX = 2_048
+SLICES_MAX: Final = 2_048
 
 # A response that has so many bytes takes further records from files: a slow client would hold them in memory.
-FROM_MEMORY_MAX = 1024 * 1024
+FROM_MEMORY_MAX: Final = 1024 * 1024
 
 # The least time to confirm that this node leads, even if the client's own wait ends sooner.
 SHORTEST_CONFIRM_S = 1.0
 
 # The longest that a fetch is parked, whatever the client asks for.
-LONGEST_MS = 300_000
+LONGEST_MS: Final = 300_000
 
 
-class FetchCall:
-    """One fetch request, tried again after each event that it waits for."""
+class FetchCall(WaitingFetch):
+    """One fetch request. Between two attempts it is parked, or waits for leaders' answers, or for the quorum's."""
 
     __slots__ = (
-        "_asked",
-        "_certain",
-        "_confirming",
+        "_asked_quorum",
         "_listened",
+        "_open_questions",
+        "_task",
         "_woken",
-        "beds",
         "began",
         "by_id",
         "cluster",
@@ -89,6 +97,7 @@ class FetchCall:
         "patient",
         "request",
         "visit",
+        "wait_lists",
     )
 
     def __init__(self, partitions: Partitions, exchange: Exchange, request: FetchRequest, visit: Visit) -> None:
@@ -105,31 +114,31 @@ class FetchCall:
         self.patient: bool = request.max_wait_ms > 0 and request.min_bytes > 0
         # The partitions whose leader this call has asked for its state, and whether the leader has answered.
         self.heard: dict[Key, bool] = {}
-        # The sleepers of the sources at which this call waits.
-        self.beds: list[Bed] = []
+        # The wait lists in which this call stands.
+        self.wait_lists: list[WaitList] = []
         # Whether a source has changed since the last attempt began.
         self._woken = False
         self._listened = False
-        self._asked = 0
-        # Whether this node was confirmed to lead; None until this call has asked.
-        self._certain: bool | None = None
+        self._open_questions = 0
+        self._asked_quorum = False
+        self._task: asyncio.Task[None] | None = None
         exchange.on_closed = self._end
         visit.attend(self.wake)
 
-    def wake(self, _note: None, /) -> None:
+    def wake(self, _note: object, /) -> None:
         """A source has changed: try again soon."""
         if not self._woken:
             self._woken = True
             if self.partitions.parked_fetches.leave(self):
                 self.partitions.turn_end.retry(self.attempt)
 
-    def _get_up(self) -> None:
-        for bed in self.beds:
-            bed.pop(self, None)
-        self.beds.clear()
+    def _unregister(self) -> None:
+        for wait_list in self.wait_lists:
+            wait_list.pop(self, None)
+        self.wait_lists.clear()
 
     def _end(self) -> None:
-        self._get_up()
+        self._unregister()
         self.partitions.parked_fetches.leave(self)
         self.visit.attend(None)
 
@@ -137,46 +146,62 @@ class FetchCall:
 
     def attempt(self, *, final: bool = False) -> None:
         """Answer if there are enough records, an error, or no time left; otherwise wait for more."""
-        if self.exchange.closed or self._asked:
+        if self.exchange.closed:
             return
         reading = self._begin(final)
         for _ in reading.read():
             pass
-        self._decide(reading, final)
+        self._conclude(reading)
 
     def _begin(self, final: bool) -> _Reading:
         cluster = self.cluster
-        if self.beds:
-            self._get_up()
+        if self.wait_lists:
+            self._unregister()
         # What is committed while the fetch waits comes by a notice, which wakes it.
         if final or not self._listened:
             self._listened = True
             self.partitions.sources.listen()
-        # A partition that a session leaves out keeps the end that the client knows. So this node must be sure to lead.
-        certain = cluster.confirmation.since(self.began)
-        self.visit.renew(cluster.image.version if certain else -1)
+        if cluster.confirmation.confirmed:
+            leadership = Leadership.CONFIRMED
+        else:
+            leadership = Leadership.LAPSED if cluster.confirmation.since(self.began) else UNCONFIRMED
+        # A partition that a session leaves out keeps the end that the client knows. That needs a confirmation too.
+        self.visit.renew(-1 if leadership is UNCONFIRMED else cluster.image.version)
         self._woken = False
-        return _Reading(self, final, certain)
+        return _Reading(self, final, leadership)
 
-    def _decide(self, reading: _Reading, final: bool) -> None:
-        enough = reading.failed or reading.size >= self.request.min_bytes or self.visit.empty
-        enough = enough or len(reading.slices) == SLICES_MAX
-        if not enough and not final and self.cluster.now_ms() < self.deadline_ms:
-            if reading.slices:
-                reading.release()
-            if not self._find_out(reading):
-                self._park()
+    def _conclude(self, reading: _Reading) -> None:
+        """Ask what the attempt has left open, or wait for records, or answer."""
+        cluster = self.cluster
+        enough = reading.size >= self.request.min_bytes or len(reading.slices) == SLICES_MAX or self.visit.empty
+        must_answer = reading.failed or reading.final
+        waits = not (enough or must_answer) and cluster.now_ms() < self.deadline_ms
+        # No question delays records that are ready to leave.
+        may_ask = waits or not (must_answer or reading.size > 0)
+        if may_ask and reading.leaders_to_ask:
+            self._ask_leaders(reading.leaders_to_ask)
+        elif may_ask and self._needs_quorum(reading):
+            self._ask_quorum(max((self.deadline_ms - cluster.now_ms()) / 1000, SHORTEST_CONFIRM_S), False)
+        elif waits:
+            self._park()
+        elif reading.unconfirmed and not self._asked_quorum and cluster.confirmation.soon(self.began):
+            self._ask_quorum(PROMPT_S, reading.final)
+        else:
+            self._unregister()
+            self.visit.attend(None)
+            self._send_warm(reading)
             return
-        if not (reading.size or reading.failed or final) and self._find_out(reading):
-            return
-        if reading.ends and self._certain is None and self.cluster.confirmation.soon(self.began):
+        if reading.slices:
             reading.release()
-            self._be_certain(PROMPT_S, final=final)
-            return
-        if self.beds:
-            self._get_up()
-        self.visit.attend(None)
-        self._send_warm(reading)
+
+    def _needs_quorum(self, reading: _Reading) -> bool:
+        """Whether it must be confirmed now that this node leads.
+
+        A fetch that waits for records can do without: the confirmation that it began will be there before its answer.
+        """
+        if self._asked_quorum or not (reading.beyond_end or reading.unconfirmed):
+            return False
+        return reading.beyond_end or not (self.patient or self.cluster.confirmation.since(self.began))
 
     def _send_warm(self, reading: _Reading) -> None:
         if not reading.slices or self.partitions.cold.warm(reading.slices, partial(self._send, reading)):
@@ -186,57 +211,38 @@ class FetchCall:
         if self.exchange.closed:
             reading.release()
             return
-        if reading.ends and not self.cluster.confirmation.since(self.began):
-            for result in reading.ends:
+        if reading.unconfirmed and not self.cluster.confirmation.since(self.began):
+            for result in reading.unconfirmed:
                 result.high_watermark = result.last_stable_offset = -1
         for topic, results in reading.counted:
             _count(self.partitions.traffic[topic.topic_id], results)
         self.visit.settle(reading.response, self.cluster.now_ms())
         self.exchange.answer(reading.response, reading.release if reading.slices else None)
 
-    def _ask(self, links: list[Link]) -> None:
+    def _ask_leaders(self, links: list[Link]) -> None:
         """Ask these leaders for their state, then try again."""
-        self._asked = len(links)
+        self._open_questions = len(links)
         for link in links:
-            link.source.refresh(self._on_state(link.key))
+            link.source.refresh(partial(self._on_state, link.key))
 
-    def _be_certain(self, timeout_s: float, *, final: bool = False) -> None:
-        """Have it confirmed that this node leads, then try again."""
+    def _on_state(self, key: Key, answered: bool) -> None:
+        self.heard[key] = answered or self.heard.get(key, False)
+        self._open_questions -= 1
+        if not self._open_questions:
+            self.attempt()
 
-        async def confirm() -> None:
-            self._certain = await self.cluster.confirmation.confirm(timeout_s)
-            self._asked = 0
-            self.attempt(final=final)
+    def _ask_quorum(self, timeout_s: float, final: bool) -> None:
+        """Have it confirmed that this node leads, then try again. A call does that once at most."""
+        self._asked_quorum = True
+        self._spawn(self._confirm(timeout_s, final))
 
-        self._asked = 1
-        self._confirming = self.cluster.loop.create_task(confirm())
+    async def _confirm(self, timeout_s: float, final: bool) -> None:
+        await self.cluster.confirmation.confirm(timeout_s)
+        self.attempt(final=final)
 
-    def _find_out(self, reading: _Reading) -> bool:
-        """Ask what this attempt could not be sure of; False if there is nothing to ask, and its result is final."""
-        if reading.unsure:
-            self._ask(reading.unsure)
-        elif (reading.beyond or reading.ends) and self._certain is None and self._is_doubtful(reading):
-            left_s = (self.deadline_ms - self.cluster.now_ms()) / 1000
-            self._be_certain(max(left_s, SHORTEST_CONFIRM_S))
-        else:
-            return False
-        return True
-
-    def _is_doubtful(self, reading: _Reading) -> bool:
-        """Whether it must be confirmed now that this node leads.
-
-        A fetch that waits for records can do without: the confirmation that it began will be there before its answer.
-        """
-        return reading.beyond or not (self.patient or self.cluster.confirmation.since(self.began))
-
-    def _on_state(self, key: Key) -> Callable[[bool], None]:
-        def on_state(answered: bool) -> None:
-            self.heard[key] = answered or self.heard.get(key, False)
-            self._asked -= 1
-            if not self._asked:
-                self.attempt()
-
-        return on_state
+    def _spawn(self, work: Coroutine[None, None, None]) -> None:
+        self._task = self.cluster.loop.create_task(work)
+        self._task.add_done_callback(raise_errors)
 
     def _park(self) -> None:
         if self._woken:
@@ -249,80 +255,70 @@ class FetchCall:
 class LargeFetchCall(FetchCall):
     """A fetch of many partitions. Tasks do in steps what costs a system call or a message for each partition."""
 
-    __slots__ = ("_task",)
-
-    def _spawn(self, work: Coroutine[None, None, None]) -> None:
-        self._task = self.cluster.loop.create_task(work)
-        self._task.add_done_callback(raise_errors)
+    __slots__ = ()
 
     def attempt(self, *, final: bool = False) -> None:
-        async def read() -> None:
-            pace, reading = begin_pace(), self._begin(final)
-            await self.exchange.connection.timing(finished(reading.read()))
-            await pace.rest()
-            self._asked = 0
-            if self.exchange.closed:
-                reading.release()
-                self._end()
-            else:
-                self._decide(reading, final)
+        if not self.exchange.closed:
+            self._spawn(self._attempt_in_steps(final))
 
-        if not self.exchange.closed and not self._asked:
-            self._asked = 1
-            self._spawn(read())
+    async def _attempt_in_steps(self, final: bool) -> None:
+        pace, reading = begin_pace(), self._begin(final)
+        await self.exchange.connection.timing(finished(reading.read()))
+        await pace.rest()
+        if self.exchange.closed:
+            reading.release()
+            self._end()
+        else:
+            self._conclude(reading)
 
-    def _ask(self, links: list[Link]) -> None:
-        async def ask() -> None:
-            async for link in paced(distinct):
-                link.source.refresh(self._on_state(link.key))
+    def _ask_leaders(self, links: list[Link]) -> None:
+        self._spawn(self._ask_in_steps(dict.fromkeys(links)))
 
-        distinct = dict.fromkeys(links)
-        self._asked = len(distinct)
-        self._spawn(ask())
+    async def _ask_in_steps(self, links: dict[Link, None]) -> None:
+        self._open_questions = len(links)
+        async for link in paced(links):
+            link.source.refresh(partial(self._on_state, link.key))
 
     def _send_warm(self, reading: _Reading) -> None:
-        async def send() -> None:
-            async for at in paced(range(0, len(reading.slices), SMALL)):
-                warm = asyncio.Event()
-                if not self.partitions.cold.warm(reading.slices[at : at + SMALL], warm.set):
-                    await warm.wait()
-            self._send(reading)
+        self._spawn(self._warm_in_steps(reading))
 
-        self._spawn(send())
+    async def _warm_in_steps(self, reading: _Reading) -> None:
+        async for at in paced(range(0, len(reading.slices), SMALL)):
+            warm = asyncio.Event()
+            if not self.partitions.cold.warm(reading.slices[at : at + SMALL], warm.set):
+                await warm.wait()
+        self._send(reading)
 
 
 class _Reading:
     """The result of one attempt: the response, and the slices that its file ranges point into."""
 
     __slots__ = (
-        "beyond",
+        "beyond_end",
         "call",
-        "certain",
         "counted",
-        "ends",
         "failed",
         "final",
+        "leaders_to_ask",
+        "leadership",
         "response",
         "size",
         "slices",
-        "unsure",
+        "unconfirmed",
     )
 
-    def __init__(self, call: FetchCall, final: bool, certain: bool) -> None:
+    def __init__(self, call: FetchCall, final: bool, leadership: Leadership) -> None:
         self.call = call
         # Whether it is too late to ask a leader: the client has waited long enough.
         self.final = final
-        # Whether this node was sure to lead at some moment since the request came.
-        self.certain = certain
+        self.leadership = leadership
         self.failed = False
         self.size = 0
         self.slices: list[ByteRange] = []
-        # Whether an offset lies beyond the log's end. If another node leads by now, its log may be longer.
-        self.beyond = False
-        # Partitions whose leader must be asked before the answer may be "no records" or "offset out of range".
-        self.unsure: list[Link] = []
-        # Results that tell the client that there are no more records, although this node was not ``certain``.
-        self.ends: list[PartitionData] = []
+        # What the decisions have left open: ASK_QUORUM, ASK_LEADER, and the watermarks that hold IF_CONFIRMED.
+        self.beyond_end = False
+        self.leaders_to_ask: list[Link] = []
+        self.unconfirmed: list[PartitionData] = []
         self.counted: list[tuple[Topic, list[PartitionData]]] = []
         self.response = FetchResponse(responses=[])
 
@@ -389,61 +385,57 @@ class _Reading:
         if link.offline is not None:
             raise link.offline.with_traceback(None)  # the traceback would grow with each request
         source = link.source
-        sure = source.current or source.look() or call.heard.get(link.key, False)
-        if not sure:
+        if source.live or source.look() or call.heard.get(link.key, False):
+            freshness = LIVE if source.live else CHECKED
+        else:
+            freshness = STALE
             # Also if other partitions have records enough, so that this attempt asks no leader: the next fetch knows.
             link.need()
-        state = source.state
-        if state is None:
-            # Nothing is known of the log yet: ask its leader, or wait for one as for records.
-            self._wait_at(source)
-            if link.reachable and link.key not in call.heard and not self.final:
-                self.unsure.append(link)
-            elif call.cluster.now_ms() >= call.deadline_ms:
-                raise errors.NotLeaderOrFollowerError("the partition's leader is not ready yet")
-            return True
-        high_watermark, offset = state.high_watermark, asked.fetch_offset
-        result.high_watermark, result.last_stable_offset = high_watermark, state.last_stable
-        result.log_start_offset = state.log_start
-        # A new leader does not know yet how far the one before it had acknowledged records (KIP-207).
-        knows_end = sure and state.epoch >= epoch and high_watermark >= state.epoch_start
-        if offset < high_watermark:
+        state, offset = source.state, asked.fetch_offset
+        action, watermark = decide(state, offset, epoch, freshness, self._question(link), self.leadership)
+        if state is not None:
+            result.high_watermark, result.last_stable_offset = state.high_watermark, state.last_stable
+            result.log_start_offset = state.log_start
+        if action is IDLE:
+            if call.visit.sleeps(name, result, source.waiters):
+                return False
+        elif action is SEND_RECORDS:
+            assert state is not None
             self._take(source, state, asked, result)
-        elif offset > high_watermark or not sure:
-            self._find_none(link, state, offset, sure)
-        elif source.current and knows_end and self.certain and call.visit.sleeps(name, result, source.sleepers):
-            return False
+        elif action is Action.OUT_OF_RANGE:
+            raise errors.OffsetOutOfRangeError(f"offset {offset} is not in the log")
+        elif action is Action.ASK_LEADER:
+            self.leaders_to_ask.append(link)
+        elif action is Action.ASK_QUORUM:
+            self.beyond_end = True
+        elif action is Action.AWAIT_LEADER and call.cluster.now_ms() >= call.deadline_ms:
+            raise errors.NotLeaderOrFollowerError("the partition's leader is not ready yet")
         self._wait_at(source)
-        if not result.records:
-            if not knows_end:
+        if watermark is not SHOWN and not result.records:
+            if watermark is Watermark.HIDDEN:
                 result.high_watermark = result.last_stable_offset = -1
-            elif not self.certain:
-                self.ends.append(result)
+            else:
+                self.unconfirmed.append(result)
         return True
+
+    def _question(self, link: Link) -> Question:
+        heard = self.call.heard
+        if heard and link.key in heard:
+            return Question.ANSWERED if heard[link.key] and link.lane is not None else Question.IMPOSSIBLE
+        return POSSIBLE if not self.final and link.reachable else Question.IMPOSSIBLE
 
     def _wait_at(self, source: Source) -> None:
         """Have the call woken by the next change of this source, unless it has enough records to be answered."""
         call = self.call
         if call.patient and self.size < call.request.min_bytes:
-            source.sleepers[call] = None
-            call.beds.append(source.sleepers)
-        if not source.watched and (call.patient or call.visit.session_size):
-            source.watch()
-
-    def _find_none(self, link: Link, state: Advanced, offset: int, sure: bool) -> None:
-        """No record is known at this offset: have the leader asked first, or raise OffsetOutOfRangeError."""
-        if offset > state.end and self.call.heard.get(link.key) and link.lane is not None:
-            if self.call.cluster.confirmation.confirmed:
-                raise errors.OffsetOutOfRangeError(f"offset {offset} is beyond the log's end {state.end}")
-            self.beyond = True
-        elif link.reachable and link.key not in self.call.heard and (offset > state.end or not sure):
-            self.unsure.append(link)
+            source.waiters[call] = None
+            call.wait_lists.append(source.waiters)
+        if source.subscription is UNSUBSCRIBED and (call.patient or call.visit.session_size):
+            source.subscribe()
 
     def _take(self, source: Source, state: Advanced, asked: FetchPartition, result: PartitionData) -> None:
         """Put the records from an offset below the high watermark into the result, as far as they fit."""
         offset = asked.fetch_offset
-        if offset < state.log_start:
-            raise errors.OffsetOutOfRangeError(f"offset {offset} is before the log's start {state.log_start}")
         # The first batch of a response is sent whatever its size; otherwise a large one could never be read (KIP-74).
         request = self.call.request
         limit = min(asked.partition_max_bytes, request.max_bytes - self.size, RESPONSE_MAX - self.size)
@@ -452,7 +444,7 @@ class _Reading:
         committed = request.isolation_level == READ_COMMITTED
         if self.size < FROM_MEMORY_MAX and not (committed and state.last_abort >= offset):
             end = state.last_stable if committed else state.high_watermark
-            if records := source.tail.read(state.epoch, offset, end, limit):
+            if records := source.read_tail(state, offset, end, limit):
                 self.size += len(records)
                 result.records, result.aborted_transactions = records, []
                 return
@@ -461,19 +453,9 @@ class _Reading:
     def _slice(
         self, source: Source, state: Advanced, offset: int, result: PartitionData, limit: int, committed: bool
     ) -> None:
-        link, view = source.link, source.view
-        try:
-            if committed:
-                piece, aborted = _committed(view, state, offset, limit)
-            else:
-                piece, aborted = _uncommitted(view, state, offset, limit), []
-            if piece is not None and piece.first_offset > offset:
-                _check_gap(link, piece, offset)
-        except errors.StorageError as error:
-            link.cluster.suspicion.tell(ReadFailed(topic_id=link.key[0], partition=link.key[1], offset=offset))
-            raise errors.KafkaStorageError(str(error)) from error
+        piece, aborted = take_slice(source, state, offset, limit, committed)
         if piece is None:
-            if empty := _last_gap(view, state, offset, committed):
+            if empty := last_gap(source.view, state, offset, committed):
                 self.size += len(empty)
                 result.records = empty
             return
@@ -500,71 +482,6 @@ def _count(traffic: Traffic, results: list[PartitionData]) -> None:
             traffic.bytes_out += len(result.records)
         elif result.error_code:
             traffic.failed_fetches += 1
-
-
-def _uncommitted(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
-    """The batches from ``offset`` up to the high watermark at most."""
-    return view.slice(offset, size, end_segment=state.segment, end_position=state.position, log_start=state.log_start)
-
-
-def _stable(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
-    """The batches from ``offset`` up to the last stable offset at most."""
-    if state.unstable_from < 0:
-        return _uncommitted(view, state, offset, size)
-    if offset >= state.unstable_from:
-        return None
-    return view.slice(offset, size, end_segment=state.stable_segment, end_position=state.stable_position)
-
-
-def _committed(
-    view: LogView, state: Advanced, offset: int, size: int
-) -> tuple[ByteRange | None, list[AbortedTransaction]]:
-    """A stable slice, and the aborted transactions in it."""
-    for _attempt in range(SLICE_ATTEMPTS):
-        piece, aborted = _stable(view, state, offset, size), None
-        if piece is None or state.last_abort < offset:
-            return piece, []
-        try:
-            aborted = view.aborted(
-                piece, last_stable=state.last_stable, last_abort=state.last_abort, end_segment=state.segment
-            )
-        finally:
-            if aborted is None:
-                piece.release()
-        if aborted is not None:
-            return piece, [
-                AbortedTransaction(producer_id=transaction.producer_id, first_offset=transaction.first_offset)
-                for transaction in aborted
-            ]
-    raise errors.KafkaStorageError(f"the segments of {view.directory} were replaced while they were read")
-
-
-def _last_gap(view: LogView, state: Advanced, offset: int, committed: bool) -> bytes:
-    """An empty batch for a gap that no readable batch follows, as after ``log accept-loss``; else no bytes.
-
-    Clients move on only by batches. Without this one they would not reach the partition's end before its next record.
-    """
-    held = committed and state.unstable_from >= 0
-    end, segment = (state.unstable_from, state.stable_segment) if held else (state.high_watermark, state.segment)
-    if not offset < end == segment:
-        return b""
-    try:
-        view.check_gap(offset, end)
-    except errors.StorageError:
-        return b""  # this gap is damage, and a repair may bring its records back
-    return build_batch([], base_offset=end - 1, last_offset=end - 1)
-
-
-def _check_gap(link: Link, piece: ByteRange, offset: int) -> None:
-    """Only compaction may let a consumer skip offsets. Raises ``StorageError``, and then releases the piece."""
-    image = link.cluster.image
-    topic = image.topic_by_id(link.key[0])
-    try:
-        if topic is not None and "compact" not in str(image.topic_config(topic.name, "cleanup.policy")):
-            link.source.view.check_gap(offset, piece.first_offset)
-    except errors.StorageError:
-        piece.release()
-        raise
 
 
 def fetch(partitions: Partitions, exchange: Exchange, request: FetchRequest) -> None:

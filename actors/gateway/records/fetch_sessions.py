@@ -16,12 +16,12 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import Any
-
-import msgspec
+from typing import Final
 
 from logeion.wire import errors
 from logeion.wire.apis import FetchPartition, FetchRequest, FetchResponse, PartitionData
+
+from .wait_lists import Waiter, WaitList
 
 # Kafka's max.incremental.fetch.session.cache.slots, and Kafka's time after which a session may be removed.
 SLOTS = 1000
@@ -30,25 +30,27 @@ EVICTION_MS = 120_000
 PARTITIONS = 100_000
 
 # The longest name that a topic can have. Sessions keep no longer ones, which could take much memory.
-NAME_MAX = 249
+NAME_MAX: Final = 249
 
-NONE, FIRST, LAST = 0, 0, -1
-HIGHEST = 2**31 - 1
+NONE: Final = 0
+FIRST: Final = 0
+LAST: Final = -1
+HIGHEST: Final = 2**31 - 1
 
 Place = tuple[str, int]
 """A partition as the client names it: by its topic's name or id."""
 
-Bed = dict[Any, Any]
-"""The sleepers of a source, each with its note."""
 
-
-class SessionPart(msgspec.Struct, gc=False):
+class SessionPart:
     """One partition of a session: what the client asks for, and what it was told last (-1: nothing that holds)."""
 
-    asked: FetchPartition
-    high_watermark: int = -1
-    log_start: int = -1
-    last_stable: int = -1
+    __slots__ = ("asked", "high_watermark", "last_stable", "log_start")
+
+    def __init__(self, asked: FetchPartition) -> None:
+        self.asked: FetchPartition = asked
+        self.high_watermark: int = -1
+        self.log_start: int = -1
+        self.last_stable: int = -1
 
     def tells(self, result: PartitionData) -> bool:
         """Remember this result as told to the client; False if it holds no news for the client."""
@@ -61,11 +63,10 @@ class SessionPart(msgspec.Struct, gc=False):
         return news
 
 
-class Session:
-    """One client's partitions. Each is ``due`` or has a bed. ``epoch`` is that of the next request."""
+class Session(Waiter):
+    """One client's partitions. Each is ``due`` or in its source's wait list. ``epoch`` is the next request's."""
 
     __slots__ = (
-        "beds",
         "by_id",
         "created_ms",
         "due",
@@ -77,6 +78,7 @@ class Session:
         "used_ms",
         "version",
         "visit",
+        "wait_lists",
     )
 
     def __init__(self, number: int, by_id: bool, now_ms: int) -> None:
@@ -88,7 +90,7 @@ class Session:
         self.parts: dict[Place, SessionPart] = {}
         # In the order in which they are served.
         self.due: dict[Place, SessionPart] = {}
-        self.beds: dict[Place, Bed] = {}
+        self.wait_lists: dict[Place, WaitList] = {}
         # The version of the metadata by which the sleeping partitions were judged.
         self.version: int = -1
         self.ended: bool = False
@@ -98,17 +100,17 @@ class Session:
 
     def wake(self, place: Place, /) -> None:
         """Read this sleeping partition again."""
-        self.beds.pop(place).pop(self, None)
+        self.wait_lists.pop(place).pop(self, None)
         self.due[place] = self.parts[place]
         if self.on_due is not None:
             self.on_due(None)
 
     def wake_all(self) -> None:
         """Read all partitions again."""
-        if self.beds:
-            for bed in self.beds.values():
-                bed.pop(self, None)
-            self.beds.clear()
+        if self.wait_lists:
+            for wait_list in self.wait_lists.values():
+                wait_list.pop(self, None)
+            self.wait_lists.clear()
             self.due.update(self.parts)
             if self.on_due is not None:
                 self.on_due(None)
@@ -156,7 +158,7 @@ class Visit:
                 session.version = version
             self.topics = _grouped(session.due)
 
-    def sleeps(self, name: str, result: PartitionData, bed: Bed) -> bool:
+    def sleeps(self, name: str, result: PartitionData, wait_list: WaitList) -> bool:
         """Let this partition of a session sleep, if the client knows this result without records already."""
         session = self._session
         if session is None or session.ended:
@@ -168,8 +170,8 @@ class Visit:
         if part.log_start != result.log_start_offset:
             return False
         del session.due[place]
-        session.beds[place] = bed
-        bed[session] = place
+        session.wait_lists[place] = wait_list
+        wait_list[session] = place
         return True
 
     def settle(self, response: FetchResponse, now_ms: int) -> None:
@@ -296,12 +298,12 @@ class Sessions:
                     parts[place] = session.due[place] = SessionPart(asked)
                 else:
                     part.asked = asked
-                    if place in session.beds:
+                    if place in session.wait_lists:
                         session.wake(place)
         for gone in request.forgotten_topics_data:
             name = gone.topic_id if session.by_id else gone.topic
             for number in gone.partitions:
-                if (name, number) in session.beds:
+                if (name, number) in session.wait_lists:
                     session.wake((name, number))
                 parts.pop((name, number), None)
                 session.due.pop((name, number), None)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from logeion.wire.errors import ConfigError
 
@@ -18,11 +18,8 @@ from ...lanes.kept_lane import raise_errors, reach
 from ...lanes.lane import Lane
 from ...lanes.stream import Frame
 from ...messages import AnyMessage, VerifyTransaction, leader_socket
-from .verification import verify
-
-if TYPE_CHECKING:
-    from ...metadata.image import BrokerRegistered
-    from .links import Link
+from ...metadata.image import BrokerRegistered, Key
+from ..core.cluster_view import ClusterView
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -30,10 +27,21 @@ log: logging.Logger = logging.getLogger(__name__)
 LONGEST_S = 0.05
 
 
+class Forwarder(Protocol):
+    """The link whose batches are forwarded."""
+
+    cluster: ClusterView
+    key: Key
+
+    def reached(self, forward: Forward, epoch: int) -> None: ...
+    def unreached(self, forward: Forward) -> None: ...
+    def verify(self, lane: Lane, request: int, message: VerifyTransaction) -> None: ...
+
+
 class Forward:
     """Dials the leader of this epoch on another host, again and again until ``close``; tells ``link`` of its lane."""
 
-    def __init__(self, link: Link, leader: BrokerRegistered, epoch: int) -> None:
+    def __init__(self, link: Forwarder, leader: BrokerRegistered, epoch: int) -> None:
         self.node: int = leader.node
         self.epoch = epoch
         self.lane: Lane | None = None
@@ -65,7 +73,7 @@ class Forward:
 
     def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if isinstance(message, VerifyTransaction):
-            verify(self._link, lane, request, message)
+            self._link.verify(lane, request, message)
 
     def _is_newest(self, lane: Lane) -> bool:
         """Whether the partition is led there in this epoch or a later one."""

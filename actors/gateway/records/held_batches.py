@@ -12,23 +12,22 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Generic, TypeVar
 
-import msgspec
-
 Work = TypeVar("Work")
 
 
-class Held(msgspec.Struct, Generic[Work]):
+class Held(Generic[Work]):
     """One batch on its way to the partition; ``idempotent``: the log would recognise a second copy."""
 
-    work: Work
-    idempotent: bool
-    acks: int
-    hold_ms: int
-    number: int = 0
-    # Whether it was handed to a lane since the partition last refused it.
-    sent: bool = False
-    # When holding it ends; 0 until it is held for the first time.
-    until_ms: int = 0
+    __slots__ = ("acks", "hold_ms", "idempotent", "number", "until_ms", "work")
+
+    def __init__(self, work: Work, idempotent: bool, acks: int, hold_ms: int) -> None:
+        self.work: Work = work
+        self.idempotent: bool = idempotent
+        self.acks: int = acks
+        self.hold_ms: int = hold_ms
+        self.number: int = 0
+        # When holding it ends; 0 until it is held for the first time.
+        self.until_ms: int = 0
 
 
 class HeldBatches(Generic[Work]):
@@ -59,14 +58,13 @@ class HeldBatches(Generic[Work]):
     @property
     def next_deadline(self) -> int:
         """The earliest time, in milliseconds, at which a held batch expires; 0 if nothing is held."""
-        return min((held.until_ms for held in self._held.values()), default=0)
+        return min([held.until_ms for held in self._held.values()], default=0)
 
     def submit(self, held: Held[Work], now_ms: int) -> bool:
         """Take a new batch: True if it is to be sent now; otherwise it is held."""
         self._number += 1
         held.number = self._number
         if self.up and not self._held:
-            held.sent = True
             self._sent[held.number] = held
             return True
         self._hold(held, now_ms)
@@ -87,7 +85,6 @@ class HeldBatches(Generic[Work]):
         self.up = False
         if self._sent.pop(held.number, None) is None:
             return True
-        held.sent = False
         if held.acks == 0 or not held.idempotent:
             return False
         self._hold(held, now_ms)
@@ -123,7 +120,6 @@ class HeldBatches(Generic[Work]):
         again = self.waiting()
         self._held.clear()
         for held in again:
-            held.sent = True
             self._sent[held.number] = held
         return again
 
@@ -140,7 +136,8 @@ class HeldBatches(Generic[Work]):
 
     def unanswered(self) -> Iterator[Work]:
         """The batches that were sent to the leader and are not answered, the newest first."""
-        return (held.work for held in reversed(self._sent.values()))
+        for held in reversed(self._sent.values()):
+            yield held.work
 
     def withdraw(self, held: Held[Work]) -> None:
         """Forget this batch; the caller fails it."""

@@ -9,22 +9,21 @@ last of them. If this host leads the partition again before that, the link stays
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import Final
 
 from logeion.log.view import LogView
 from logeion.wire import errors
 
 from ...lanes.lane import Lane, LaneClosed, LaneError, RefusedError
-from ...messages import Append, Appended, Done, Message, Watch
-from ..core.cluster_view import ClusterView
+from ...messages import Append, Appended, Done, Message, Refused, VerifyTransaction, Watch
+from ...metadata.image import Key, PartitionChanged
 from .forward import Forward
 from .held_batches import Held, HeldBatches
-from .sources import Source
-
-if TYPE_CHECKING:
-    from ...metadata.image import Key, PartitionChanged
-    from .partitions import Partitions
-    from .produce import Part
+from .leader_lane import LeaderLane
+from .produce_call import Part
+from .sources import Source, Sources
+from .timers import Timers
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -33,30 +32,23 @@ log: logging.Logger = logging.getLogger(__name__)
 DIAL_MS = 1_000
 
 # What is added to a client's own timeout, so that the leader's own time-out error comes before the lane's.
-SLACK_S = 5.0
+SLACK_S: Final = 5.0
 
 
-class Link:
-    """One partition. ``lane`` is None until something needs the leader, and while its process restarts. Then batches
-    and fetches wait.
+class Link(LeaderLane):
+    """One partition. ``on_ended`` is called when the partition is led elsewhere, and no batch is left."""
 
-    ``away``: this host no longer leads the partition, and only batches that it had accepted before are left.
-    """
-
-    def __init__(self, partitions: Partitions, topic_id: str, partition: int, view: LogView) -> None:
-        self.partitions = partitions
-        self.cluster: ClusterView = partitions.cluster
-        self.key: Key = (topic_id, partition)
-        self.epoch: int = -1
+    def __init__(
+        self, key: Key, view: LogView, sources: Sources, timers: Timers, on_ended: Callable[[Link], None]
+    ) -> None:
+        super().__init__(sources.cluster, key)
+        self._timers = timers
+        self._on_ended = on_ended
         # The version of the image that last named this host as the leader, and the epoch that it named.
         self.led_at: int = -1
         self.led_epoch: int = -1
-        self.lane: Lane | None = None
-        self.source: Source = Source(self, view)
+        self.source: Source = Source(self, view, sources)
         self.held_batches: HeldBatches[Part] = HeldBatches()
-        # Set when no process leads this partition here and none will start by itself (its disk failed, say).
-        self.offline: errors.KafkaError | None = None
-        self.away: bool = False
         self._forward: Forward | None = None
         self._forward_epoch = -1
         self._probe: Watch | None = None
@@ -69,11 +61,6 @@ class Link:
         """Node says that a leader in this epoch runs here."""
         self.offline = None
         self.source.runs(epoch)
-
-    @property
-    def reachable(self) -> bool:
-        """Whether a leader can be asked: by the open lane, or by one that is dialled for it."""
-        return self.lane is not None or (self.key in self.cluster.leaders and self.offline is None and not self.away)
 
     def connected(self, lane: Lane, epoch: int) -> None:
         """The leader on this lane serves: ask for its state, and send the held batches."""
@@ -89,20 +76,15 @@ class Link:
         if lane is not self.lane:
             return
         self.lane = None
-        self.source.unwatched()
+        self.source.unsubscribed()
         for held in self.held_batches.lost(self.cluster.now_ms()):
             held.work.failed(
                 errors.NotLeaderOrFollowerError("the partition's leader ended; whether it kept this is unknown")
             )
-        self.partitions.timers.holds(self, self.held_batches.next_deadline)
+        self._timers.holds(self, self.held_batches.next_deadline)
         if self.held_batches.holds:
             # Most likely the leader's process has ended, and Node will say so; but perhaps only the lane broke.
             self.need()
-
-    def need(self) -> None:
-        """Have the leader dialled, at once or as soon as one runs, unless a lane to it is open."""
-        if self.lane is None and not self.away:
-            self.partitions.want(self.key)
 
     def give_up(self, error: errors.KafkaError) -> None:
         """No process will lead this partition here: all batches and fetches that wait for it fail with this error."""
@@ -115,7 +97,7 @@ class Link:
 
     def _hang_up(self, reason: str) -> None:
         lane, self.lane = self.lane, None
-        self.source.unwatched()
+        self.source.unsubscribed()
         if lane is not None:
             lane.close(reason)
 
@@ -134,7 +116,7 @@ class Link:
         self.source.unreachable()
         for held in self.held_batches.moved(self.cluster.now_ms()):
             held.work.failed(errors.NotLeaderOrFollowerError("this node does not lead the partition any more"))
-        self.partitions.timers.holds(self, self.held_batches.next_deadline)
+        self._timers.holds(self, self.held_batches.next_deadline)
         leader = self.cluster.image.brokers.get(partition.leader)
         if self.held_batches.holds and leader is not None and leader.cluster_port:
             self._forward = Forward(self, leader, partition.leader_epoch)
@@ -146,7 +128,7 @@ class Link:
             self.away = False
             self._end_forward()
             self.held_batches.lost(self.cluster.now_ms())
-            self.partitions.timers.holds(self, self.held_batches.next_deadline)
+            self._timers.holds(self, self.held_batches.next_deadline)
 
     def reached(self, forward: Forward, epoch: int) -> None:
         """The lane to the leader on the other host is open: send all held batches, in order."""
@@ -161,7 +143,7 @@ class Link:
         """The lane to the leader on the other host closed: hold the batches again that it has not answered."""
         if forward is self._forward:
             self.held_batches.lost(self.cluster.now_ms())
-            self.partitions.timers.holds(self, self.held_batches.next_deadline)
+            self._timers.holds(self, self.held_batches.next_deadline)
 
     def close(self) -> None:
         """The gateway ends."""
@@ -176,7 +158,7 @@ class Link:
     def _end_if_empty(self) -> None:
         if self.away and self.held_batches.empty:
             self._end_forward()
-            self.partitions.forget(self)
+            self._on_ended(self)
 
     # Appends --------------------------------------------------------------------------------------------------------
 
@@ -185,7 +167,7 @@ class Link:
         if self.offline is not None:
             held.work.failed(self.offline)
             return
-        expected = self._moving or (self.lane is None and self.reachable)
+        expected = self._moving != 0 or (self.lane is None and self.reachable)
         if expected:
             held.hold_ms = max(held.hold_ms, DIAL_MS)
         if self.held_batches.submit(held, self.cluster.now_ms()):
@@ -194,7 +176,7 @@ class Link:
             self.held_batches.withdraw(held)
             held.work.failed(errors.NotLeaderOrFollowerError("no leader serves, and acks=0 is not held"))
         else:
-            self.partitions.timers.holds(self, held.until_ms)
+            self._timers.holds(self, held.until_ms)
             self.need()
 
     def hold(self, request: int) -> None:
@@ -218,9 +200,22 @@ class Link:
         late = self.held_batches.expire(now_ms)
         for held in late:
             held.work.failed(errors.NotLeaderOrFollowerError("no leader of the partition served in time"))
-        for held in self.held_batches.waiting() if late else ():
-            self._is_refused(held)
-        self._end_if_empty()
+        if late:
+            for held in self.held_batches.waiting():
+                self._is_refused(held)
+            self._end_if_empty()
+        self._timers.holds(self, self.held_batches.next_deadline)
+
+    def verify(self, lane: Lane, request: int, message: VerifyTransaction) -> None:
+        """Answer a leader's question about a transactional batch that this link has sent to it."""
+        topic = self.cluster.image.topic_by_id(self.key[0])
+        producer = (message.producer_id, message.producer_epoch)
+        for part in self.held_batches.unanswered():
+            meant = part.sender is not None and part.sender.producer[1:] == producer
+            if meant and topic is not None and part.call.verification is not None:
+                part.call.verification.ask(message, lane, request, (topic.name, self.key[1]))
+                return
+        lane.reply(request, Refused(code=errors.NotEnoughReplicasError.code, reason="the batch's request has ended"))
 
     def _send_again(self, again: list[Held[Part]]) -> None:
         """Send the held batches to the present leader, except those behind a refused batch of the same producer."""
@@ -230,8 +225,7 @@ class Link:
 
     def _is_refused(self, held: Held[Part]) -> bool:
         """Fail this batch if an earlier one of its producer was refused (``refusals``); whether it was."""
-        sender = held.work.sender
-        if sender is None or not self.partitions.refusals.before(sender.producer, sender.sequence):
+        if not held.work.follows_refusal():
             return False
         self.held_batches.withdraw(held)
         held.work.failed(errors.NotLeaderOrFollowerError("a batch before this one was refused: send that one first"))
@@ -272,7 +266,7 @@ class Link:
         if type(reply) is RefusedError and reply.code == errors.NotLeaderOrFollowerError.code:
             if not self.held_batches.not_leader(held, self.cluster.now_ms()):
                 held.work.failed(errors.NotLeaderOrFollowerError(reply.reason))
-            self.partitions.timers.holds(self, held.until_ms)
+            self._timers.holds(self, held.until_ms)
             return
         if self.held_batches.answered(held):
             part = held.work

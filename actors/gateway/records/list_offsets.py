@@ -12,8 +12,9 @@ from ..core.pace import paced
 from ..core.requests import Deadline, each
 from ..port.connection import Exchange
 from .fetch import READ_COMMITTED
+from .leader_requests import ask_partition
 from .links import check_client_epoch
-from .partitions import Partitions, ask_partition
+from .partitions import Partitions
 
 # The time-out of requests that carry none (before version 10): clients wait 30 s by default.
 DEFAULT_MS = 20_000

@@ -2,34 +2,28 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Collection
-from typing import TYPE_CHECKING
 
 from logeion.log.steps import Steps
-from logeion.log.view import Descriptors, LogView
+from logeion.log.view import LogView
 from logeion.wire.errors import KafkaStorageError, NotLeaderOrFollowerError, RequestTimedOutError, for_code
 
-from ...lanes.lane import LaneError
 from ...messages import AnyMessage, DescribeLog, FindEpochEnd, FindOffset, Message, Traffic
 from ...metadata.image import Key, Topic
-from ...rules.refused_batches import AGE_S, Producer, Refusals
 from ...runtime.pacer import Line
 from ...storage.cold import ColdReads
 from ..core.cluster_view import ClusterView
-from ..core.lane_errors import PARTITION, Reply, as_kafka, checked
-from ..core.requests import Deadline, most_named
+from ..core.requests import most_named
 from ..port.turn_end import TurnEnd
 from ..transactions.routing import Transactions
 from .fetch_sessions import Sessions
 from .links import Link
 from .parked_fetches import ParkedFetches
+from .produce_call import Outcomes
 from .sources import Sources
 from .timers import Timers
-
-if TYPE_CHECKING:
-    from .fetch import FetchCall
+from .wait_lists import WaitingFetch
 
 # Requests that a healthy partition process answers at once.
 PROMPT = (FindOffset, FindEpochEnd, DescribeLog)
@@ -48,22 +42,18 @@ class Partitions:
         self.transactions = transactions
         self.turn_end = turn_end
         self.failover_wait_ms: int = cluster.config.gateway.failover_wait_ms
-        # Has this partition's leader dialled as soon as one runs here; the dialler's.
-        self.want: Callable[[Key], None] = lambda key: None
         self.links: dict[Key, Link] = {}
         self.sources: Sources = Sources(cluster)
         # The ids of deleted topics whose links wait for their end, by the topics' names.
         self._deleted: dict[str, list[str]] = {}
         self._ending = Line(system.pacer, loop)
-        self.parked_fetches: ParkedFetches[FetchCall] = ParkedFetches()
+        self.parked_fetches: ParkedFetches[WaitingFetch] = ParkedFetches()
         self.sessions: Sessions = Sessions(system.chance.randrange, largest=most_named(cluster.config))
         self.timers: Timers = Timers(cluster, self.parked_fetches)
         # By topic id.
         self.traffic: dict[str, Traffic] = defaultdict(Traffic)
         self.cold: ColdReads = ColdReads(system)
-        self.descriptors: Descriptors = Descriptors(system.files, later=loop.call_later)
-        self.refusals: Refusals = Refusals()
-        self._aging: asyncio.TimerHandle | None = None
+        self.outcomes: Outcomes = Outcomes(cluster, self.traffic)
 
     def follow(self, touched: Collection[Key], deleted: Collection[Topic]) -> None:
         """Adapt the links to the image, in which these partitions have changed and these topics are gone."""
@@ -94,8 +84,8 @@ class Partitions:
                 self._end_link((deleted, partition))
             if key in self.links:
                 return self.links[key]
-            view = LogView(f"{self.cluster.data_dir}/{topic.name}-{partition}", descriptors=self.descriptors)
-            found = self.links[key] = Link(self, topic.topic_id, partition, view)
+            view = LogView(f"{self.cluster.data_dir}/{topic.name}-{partition}", descriptors=self.sources.descriptors)
+            found = self.links[key] = Link(key, view, self.sources, self.timers, self._forget)
         return found
 
     def led(self, topic: Topic, partition: int) -> Link | None:
@@ -181,46 +171,19 @@ class Partitions:
             link.give_up(NotLeaderOrFollowerError("the partition is gone"))
             link.source.close_files()
 
-    def forget(self, link: Link) -> None:
+    def _forget(self, link: Link) -> None:
         """Remove this link and close its files."""
         if self.links.get(link.key) is link:
             del self.links[link.key]
             link.source.close_files()
 
-    def note_refusal(self, producer: Producer, sequence: int) -> None:
-        """Note a refused batch, so that later batches of its producer are refused too."""
-        self.refusals.note(producer, sequence)
-        if self._aging is None:
-            self._aging = self.cluster.loop.call_later(AGE_S, self._age)
-
-    def _age(self) -> None:
-        self.refusals.grow_older()
-        self._aging = self.cluster.loop.call_later(AGE_S, self._age) if len(self.refusals) else None
-
     def close(self) -> None:
         """End timers and threads, and close all links and files."""
         self.timers.close()
         self._ending.close()
-        if self._aging is not None:
-            self._aging.cancel()
+        self.outcomes.close()
         for link in self.links.values():
             link.close()
         self.sources.bell.close()
         self.cold.close()
-        self.descriptors.close()
-
-
-async def ask_partition(
-    partitions: Partitions,
-    topic_id: str,
-    partition: int,
-    make: Callable[[int], Message],
-    expected: type[Reply],
-    deadline: Deadline,
-) -> Reply:
-    """The answer of this host's leader to ``make(leader_epoch)``; raises KafkaError."""
-    try:
-        reply = await partitions.ask_partition(topic_id, partition, make, deadline.left)
-    except LaneError as error:
-        raise as_kafka(error, PARTITION) from error
-    return checked(reply, expected)
+        self.sources.descriptors.close()

@@ -3,26 +3,31 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from ..core.cluster_view import ClusterView
-    from .fetch import FetchCall
-    from .links import Link
-    from .parked_fetches import ParkedFetches
+from ..core.cluster_view import ClusterView
+from .parked_fetches import ParkedFetches
+from .wait_lists import WaitingFetch
+
+
+class Holder(Protocol):
+    """A link that holds batches."""
+
+    def expire(self, now_ms: int) -> None:
+        """Fail the batches that are late, and call ``Timers.holds`` for the others."""
 
 
 class Timers:
     """Wakes the gateway at the earliest deadline of its parked fetches and held batches."""
 
-    def __init__(self, cluster: ClusterView, parked_fetches: ParkedFetches[FetchCall]) -> None:
+    def __init__(self, cluster: ClusterView, parked_fetches: ParkedFetches[WaitingFetch]) -> None:
         self._cluster = cluster
         self._parked_fetches = parked_fetches
         self._handle: asyncio.TimerHandle | None = None
         self._at = 0
-        self._holding: dict[Link, None] = {}
+        self._holding: dict[Holder, None] = {}
 
-    def holds(self, link: Link, deadline_ms: int) -> None:
+    def holds(self, link: Holder, deadline_ms: int) -> None:
         """This link holds a batch that expires at this time; 0 does nothing."""
         if deadline_ms:
             self._holding[link] = None
@@ -47,9 +52,7 @@ class Timers:
             call.attempt(final=True)
         holding, self._holding = self._holding, {}
         for link in holding:
-            if link.held_batches.holds:
-                link.expire(now)
-                self.holds(link, link.held_batches.next_deadline)
+            link.expire(now)
         self.arm(self._parked_fetches.next_deadline or 0)
 
     def close(self) -> None:

@@ -14,7 +14,8 @@ from ..groups.offsets import COMMIT_S, TIMEOUT_S, ValidOffsets
 from ..groups.routing import Groups
 from ..port.connection import Exchange
 from ..transactions.routing import Transactions
-from .partitions import Partitions, ask_partition
+from .leader_requests import ask_partition
+from .partitions import Partitions
 
 # The first versions that know TRANSACTION_ABORTABLE, and that add the offsets partition themselves (KIP-890).
 ABORTABLE_SINCE, ADDS_SINCE = 4, 5

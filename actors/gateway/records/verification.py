@@ -7,19 +7,17 @@ partitions. Then each transaction has its own producer epoch, so one early answe
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from logeion.wire.errors import InvalidTxnStateError, KafkaError, NotEnoughReplicasError, TransactionAbortableError
 
 from ...lanes.lane import Lane
 from ...messages import Done, Refused, VerifyTransaction
 from ...messages.transactions import NamedPartition
-
-if TYPE_CHECKING:
-    from .links import Link
-    from .partitions import Partitions
+from ..transactions.routing import Transactions
 
 # The first versions of Produce that know TRANSACTION_ABORTABLE, and that add their partitions.
 ABORTABLE_SINCE, ADDS_SINCE = 11, 12
@@ -47,8 +45,10 @@ class _Round:
 class Verification:
     """The questions for one Produce request. Those of one turn of the loop go to the coordinator together."""
 
-    def __init__(self, partitions: Partitions, transactional_id: str, version: int) -> None:
-        self._loop, self._transactions = partitions.cluster.loop, partitions.transactions
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, transactions: Transactions, transactional_id: str, version: int
+    ) -> None:
+        self._loop, self._transactions = loop, transactions
         self._transactional_id = transactional_id
         self._version = version
         # Whether each transaction has its own producer epoch, and so begins at sequence 0.
@@ -61,13 +61,13 @@ class Verification:
         if self._version >= ADDS_SINCE:
             self._early[producer, partition] = self._join(producer, partition)
 
-    def ask(self, message: VerifyTransaction, question: _Question) -> None:
+    def ask(self, message: VerifyTransaction, lane: Lane, request: int, partition: NamedPartition) -> None:
         """Answer a leader as soon as the coordinator has answered."""
         producer = (message.producer_id, message.producer_epoch)
-        round_ = self._early.pop((producer, question.partition), None)
+        round_ = self._early.pop((producer, partition), None)
         if round_ is None or message.epoch_reused:
-            round_ = self._join(producer, question.partition)
-        round_.questions.append(question)
+            round_ = self._join(producer, partition)
+        round_.questions.append(_Question(lane, request, partition))
         round_.marked_by = max(round_.marked_by, message.marked_by)
         if round_.refused is not None:
             self._answer(round_, round_.refused)
@@ -103,14 +103,3 @@ class Verification:
         if isinstance(error, InvalidTxnStateError) and self._version == ABORTABLE_SINCE:
             return TransactionAbortableError.code
         return error.code
-
-
-def verify(link: Link, lane: Lane, request: int, message: VerifyTransaction) -> None:
-    """Answer a leader's question about a batch that this link has sent to it."""
-    topic = link.cluster.image.topic_by_id(link.key[0])
-    for part in link.held_batches.unanswered():
-        meant = part.sender is not None and part.sender.producer[1:] == (message.producer_id, message.producer_epoch)
-        if meant and topic is not None and part.call.verification is not None:
-            part.call.verification.ask(message, _Question(lane, request, (topic.name, link.key[1])))
-            return
-    lane.reply(request, Refused(code=NotEnoughReplicasError.code, reason="the batch's request has ended"))

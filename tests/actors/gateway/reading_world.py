@@ -14,7 +14,6 @@ from logeion.actors.gateway.records.produce import produce
 from logeion.actors.gateway.records.sources import Source
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes import lane_table as processes
-from logeion.actors.lanes.buffers import Frame
 from logeion.actors.lanes.lane import socket_path
 from logeion.actors.messages import Hello, PartitionRunning, leader_socket
 from logeion.actors.metadata.image import MetadataRecord, TopicCreated
@@ -25,12 +24,11 @@ from logeion.log.config import LogConfig
 from logeion.log.files import Files
 from logeion.log.log import Log
 from logeion.wire import apis
-from logeion.wire.buffers import FileRange
 from logeion.wire.records import Record, build_batch
 from tests.actors.gateway.gateway_world import RECORDS, partition
-from tests.actors.gateway.test_fetch import Exchange
 from tests.actors.lanes.lane_table_world import until
 from tests.harness import waiting_clock
+from tests.harness.fetch_fakes import Request
 
 TOPIC, NAME, EPOCH = "c" * 32, "tail", 3
 HOUR_MS = 3_600_000
@@ -68,28 +66,10 @@ class Named(System):
         return await self.process.dial(path, hello=self.hello, **handlers)
 
 
-class Client(Exchange):
-    """One request. Records from files are read before they are released."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.frame = Frame(memoryview(b""), None)
-        self.from_files = False
-
-    def answer(self, body: Any, on_sent: Callable[[], None] | None = None) -> None:
-        for topic in body.responses if isinstance(body, apis.FetchResponse) else ():
-            for row in topic.partitions:
-                if isinstance(place := row.records, FileRange):
-                    row.records, self.from_files = os.pread(place.fd, place.size, place.position), True
-        super().answer(body, on_sent)
-
+class Client(Request):
     async def rows(self) -> list[apis.PartitionData]:
         await until(lambda: self.answers)
         return [row for topic in self.answers[0].responses for row in topic.partitions]
-
-    def leave(self) -> None:
-        self.closed = True
-        self.on_closed()
 
 
 class Gateway:
@@ -116,11 +96,11 @@ class Gateway:
         return self.state.partitions.link(self.state.cluster.image.topics[TOPIC], index).source
 
     async def watch(self, *indexes: int) -> None:
-        """Let a reader come and go, so that these sources are current."""
+        """Let a reader come and go, so that these sources are live."""
         for index in indexes or (0,):
             source = self.source(index)
             reader = self.fetch({index: source.state.high_watermark if source.state else 0}, wait_ms=HOUR_MS)
-            await until(lambda source=source: source.current)
+            await until(lambda source=source: source.live)
             reader.leave()
 
     def hold_notices(self, index: int = 0) -> None:
@@ -131,16 +111,22 @@ class Gateway:
 
     async def produce(self, records: bytes = batch(), index: int = 0) -> int:
         """The offset that is acknowledged."""
-        client, data = Client(), apis.PartitionProduceData(index=index, records=records)
+        data = apis.PartitionProduceData(index=index, records=records)
         topics = [apis.TopicProduceData(name=NAME, partition_data=[data])]
-        produce(self.state.partitions, client, apis.ProduceRequest(acks=-1, timeout_ms=HOUR_MS, topic_data=topics))  # type: ignore[arg-type]
+        client = Client(self.state, produce, apis.ProduceRequest(acks=-1, timeout_ms=HOUR_MS, topic_data=topics))
         await until(lambda: client.answers)
         [row] = client.answers[0].responses[0].partition_responses  # type: ignore[attr-defined]
         assert row.error_code == 0, row
         return int(row.base_offset)
 
     def fetch(
-        self, offsets: dict[int, int], *, wait_ms: int = 0, session: tuple[int, int] = (0, -1), **options: Any
+        self,
+        offsets: dict[int, int],
+        *,
+        wait_ms: int = 0,
+        session: tuple[int, int] = (0, -1),
+        small: bool = True,
+        **options: Any,
     ) -> Client:
         asked = [
             apis.FetchPartition(partition=offset, fetch_offset=at, partition_max_bytes=1 << 20)
@@ -153,9 +139,7 @@ class Gateway:
             topics=[apis.FetchTopic(topic=NAME, partitions=asked)] if asked else [],
             **{"min_bytes": 1, "max_bytes": 1 << 20} | options,
         )
-        client = Client()
-        fetch(self.state.partitions, client, request)  # type: ignore[arg-type]
-        return client
+        return Client(self.state, fetch, request, small=small)
 
     async def end(self, offset: int, index: int = 0) -> int:
         """The high watermark that a fetch at this offset is told."""

@@ -13,8 +13,9 @@ from logeion.actors.gateway.state import GatewayState
 from logeion.actors.settings.config import ClusterSection, Config, ControllerSection
 from logeion.wire.apis import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, World, partition
-from tests.actors.gateway.test_fetch import OUT_OF_RANGE, Exchange, Leader, fetching, state
+from tests.actors.gateway.test_fetch import OUT_OF_RANGE, Leader, fetching, state
 from tests.harness import waiting_clock
+from tests.harness.fetch_fakes import Request
 
 NOT_AVAILABLE, NOT_LEADER = 78, 6
 
@@ -136,22 +137,18 @@ def test_a_controller_that_was_stopped_itself_is_not_believed(tmp_path: Path) ->
 
 def test_beyond_the_end_of_a_log_is_out_of_range_only_when_it_is_certain_whose_log_that_is(tmp_path: Path) -> None:
     async def body(gateway: GatewayState, controller: Controller) -> None:
-        leader, exchange = Leader(), Exchange()
         topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
-        link = gateway.partitions.link(topic, 0)
-        link.lane, link.epoch = leader, 3  # type: ignore[assignment]
-        link.source.learn(state(0))
-        leader.closed = False  # type: ignore[attr-defined]
-        exchange.connection = None  # type: ignore[attr-defined]
-        fetch(gateway.partitions, exchange, fetching(50))  # type: ignore[arg-type]
+        leader = await Leader.of(gateway.partitions.link(topic, 0), state(0))
+        reader = Request(gateway, fetch, fetching(50))
         leader.answer(state(10))
         await asyncio.sleep(0.1)  # nothing may happen
-        assert exchange.answers == [], "perhaps it is an old leader's log"
+        assert reader.answers == [], "perhaps it is an old leader's log"
         controller.quorum = quorum(len(RECORDS), 20, 20)
-        while not exchange.answers:
+        while not reader.answers:
             await asyncio.sleep(0.01)
-        assert exchange.answers[0].responses[0].partitions[0].error_code == OUT_OF_RANGE
+        assert reader.answers[0].responses[0].partitions[0].error_code == OUT_OF_RANGE
+        leader.close()
 
     in_cluster(tmp_path, body)
 

@@ -6,7 +6,6 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -15,7 +14,6 @@ from logeion.actors import messages as m
 from logeion.actors.gateway.core.requests import Deadline
 from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.records.fetch import fetch
-from logeion.actors.gateway.records.held_batches import Held
 from logeion.actors.gateway.records.links import Link
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes import kept_lane
@@ -25,8 +23,9 @@ from logeion.actors.storage.leader_state import StateFile
 from logeion.log.files import Files
 from logeion.wire.errors import CoordinatorLoadInProgressError, KafkaError
 from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, RECORDS
-from tests.actors.gateway.test_fetch import Exchange, fetching, state
+from tests.actors.gateway.test_fetch import fetching, produced, producing, state
 from tests.harness.async_polling import until
+from tests.harness.fetch_fakes import Request
 
 
 def leader(epoch: int) -> m.Hello:
@@ -37,7 +36,7 @@ def leader(epoch: int) -> m.Hello:
 
 def park(gateway: GatewayState) -> Link:
     """Somebody waits for records, and so needs the leader."""
-    fetch(gateway.partitions, Exchange(), fetching(5))  # type: ignore[arg-type]
+    Request(gateway, fetch, fetching(5))
     return gateway.partitions.links[ORDERS, 0]
 
 
@@ -271,20 +270,6 @@ def on_demand(folder: Path, body: Callable[[OnDemand], Awaitable[None]]) -> None
     asyncio.run(run())
 
 
-class Part:
-    """A batch whose answers the test reads."""
-
-    records, count = b"a batch", 1
-    sender = None
-
-    def __init__(self) -> None:
-        self.answers: list[object] = []
-        frame = SimpleNamespace(retain=lambda: None, release=lambda: None)
-        exchange = SimpleNamespace(closed=False)
-        self.call = SimpleNamespace(exchange=exchange, frame=frame, timeout_ms=5_000, verification=None)
-        self.replied = self.failed = self.answers.append
-
-
 def test_a_leader_that_nothing_needs_runs_and_has_no_lane(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
         assert world.gateway.cluster.running(ORDERS, 0) and not world.gateway.cluster.running(ORDERS, 1)
@@ -301,12 +286,10 @@ def test_a_leader_that_nothing_needs_runs_and_has_no_lane(tmp_path: Path) -> Non
 @pytest.mark.parametrize("acks", [-1, 0])
 def test_batches_wait_in_order_while_their_leader_is_dialled(tmp_path: Path, acks: int) -> None:
     async def body(world: OnDemand) -> None:
-        parts = [Part() for _ in range(3)]
-        for part in parts:
-            # Without any time to hold it: the leader runs.
-            world.link.submit(Held(part, False, acks, 0))  # type: ignore[arg-type]
-        await until(lambda: all(part.answers for part in parts))
-        assert [part.answers[0].base_offset for part in parts] == [0, 1, 2]  # type: ignore[attr-defined]
+        # These time-outs leave no time to hold a batch, but the leader runs.
+        requests = [producing(world.gateway, acks=acks, timeout_ms=number) for number in range(3)]
+        await until(lambda: all(request.exchange.closed for request in requests))
+        assert [append.timeout_ms for append in world.appends] == [0, 1, 2]
         assert len(world.lanes) == 1
 
     on_demand(tmp_path, body)
@@ -314,10 +297,9 @@ def test_batches_wait_in_order_while_their_leader_is_dialled(tmp_path: Path, ack
 
 def test_a_fetch_that_cannot_wait_is_told_the_state_of_a_leader_that_was_never_needed(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
-        exchange = Exchange()
-        fetch(world.gateway.partitions, exchange, fetching(7, wait_ms=0))  # type: ignore[arg-type]
-        await until(lambda: exchange.answers)
-        [row] = exchange.answers[0].responses[0].partitions
+        reader = Request(world.gateway, fetch, fetching(7, wait_ms=0))
+        await until(lambda: reader.answers)
+        [row] = reader.answers[0].responses[0].partitions
         assert (row.error_code, row.high_watermark) == (0, 7)
 
     on_demand(tmp_path, body)
@@ -342,15 +324,14 @@ def test_the_state_file_is_believed_from_the_epoch_on_that_node_has_named(tmp_pa
 
 def test_who_waits_for_a_leader_that_ends_while_it_is_dialled_gets_the_next_one(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
-        part, told = Part(), list[bool]()
-        world.link.submit(Held(part, True, -1, 5_000))  # type: ignore[arg-type]
+        request, told = producing(world.gateway, producer_id=7), list[bool]()
         world.link.source.refresh(told.append)
         world.dialler.node_said(m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3))
         assert told == [False] and not world.gateway.cluster.running(ORDERS, 0) and not world.dialler._dialling
         introduce(leader(4))
         world.dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
-        await until(lambda: part.answers)
-        assert isinstance(part.answers[0], m.Appended) and [append.epoch for append in world.appends] == [4]
+        await until(lambda: request.answers)
+        assert produced(request) == [0] and [append.epoch for append in world.appends] == [4]
 
     on_demand(tmp_path, body)
 
@@ -370,11 +351,10 @@ def test_the_error_of_an_offline_partition_keeps_no_earlier_request(tmp_path: Pa
 
 def test_a_partition_is_offline_until_node_names_a_leader_again(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
-        gateway, part = world.gateway, Part()
+        gateway = world.gateway
         world.dialler.node_said(m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3, cause="its disk", code=56))
         shown = gateway.cluster.shown
-        world.link.submit(Held(part, True, -1, 5_000))  # type: ignore[arg-type]
-        assert gateway.cluster.offline(ORDERS, 0) and isinstance(part.answers[0], KafkaError)
+        assert gateway.cluster.offline(ORDERS, 0) and produced(producing(gateway)) == [56]
         world.dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
         assert not gateway.cluster.offline(ORDERS, 0) and gateway.cluster.shown != shown
 

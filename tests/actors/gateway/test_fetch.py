@@ -5,15 +5,26 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+import pytest
+
 from logeion.actors.gateway.records.fetch import fetch
 from logeion.actors.gateway.records.held_batches import Held
+from logeion.actors.gateway.records.produce import produce
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import LaneClosed, LaneTimeout
 from logeion.actors.settings.config import Config
-from logeion.wire.apis import FetchPartition, FetchRequest, FetchTopic
+from logeion.wire.apis import (
+    FetchPartition,
+    FetchRequest,
+    FetchTopic,
+    PartitionProduceData,
+    ProduceRequest,
+    TopicProduceData,
+)
 from logeion.wire.errors import KafkaError
+from logeion.wire.records import Record, build_batch
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS
-from tests.harness.fetch_fakes import Exchange, Leader, state
+from tests.harness.fetch_fakes import Leader, Request, state
 
 OUT_OF_RANGE = 1
 
@@ -25,27 +36,35 @@ def fetching(offset: int, *, wait_ms: int = 60_000) -> FetchRequest:
     )
 
 
-def world(tmp_path: Path) -> tuple[GatewayState, Leader]:
+def producing(gateway: GatewayState, *, acks: int = -1, timeout_ms: int = 15_000, **header: int) -> Request:
+    batch = PartitionProduceData(index=0, records=bytes(build_batch([Record(0, 1_000, None, b"value", [])], **header)))
+    topics = [TopicProduceData(name="orders", partition_data=[batch])]
+    return Request(gateway, produce, ProduceRequest(acks=acks, timeout_ms=timeout_ms, topic_data=topics))
+
+
+def produced(request: Request) -> list[int]:
+    """The error code, once it is answered."""
+    return [answer.responses[0].partition_responses[0].error_code for answer in request.answers]
+
+
+async def world(tmp_path: Path) -> tuple[GatewayState, Leader]:
     """A gateway that knows of a leader whose log was empty when last heard of."""
     gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
     gateway.apply(0, len(RECORDS), RECORDS, False)
     topic = gateway.cluster.image.topic_by_id(ORDERS)
     assert topic is not None
-    leader = Leader()
-    gateway.partitions.link(topic, 0).connected(leader, 3)  # type: ignore[arg-type]
-    leader.answer(state(0))
-    return gateway, leader
+    return gateway, await Leader.of(gateway.partitions.link(topic, 0), state(0))
 
 
 def test_an_offset_past_what_is_known_is_out_of_range_once_the_leader_has_said_so(tmp_path: Path) -> None:
     async def run() -> None:
-        gateway, leader = world(tmp_path)
-        exchange = Exchange()
-        fetch(gateway.partitions, exchange, fetching(500))  # type: ignore[arg-type]
-        assert exchange.answers == []
+        gateway, leader = await world(tmp_path)
+        reader = Request(gateway, fetch, fetching(500))
+        assert reader.answers == []
         leader.answer(state(100))
-        assert exchange.answers[0].responses[0].partitions[0].error_code == OUT_OF_RANGE
+        assert reader.answers[0].responses[0].partitions[0].error_code == OUT_OF_RANGE
         gateway.close()
+        leader.close()
 
     asyncio.run(run())
 
@@ -53,34 +72,35 @@ def test_an_offset_past_what_is_known_is_out_of_range_once_the_leader_has_said_s
 def test_a_leader_that_dies_over_the_question_does_not_put_the_consumers_offset_out_of_range(tmp_path: Path) -> None:
     async def run() -> None:
         for failure in (LaneClosed("killed"), LaneTimeout("hung")):
-            gateway, leader = world(tmp_path)
-            exchange = Exchange()
-            fetch(gateway.partitions, exchange, fetching(500))  # type: ignore[arg-type]
+            gateway, leader = await world(tmp_path)
+            reader = Request(gateway, fetch, fetching(500))
             # A lane that closes tells those who asked before it tells the link.
             leader.answer(failure)
-            assert exchange.answers == []
+            assert reader.answers == []
             gateway.close()
+            leader.close()
 
     asyncio.run(run())
 
 
 def test_a_fetch_that_does_not_wait_is_answered_though_the_leader_does_not(tmp_path: Path) -> None:
     async def run() -> None:
-        gateway, leader = world(tmp_path)
-        exchange = Exchange()
-        fetch(gateway.partitions, exchange, fetching(500, wait_ms=0))  # type: ignore[arg-type]
+        gateway, leader = await world(tmp_path)
+        reader = Request(gateway, fetch, fetching(500, wait_ms=0))
         leader.answer(LaneTimeout("hung"))
-        assert [partition.error_code for partition in exchange.answers[0].responses[0].partitions] == [0]
+        assert [partition.error_code for partition in reader.answers[0].responses[0].partitions] == [0]
         gateway.close()
+        leader.close()
 
     asyncio.run(run())
 
 
+@pytest.mark.plain_build
 def test_a_batch_that_expires_may_make_its_client_speak_to_another_partition(tmp_path: Path) -> None:
     async def run() -> None:
-        gateway, leader = world(tmp_path)
+        gateway, leader = await world(tmp_path)
         link = gateway.partitions.links[ORDERS, 0]
-        link.disconnected(leader)  # type: ignore[arg-type]
+        link.disconnected(leader.lane)
         topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
         failed: list[KafkaError] = []
@@ -97,5 +117,6 @@ def test_a_batch_that_expires_may_make_its_client_speak_to_another_partition(tmp
         assert [error.code for error in failed] == [6]
         assert (ORDERS, 1) in gateway.partitions.links
         gateway.close()
+        leader.close()
 
     asyncio.run(run())

@@ -8,7 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from logeion.actors.gateway.records.fetch_sessions import EVICTION_MS, HIGHEST, NAME_MAX, Bed, Sessions, Visit
+from logeion.actors.gateway.records.fetch_sessions import EVICTION_MS, HIGHEST, NAME_MAX, Sessions, Visit
+from logeion.actors.gateway.records.wait_lists import WaitList
 from logeion.wire import apis, errors
 
 Place = tuple[str, int]
@@ -212,12 +213,12 @@ def test_names_that_no_topic_can_have_are_not_remembered() -> None:
     assert not len(sessions) and not sessions.partitions
 
 
-def asleep(sessions: Sessions, *places: Place) -> tuple[int, Visit, dict[Place, Bed]]:
-    """A session whose partitions all sleep: its id, the fetch that waits, and the beds."""
+def asleep(sessions: Sessions, *places: Place) -> tuple[int, Visit, dict[Place, WaitList]]:
+    """A session whose partitions all sleep: its id, the fetch that waits, and the wait lists."""
     number = opened(sessions, *places)
-    visit, beds = visited(sessions, request((number, 1), {}), False, 0), {place: Bed() for place in places}
-    assert all(visit.sleeps(place[0], result, beds[place]) for place, result in log_of(*places).items())
-    return number, visit, beds
+    visit, wait_lists = visited(sessions, request((number, 1), {}), False, 0), {place: WaitList() for place in places}
+    assert all(visit.sleeps(place[0], result, wait_lists[place]) for place, result in log_of(*places).items())
+    return number, visit, wait_lists
 
 
 def to_read(visit: Visit, version: int = 0) -> list[Place]:
@@ -226,56 +227,56 @@ def to_read(visit: Visit, version: int = 0) -> list[Place]:
 
 
 def test_a_partition_sleeps_until_its_source_wakes_it_and_the_fetch_that_waits_is_told() -> None:
-    _, visit, beds = asleep(Sessions(numbers()), A, B, C)
+    _, visit, wait_lists = asleep(Sessions(numbers()), A, B, C)
     told: list[None] = []
     visit.attend(told.append)
     assert to_read(visit) == [] and not visit.empty
-    [(session, note)] = beds[B].items()
+    [(session, note)] = wait_lists[B].items()
     session.wake(note)
-    assert to_read(visit) == [B] and len(told) == 1 and not beds[B]
+    assert to_read(visit) == [B] and len(told) == 1 and not wait_lists[B]
 
 
 @pytest.mark.parametrize("news", ["high_watermark", "last_stable_offset", "log_start_offset"])
 def test_a_partition_does_not_sleep_before_the_client_knows_its_offsets(news: str) -> None:
-    sessions, result, bed = Sessions(numbers()), log_of(A)[A], Bed()
+    sessions, result, wait_list = Sessions(numbers()), log_of(A)[A], WaitList()
     visit = visited(sessions, request((opened(sessions, A), 1), {}), False, 0)
     setattr(result, news, 5)
-    assert not visit.sleeps("a", result, bed) and not bed and to_read(visit) == [A]
+    assert not visit.sleeps("a", result, wait_list) and not wait_list and to_read(visit) == [A]
 
 
-def test_a_sleeping_partition_that_the_client_names_or_forgets_leaves_its_bed() -> None:
+def test_a_sleeping_partition_that_the_client_names_or_forgets_leaves_its_wait_list() -> None:
     sessions = Sessions(numbers())
-    number, _, beds = asleep(sessions, A, B, C)
+    number, _, wait_lists = asleep(sessions, A, B, C)
     assert to_read(sessions.visit(request((number, 2), {A: 3}, (B,)), False, 0)) == [A]
-    assert [place for place, bed in beds.items() if bed] == [C] and sessions.partitions == 2
+    assert [place for place, wait_list in wait_lists.items() if wait_list] == [C] and sessions.partitions == 2
 
 
 @pytest.mark.parametrize("version", [1, -1], ids=["new metadata", "not sure to lead"])
 def test_all_partitions_wake_when_what_they_were_judged_by_is_over(version: int) -> None:
-    _, visit, beds = asleep(Sessions(numbers()), A, B, C)
+    _, visit, wait_lists = asleep(Sessions(numbers()), A, B, C)
     told: list[None] = []
     visit.attend(told.append)
-    [(session, note)] = beds[B].items()
+    [(session, note)] = wait_lists[B].items()
     session.wake(note)
-    assert to_read(visit, version) == [B, A, C] and not any(beds.values())
+    assert to_read(visit, version) == [B, A, C] and not any(wait_lists.values())
     assert len(told) == 2, "a call for each partition would hold up the loop"
 
 
-def test_an_evicted_session_leaves_its_beds_and_takes_none_again() -> None:
+def test_an_evicted_session_leaves_its_wait_lists_and_takes_none_again() -> None:
     sessions = Sessions(numbers(), slots=1)
-    _, visit, beds = asleep(sessions, A, B)
+    _, visit, wait_lists = asleep(sessions, A, B)
     told: list[None] = []
     visit.attend(told.append)
     assert opened(sessions, C, now_ms=LATER)
     assert told and to_read(visit) == [A, B]
-    assert not visit.sleeps("a", log_of(A)[A], beds[A]) and not any(beds.values())
+    assert not visit.sleeps("a", log_of(A)[A], wait_lists[A]) and not any(wait_lists.values())
 
 
 def test_a_fetch_that_a_newer_one_has_replaced_puts_nothing_to_sleep() -> None:
     sessions = Sessions(numbers())
     number = opened(sessions, A)
     old, new = (visited(sessions, request((number, epoch), {}), False, 0) for epoch in (1, 2))
-    assert not old.sleeps("a", log_of(A)[A], Bed()) and to_read(new) == [A]
+    assert not old.sleeps("a", log_of(A)[A], WaitList()) and to_read(new) == [A]
 
 
 # What a client does next: (what happens to the log, what it wants of a partition).

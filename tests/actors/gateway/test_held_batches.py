@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from typing import Any
 
 from logeion.actors.gateway.records.held_batches import Held, HeldBatches
-from logeion.actors.gateway.records.produce import Sender
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.settings.config import Config
-from logeion.wire.errors import KafkaError
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS
+from tests.actors.gateway.test_fetch import produced, producing
 
 
 def batch(name: str, *, idempotent: bool = True, acks: int = -1, hold_ms: int = 1_000) -> Held[str]:
@@ -113,28 +111,14 @@ def test_no_batch_of_a_producer_passes_an_earlier_one_that_was_held_too_long(tmp
     gateway.apply(0, len(RECORDS), RECORDS, False)
     topic = gateway.cluster.image.topic_by_id(ORDERS)
     assert topic is not None
-    link, failed = gateway.partitions.link(topic, 0), []
-
-    class Work:
-        """What of a request's part a link needs."""
-
-        def __init__(self, name: str, producer: int, sequence: int) -> None:
-            self.name, self.sender = name, Sender((("orders", 0), producer, 0), sequence)
-
-        def failed(self, error: KafkaError) -> None:
-            failed.append(self.name)
-            gateway.partitions.note_refusal(self.sender.producer, self.sender.sequence)
-
-    held: dict[str, Held[Any]] = {}
-    for name, producer, sequence, hold_ms in (
-        ("first", 7, 0, 100),
-        ("other", 8, 0, 1_000_000),
-        ("second", 7, 1, 1_000_000),
-    ):
-        held[name] = Held(Work(name, producer, sequence), True, -1, hold_ms)
-        link.submit(held[name])
-    link.expire(held["first"].until_ms)
-    assert failed == ["first", "second"]
-    assert link.held_batches.waiting() == [held["other"]]
+    requests = [
+        producing(gateway, timeout_ms=timeout_ms, producer_id=producer, producer_epoch=0, base_sequence=sequence)
+        for producer, sequence, timeout_ms in ((7, 0, 300), (8, 0, 1_000_000), (7, 1, 1_000_000))
+    ]
+    link = gateway.partitions.link(topic, 0)
+    first, other, _second = link.held_batches.waiting()
+    link.expire(first.until_ms)
+    assert [produced(request) for request in requests] == [[6], [], [6]]
+    assert link.held_batches.waiting() == [other]
     gateway.close()
     loop.close()

@@ -7,7 +7,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 from logeion.actors.gateway.records.links import Link
-from logeion.actors.gateway.records.verification import Verification, _Question
+from logeion.actors.gateway.records.verification import Verification
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.metadata.image import TopicCreated, TopicDeleted
 from logeion.actors.settings.config import Config
@@ -49,11 +49,11 @@ def test_few_state_files_are_open_and_a_closed_one_is_read_anew(tmp_path: Path) 
 
 
 def test_a_producer_is_told_to_send_again_while_its_coordinator_loads() -> None:
-    partitions, lane, partition = Mock(), Mock(), ("orders", 0)
-    Verification(partitions, "t", 11).ask(Mock(marked_by=-1), _Question(lane, 7, partition))
-    send, producer = partitions.cluster.loop.call_soon.call_args.args
+    loop, transactions, lane, partition = Mock(), Mock(), Mock(), ("orders", 0)
+    Verification(loop, transactions, "t", 11).ask(Mock(marked_by=-1), lane, 7, partition)
+    send, producer = loop.call_soon.call_args.args
     send(producer)
-    partitions.transactions.enlist_then.call_args.kwargs["done"]({partition: CoordinatorLoadInProgressError("loads")})
+    transactions.enlist_then.call_args.kwargs["done"]({partition: CoordinatorLoadInProgressError("loads")})
     assert lane.reply.call_args.args[1].code == NotEnoughReplicasError.code
 
 

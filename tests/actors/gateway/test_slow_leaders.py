@@ -8,6 +8,8 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
+import pytest
+
 from logeion.actors import messages as m
 from logeion.actors.gateway.records.admin import TRIMS, delete_records
 from logeion.actors.gateway.records.produce import WINDOW, produce_in_steps
@@ -35,6 +37,7 @@ async def by_turns(work: Awaitable[Any]) -> Any:
     return task.result()
 
 
+@pytest.mark.plain_build
 @running
 async def test_a_large_produce_sends_all_batches_in_time(tmp_path: Path) -> None:
     gateway, sent = gateway_in(tmp_path), list[float]()
@@ -43,7 +46,7 @@ async def test_a_large_produce_sends_all_batches_in_time(tmp_path: Path) -> None
         sent.append(gateway.cluster.loop.time())
         gateway.cluster.loop.call_later(0.08, held.work.call.part_done)
 
-    gateway.partitions.link = Mock(return_value=Mock(submit=submit))
+    gateway.partitions.link = Mock(return_value=Mock(submit=submit, key=("", 0)))
     batches = [apis.PartitionProduceData(index=0, records=b"batch")] * 3_000
     topics = [apis.TopicProduceData(name="orders", partition_data=batches)]
     request = apis.ProduceRequest(acks=-1, timeout_ms=2_000, topic_data=topics)
@@ -51,6 +54,7 @@ async def test_a_large_produce_sends_all_batches_in_time(tmp_path: Path) -> None
     assert len(sent) == 3_000 and sent.count(sent[0]) == WINDOW and sent[-1] < 1.2
 
 
+@pytest.mark.plain_build
 @running
 async def test_delete_records_goes_past_stalled_leaders(tmp_path: Path) -> None:
     gateway, asked = gateway_in(tmp_path), list[float]()

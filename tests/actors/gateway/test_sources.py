@@ -202,20 +202,18 @@ def test_a_client_that_leaves_while_its_records_come_from_the_disk_is_not_answer
 
 
 @pytest.mark.parametrize("in_session", [False, True])
-@pytest.mark.parametrize("small", [0, 256], ids=["in steps", "at once"])
+@pytest.mark.parametrize("small", [False, True], ids=["in steps", "at once"])
 def test_each_record_wakes_the_fetch_that_waits_also_when_watches_end(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_session: bool, small: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_session: bool, small: bool
 ) -> None:
     monkeypatch.setattr(publisher, "NOTICES", 2)
-    if not small:
-        monkeypatch.setattr(fetch, "FetchCall", fetch.LargeFetchCall)
 
     async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
-        opening = reads.fetch({0: 0, 1: 0}, session=(0, 0 if in_session else -1))
+        opening = reads.fetch({0: 0, 1: 0}, session=(0, 0 if in_session else -1), small=small)
         await opening.rows()
         number, ends = opening.answers[0].session_id, {0: 0, 1: 0}
         for step in range(16):
-            reader = reads.fetch(ends, wait_ms=HOUR_MS, session=(number, step + 1 if in_session else -1))
+            reader = reads.fetch(ends, wait_ms=HOUR_MS, session=(number, step + 1 if in_session else -1), small=small)
             await until(lambda: reads.state.partitions.parked_fetches)
             await (reads if step % 3 else writes).produce(index=step % 2)
             assert [row.partition_index for row in await reader.rows() if row.records] == [step % 2]
@@ -233,7 +231,7 @@ def test_a_fetch_that_waits_at_many_partitions_is_answered_once_and_leaves_them_
         await reader.rows()
         assert (len(reader.answers), gone.answers) == (1, [])
         assert not gateway.state.partitions.parked_fetches and not any(
-            gateway.source(index).sleepers for index in range(3)
+            gateway.source(index).waiters for index in range(3)
         )
 
     on_node(tmp_path, body, partitions=3)
@@ -275,7 +273,7 @@ def test_all_who_wait_at_a_partition_are_sent_away_when_it_goes(tmp_path: Path, 
         error = errors.UnknownTopicOrPartitionError if deleted else errors.NotLeaderOrFollowerError
         for reader in readers:
             assert [row.error_code for row in await reader.rows()] == [error.code]
-        assert not source.sleepers and not gateway.state.partitions.sources.current
+        assert not source.waiters and not gateway.state.partitions.sources.live
 
     on_node(tmp_path, body)
 
@@ -300,6 +298,7 @@ def test_an_unchanged_partition_costs_no_system_call(tmp_path: Path) -> None:
     on_node(tmp_path, body, gateways=2, partitions=10)
 
 
+@pytest.mark.plain_build
 def test_within_a_session_only_the_partitions_that_changed_are_read(tmp_path: Path) -> None:
     async def body(node: Node, gateway: Gateway) -> None:
         await gateway.watch(*range(10))
@@ -319,7 +318,7 @@ def test_a_sleeping_partition_tells_a_record_of_another_gateway_although_its_not
         await reads.watch()
         reads.hold_notices()
         number = await session(reads, 0)
-        assert await reads.fetch({}, session=(number, 1)).rows() == [] and reads.source().sleepers
+        assert await reads.fetch({}, session=(number, 1)).rows() == [] and reads.source().waiters
         await writes.produce()
         assert [row.records for row in await reads.fetch({}, session=(number, 2)).rows()] == [node.written()]
 
@@ -330,7 +329,7 @@ def test_a_sleeping_partition_is_refused_once_its_right_is_gone(tmp_path: Path) 
     async def body(node: Node, gateway: Gateway) -> None:
         await gateway.watch()
         number = await session(gateway, 0)
-        assert await gateway.fetch({}, session=(number, 1)).rows() == [] and gateway.source().sleepers
+        assert await gateway.fetch({}, session=(number, 1)).rows() == [] and gateway.source().waiters
         gateway.state.cluster.access = mock.Mock(denial=lambda *_: errors.TopicAuthorizationFailedError("no"))
         gateway.apply(AclChanged(acl=Acl(2, 3, NAME, "User:a", "*", 3, 3), removed=True))
         [row] = await gateway.fetch({}, session=(number, 2)).rows()
@@ -339,7 +338,7 @@ def test_a_sleeping_partition_is_refused_once_its_right_is_gone(tmp_path: Path) 
     on_node(tmp_path, body)
 
 
-def test_the_end_of_a_session_leaves_no_sleeper_and_its_fetch_is_still_woken(tmp_path: Path) -> None:
+def test_the_end_of_a_session_leaves_no_waiter_and_its_fetch_is_still_woken(tmp_path: Path) -> None:
     async def body(node: Node, gateway: Gateway) -> None:
         await gateway.watch(0, 1)
         number = await session(gateway, 0, 1)
@@ -347,7 +346,7 @@ def test_the_end_of_a_session_leaves_no_sleeper_and_its_fetch_is_still_woken(tmp
         await gateway.fetch({}, session=(number, -1)).rows()
         await gateway.produce(index=1)
         assert [row.records for row in await reader.rows()] == [node.written(1)]
-        assert not gateway.source(0).sleepers and not gateway.source(1).sleepers
+        assert not gateway.source(0).waiters and not gateway.source(1).waiters
 
     on_node(tmp_path, body, partitions=2)
 

@@ -15,7 +15,8 @@ from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
 from logeion.log.files import Files
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS
-from tests.actors.gateway.test_fetch import Exchange, Leader, fetching, state
+from tests.actors.gateway.test_fetch import Leader, fetching, state
+from tests.harness.fetch_fakes import Request
 from tests.log.disk import MemoryDisk
 from tests.log.world import append, open_log
 
@@ -26,7 +27,7 @@ def test_a_write_that_fails_leaves_nothing_that_a_gateway_takes_for_all_there_is
             GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop()),
             MemoryDisk(),
         )
-        gateway.partitions.descriptors.files = disk
+        gateway.partitions.sources.descriptors.files = disk
         gateway.apply(0, len(RECORDS), RECORDS, False)
         topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
@@ -34,7 +35,7 @@ def test_a_write_that_fails_leaves_nothing_that_a_gateway_takes_for_all_there_is
         disk.mkdir(link.source.view.directory)
         told = StateFile(disk, link.source.view.directory)
         told.write(state(5))
-        link.connected(Leader(), 3)  # type: ignore[arg-type]
+        leader = await Leader.of(link, state(0))
         assert link.source.look() and link.source.state == state(5)
         disk.fail("write", "leader-state", errno.ENOSPC)
         with pytest.raises(OSError, match="leader-state"):
@@ -46,6 +47,7 @@ def test_a_write_that_fails_leaves_nothing_that_a_gateway_takes_for_all_there_is
         assert link.source.look() and link.source.state == state(7)
         told.close()
         gateway.close()
+        leader.close()
 
     asyncio.run(run())
 
@@ -58,7 +60,7 @@ def test_who_waits_is_woken_by_old_news_if_another_reader_has_found_newer(tmp_pa
         gateway.apply(0, len(RECORDS), RECORDS, False)
         topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
-        link, leader, reader = gateway.partitions.link(topic, 0), Leader(), Exchange()
+        link = gateway.partitions.link(topic, 0)
         log = open_log(None, Path(link.source.view.directory))
         log.become_leader(3)
         told = StateFile(Files(), link.source.view.directory)
@@ -72,21 +74,20 @@ def test_who_waits_is_woken_by_old_news_if_another_reader_has_found_newer(tmp_pa
             )
 
         told.write(now())
-        link.connected(leader, 3)  # type: ignore[arg-type]
-        leader.answer(now())
-        fetch(gateway.partitions, reader, fetching(0))  # type: ignore[arg-type]
-        [(notice, on_reply)] = leader.asked
-        assert notice.standing and not reader.answers
+        leader = await Leader.of(link, now())
+        reader = Request(gateway, fetch, fetching(0))
+        assert leader.lane.unanswered == 1 and not reader.answers
         append(log, b"first")
         first = now()
         append(log, b"second")
         told.write(now())
         assert link.source.look()
-        on_reply(first)
+        leader.answer(first)
         await asyncio.sleep(0)
         assert reader.answers[0].responses[0].partitions[0].high_watermark == 2
         told.close()
         gateway.close()
+        leader.close()
         log.close()
 
     asyncio.run(run())

@@ -538,16 +538,14 @@ def never_rung(patch: pytest.MonkeyPatch) -> None:
 
 def never_woken(patch: pytest.MonkeyPatch) -> None:
     """A partition that sleeps in a fetch session is not woken by its source."""
-    honest = Source.stir
+    honest = Source.wake_all
 
-    def stir(self: Source) -> None:
-        sessions = {
-            sleeper: self.sleepers.pop(sleeper) for sleeper in list(self.sleepers) if isinstance(sleeper, Session)
-        }
+    def wake_all(self: Source) -> None:
+        sessions = {waiter: self.waiters.pop(waiter) for waiter in list(self.waiters) if isinstance(waiter, Session)}
         honest(self)
-        self.sleepers.update(sessions)
+        self.waiters.update(sessions)
 
-    patch.setattr(Source, "stir", stir)
+    patch.setattr(Source, "wake_all", wake_all)
 
 
 def end_unconfirmed(patch: pytest.MonkeyPatch) -> None:

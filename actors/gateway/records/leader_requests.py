@@ -1,0 +1,27 @@
+"""A handler's request to a leader on this host, with Kafka's errors for its failures."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ...lanes.lane import LaneError
+from ...messages import Message
+from ..core.lane_errors import PARTITION, Reply, as_kafka, checked
+from ..core.requests import Deadline
+from .partitions import Partitions
+
+
+async def ask_partition(
+    partitions: Partitions,
+    topic_id: str,
+    partition: int,
+    make: Callable[[int], Message],
+    expected: type[Reply],
+    deadline: Deadline,
+) -> Reply:
+    """The answer of this host's leader to ``make(leader_epoch)``; raises KafkaError."""
+    try:
+        reply = await partitions.ask_partition(topic_id, partition, make, deadline.left)
+    except LaneError as error:
+        raise as_kafka(error, PARTITION) from error
+    return checked(reply, expected)

@@ -1,0 +1,99 @@
+"""The ranges of segment files that a fetch sends, with their aborted transactions and gaps."""
+
+from __future__ import annotations
+
+from logeion.log.view import ByteRange, LogView
+from logeion.wire import errors
+from logeion.wire.apis import (
+    AbortedTransaction,
+)
+from logeion.wire.records import build_batch
+
+from ...messages import Advanced, ReadFailed
+from .sources import Source
+
+# How often a slice is taken if its segment is replaced meanwhile.
+SLICE_ATTEMPTS = 3
+
+
+def take_slice(
+    source: Source, state: Advanced, offset: int, limit: int, committed: bool
+) -> tuple[ByteRange | None, list[AbortedTransaction]]:
+    """The readable batches from ``offset`` on; the caller releases them. Raises ``KafkaError``."""
+    link, view = source.link, source.view
+    try:
+        if committed:
+            piece, aborted = _committed(view, state, offset, limit)
+        else:
+            piece, aborted = _uncommitted(view, state, offset, limit), []
+        if piece is not None and piece.first_offset > offset:
+            _check_gap(source, piece, offset)
+    except errors.StorageError as error:
+        link.cluster.suspicion.tell(ReadFailed(topic_id=link.key[0], partition=link.key[1], offset=offset))
+        raise errors.KafkaStorageError(str(error)) from error
+    return piece, aborted
+
+
+def _uncommitted(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
+    """The batches from ``offset`` up to the high watermark at most."""
+    return view.slice(offset, size, end_segment=state.segment, end_position=state.position, log_start=state.log_start)
+
+
+def _stable(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
+    """The batches from ``offset`` up to the last stable offset at most."""
+    if state.unstable_from < 0:
+        return _uncommitted(view, state, offset, size)
+    if offset >= state.unstable_from:
+        return None
+    return view.slice(offset, size, end_segment=state.stable_segment, end_position=state.stable_position)
+
+
+def _committed(
+    view: LogView, state: Advanced, offset: int, size: int
+) -> tuple[ByteRange | None, list[AbortedTransaction]]:
+    """A stable slice, and the aborted transactions in it."""
+    for _attempt in range(SLICE_ATTEMPTS):
+        piece, aborted = _stable(view, state, offset, size), None
+        if piece is None or state.last_abort < offset:
+            return piece, []
+        try:
+            aborted = view.aborted(
+                piece, last_stable=state.last_stable, last_abort=state.last_abort, end_segment=state.segment
+            )
+        finally:
+            if aborted is None:
+                piece.release()
+        if aborted is not None:
+            return piece, [
+                AbortedTransaction(producer_id=transaction.producer_id, first_offset=transaction.first_offset)
+                for transaction in aborted
+            ]
+    raise errors.KafkaStorageError(f"the segments of {view.directory} were replaced while they were read")
+
+
+def last_gap(view: LogView, state: Advanced, offset: int, committed: bool) -> bytes:
+    """An empty batch for a gap that no readable batch follows, as after ``log accept-loss``; else no bytes.
+
+    Clients move on only by batches. Without this one they would not reach the partition's end before its next record.
+    """
+    held = committed and state.unstable_from >= 0
+    end, segment = (state.unstable_from, state.stable_segment) if held else (state.high_watermark, state.segment)
+    if not offset < end == segment:
+        return b""
+    try:
+        view.check_gap(offset, end)
+    except errors.StorageError:
+        return b""  # this gap is damage, and a repair may bring its records back
+    return build_batch([], base_offset=end - 1, last_offset=end - 1)
+
+
+def _check_gap(source: Source, piece: ByteRange, offset: int) -> None:
+    """Only compaction may let a consumer skip offsets. Raises ``StorageError``, and then releases the piece."""
+    image = source.link.cluster.image
+    topic = image.topic_by_id(source.link.key[0])
+    try:
+        if topic is not None and "compact" not in str(image.topic_config(topic.name, "cleanup.policy")):
+            source.view.check_gap(offset, piece.first_offset)
+    except errors.StorageError:
+        piece.release()
+        raise
