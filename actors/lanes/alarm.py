@@ -16,7 +16,7 @@ class Alarm:
 
     __slots__ = ("_due", "_loop", "_timer", "at")
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, due: Callable[[], None]) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, due: Callable[[], object]) -> None:
         self.at: float = math.inf
         self._loop = loop
         self._due = due

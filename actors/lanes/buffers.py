@@ -6,6 +6,7 @@ import asyncio
 import mmap
 import os
 from collections.abc import Callable
+from typing import Final
 
 from logeion.host import avoid_huge_pages
 
@@ -79,7 +80,7 @@ class Pool:
         self.kept = 0
 
 
-pool: Pool = Pool()
+pool: Final[Pool] = Pool()
 
 
 class Frame:
@@ -100,7 +101,7 @@ class Frame:
         self.alone: bool = alone
         self.last: bool = alone or last
         # Called once, when the frame is no longer needed.
-        self.on_end: Callable[[], None] | None = None
+        self.on_end: Callable[[], object] | None = None
         self._buffer = buffer
         self._owners = 0
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, get_args
+from typing import Any, Final, get_args
 
 from logeion.wire.buffers import Buffer, FileRange
 
@@ -11,14 +11,15 @@ from ..messages import Bundle, FetchPart, ProducePart, QueuePart, encode
 from .frames import pack
 
 # The limits of one frame. The receiver handles all its parts in one turn of the event loop.
-PARTS_MAX, PAYLOAD_MAX = 256, 128 * 1024
+PARTS_MAX: Final = 256
+PAYLOAD_MAX: Final = 128 * 1024
 # A larger payload is not copied, and gets a frame of its own.
-PART_MAX = 32 * 1024
+PART_MAX: Final = 32 * 1024
 
 # The messages that may be parts. Between hosts no part is a request or an answer.
 BETWEEN_HOSTS: frozenset[type] = frozenset(get_args(FetchPart))
 # These may be large without a payload.
-_OF_QUEUES: frozenset[type] = frozenset(get_args(QueuePart))
+_OF_QUEUES: Final[frozenset[type]] = frozenset(get_args(QueuePart))
 WITHIN_HOST: frozenset[type] = BETWEEN_HOSTS | frozenset(get_args(ProducePart)) | _OF_QUEUES
 
 

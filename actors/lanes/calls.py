@@ -7,14 +7,12 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol, TypeVar
 
-import msgspec
-
 from logeion.wire.buffers import Buffer
 
 from ..messages import AnyMessage, Message, Refused
 from .alarm import Alarm
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
-from .frames import HEADER_MAX, LANE_SHIFT, OWN_REQUEST_MAX, pack, too_large
+from .frames import HEADER_MAX, LANE_SHIFT, OWN_REQUEST_MAX, pack, size_of, too_large
 from .multiplexer import Multiplexer
 
 Result = TypeVar("Result")
@@ -28,8 +26,8 @@ FIRST_LOOK_S = 1.0
 # A look at the deadlines reads all requests. So the next look waits at least this long for each of them.
 LOOK_EACH_S = 0.000_005
 
-OnReply = Callable[[AnyMessage | LaneError], None]
-OnSent = Callable[[], None]
+OnReply = Callable[[AnyMessage | LaneError], object]
+OnSent = Callable[[], object]
 
 
 class Asker(Protocol):
@@ -39,11 +37,14 @@ class Asker(Protocol):
     requests_max: int
 
 
-class _Call(msgspec.Struct):
-    on_reply: OnReply
-    size: int
-    deadline: float
-    sent: bool = False
+class _Call:
+    __slots__ = ("deadline", "on_reply", "sent", "size")
+
+    def __init__(self, on_reply: OnReply, size: int, deadline: float) -> None:
+        self.on_reply = on_reply
+        self.size = size
+        self.deadline = deadline
+        self.sent = False
 
 
 class Calls:
@@ -78,7 +79,7 @@ class Calls:
             number = number % OWN_REQUEST_MAX + 1
         self._number = number
         now = lane.loop.time()
-        call = _Call(on_reply, sum(map(len, payload)), now + timeout_s)
+        call = _Call(on_reply, size_of(payload), now + timeout_s)
         if call.deadline < self._alarm.at:
             self._alarm.set(min(call.deadline, now + FIRST_LOOK_S))
         if not queue and self._fits(call.size) and self._multiplexer.bundle(self._at, number, message, payload):

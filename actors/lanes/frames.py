@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
+from typing import Final
 
 from logeion.wire.buffers import Buffer
 from logeion.wire.errors import UnknownServerError
@@ -18,19 +19,19 @@ from logeion.wire.errors import UnknownServerError
 from ..messages import AnyMessage, Message, Refused, decode, encode
 from .stream import FrameError
 
-PREFIX = struct.Struct(">IIQ")
-_LENGTHS = struct.Struct(">II")
+PREFIX: Final = struct.Struct(">IIQ")
+_LENGTHS: Final = struct.Struct(">II")
 
-ANSWER = 1 << 63
-LANE_SHIFT = 32
+ANSWER: Final = 1 << 63
+LANE_SHIFT: Final = 32
 # The largest number of a lane on its connection, and of a request on its lane.
-LANE_MAX = (1 << 31) - 1
-REQUEST_MAX = (1 << 32) - 1
+LANE_MAX: Final = (1 << 31) - 1
+REQUEST_MAX: Final = (1 << 32) - 1
 # This release numbers its requests in 31 bits, so that a part of a bundle has room for the bit ANSWER.
-OWN_REQUEST_MAX = LANE_MAX
+OWN_REQUEST_MAX: Final = LANE_MAX
 
-HEADER_MAX = 16 * 1024 * 1024
-PAYLOAD_MAX = 128 * 1024 * 1024
+HEADER_MAX: Final = 16 * 1024 * 1024
+PAYLOAD_MAX: Final = 128 * 1024 * 1024
 
 
 def measure(data: memoryview) -> int:
@@ -42,10 +43,18 @@ def measure(data: memoryview) -> int:
     return size
 
 
+def size_of(payload: Sequence[Buffer]) -> int:
+    """How many bytes these buffers have."""
+    size = 0
+    for piece in payload:
+        size += len(piece)
+    return size
+
+
 def pack(number: int, message: Message, payload: Sequence[Buffer]) -> tuple[list[Buffer], int]:
     """A frame, and its size; the payload's buffers are part of it."""
     body = encode(message)
-    size = sum(map(len, payload))
+    size = size_of(payload)
     head = PREFIX.pack(8 + len(body), size, number) + body
     return [head, *payload], len(head) + size
 

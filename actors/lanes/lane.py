@@ -24,7 +24,7 @@ from .acceptor import Acceptor
 from .calls import Calls, OnReply, OnSent
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
 from .frames import ANSWER, HEADER_MAX, LANE_SHIFT, PREFIX, measure, pack, too_large, unpack
-from .multiplexer import Multiplexer
+from .multiplexer import Carried, Multiplexer
 from .stream import Frame
 from .taps import taps
 
@@ -53,10 +53,10 @@ __all__ = [
     "unpack",
 ]
 
-OnMessage = Callable[["Lane", int, AnyMessage, Frame], None]
+OnMessage = Callable[["Lane", int, AnyMessage, Frame], object]
 """(lane, request number or 0, message, frame): ``frame.view`` is the payload; ``frame.keep()`` to keep it."""
-OnLane = Callable[["Lane"], None]
-OnClosed = Callable[["Lane", str], None]
+OnLane = Callable[["Lane"], object]
+OnClosed = Callable[["Lane", str], object]
 
 # A retired lane looks so often whether its last answers have come. The looks are counted, not timed: a process that was
 # not scheduled for a while has not read its sockets either.
@@ -88,7 +88,7 @@ def _unexpected(lane: Lane, request: int, message: AnyMessage, frame: Frame) -> 
     lane.close(f"this actor does not expect {type(message).__name__}")
 
 
-def run_as(loop: asyncio.AbstractEventLoop, callback: Callable[..., None], *arguments: object) -> None:
+def run_as(loop: asyncio.AbstractEventLoop, callback: Callable[..., object], *arguments: object) -> None:
     """Run the callback as the actor that owns this loop. Only the loop of an actor in a worker has ``enter``."""
     enter = getattr(loop, "enter", None)
     if enter is None:
@@ -97,7 +97,7 @@ def run_as(loop: asyncio.AbstractEventLoop, callback: Callable[..., None], *argu
         enter(callback, *arguments)
 
 
-class Lane:
+class Lane(Carried):
     """One end of a lane. The callbacks run as the actor that owns ``loop``."""
 
     __slots__ = (
@@ -128,7 +128,7 @@ class Lane:
         self.on_closed: OnClosed | None = None
         # Set where requests are parked at the peer, and those behind them must not wait; 0 is REQUESTS_MAX.
         self.requests_max: int = 0
-        self._enter: Callable[..., None] | None = getattr(loop, "enter", None)
+        self._enter: Callable[..., object] | None = getattr(loop, "enter", None)
         self._multiplexer: Multiplexer | None = multiplexer
         self._number = number
         self._calls: Calls | None = None

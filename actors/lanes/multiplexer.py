@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from abc import abstractmethod
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from typing import Final, Protocol
 
 import msgspec
 
@@ -36,17 +37,21 @@ ROOM = 128 * 1024
 SHARED_BUFFER = 512 * 1024
 
 _WORDS = (Hello, LaneEnded, Refused, Bundle)
-_OF_LANE = ANSWER | REQUEST_MAX
+_OF_LANE: Final = ANSWER | REQUEST_MAX
 # The bundles that pass within one process in one go. A Queue's write takes four: to its store, to the leader, and back.
 RELAY_MAX = 4
 
 
-class Carried(Protocol):
+class Carried:
     """A lane, as its connection sees it."""
 
-    def heard(self, number: int, message: AnyMessage, frame: Frame) -> None:
+    __slots__ = ()
+
+    @abstractmethod
+    def heard(self, number: int, message: AnyMessage, frame: Frame, released: bool = False) -> None:
         """Take a message of the peer. ``number`` is the request's number, with the bit ANSWER set in an answer."""
 
+    @abstractmethod
     def ended(self, reason: str) -> None:
         """The peer has closed the lane, or the connection has ended."""
 
@@ -76,8 +81,8 @@ class Multiplexer:
         dialled: Dialled | None = None,
         receive: Receive = lambda multiplexer, number, hello: False,
         process: str = "",
-        on_begun: Callable[[Multiplexer], None] = lambda multiplexer: None,
-        on_closed: Callable[[Multiplexer], None] = lambda multiplexer: None,
+        on_begun: Callable[[Multiplexer], object] = lambda multiplexer: None,
+        on_closed: Callable[[Multiplexer], object] = lambda multiplexer: None,
     ) -> None:
         """``dialled`` is lane 0 on the side that has dialled, None on the other. ``process`` is said in each ``Hello``
         of this side. ``on_begun`` is called when ``shared`` is known."""
@@ -168,7 +173,7 @@ class Multiplexer:
         """Send a message that is neither a request nor an answer."""
         self.send(lane, *pack(lane << LANE_SHIFT, message, ()), None)
 
-    def send(self, lane: int, buffers: list[Buffer], size: int, on_sent: Callable[[], None] | None) -> None:
+    def send(self, lane: int, buffers: list[Buffer], size: int, on_sent: Callable[[], object] | None) -> None:
         """Send a frame of this lane after those before it; ``on_sent`` as in ``FrameStream.write``."""
         if self._bundle.parts:
             self._send_bundle()
@@ -277,12 +282,17 @@ class Multiplexer:
         """Give each lane its part. The parts of closed lanes are dropped."""
         payload = frame.view
         at, alone = 0, frame.alone and len(bundle.parts) == 1
-        ends = {part[0] & LANE_MAX: part for part in bundle.parts if part[2]} if payload else {}
-        empty = Frame(payload[:0], None, alone)
-        for part in bundle.parts:
-            number, message, size = part
-            if (lane := self._lanes.get(number & LANE_MAX)) is not None:
-                piece = Frame(payload[at : at + size], None, alone, ends[number & LANE_MAX] is part) if size else empty
+        # Where the bytes of each lane end.
+        ends: dict[int, int] = {}
+        if payload:
+            for number, _, size in bundle.parts:
+                if size:
+                    at += size
+                    ends[number & LANE_MAX] = at
+        at, empty = 0, Frame(payload[:0], None, alone)
+        for number, message, size in bundle.parts:
+            if (lane := self._lanes.get(to := number & LANE_MAX)) is not None:
+                piece = Frame(payload[at : at + size], None, alone, ends[to] == at + size) if size else empty
                 lane.heard(number & ANSWER | number >> LANE_SHIFT & LANE_MAX, message, piece)
             at += size
 

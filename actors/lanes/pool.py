@@ -16,7 +16,7 @@ from .kept_lane import raise_errors
 from .lane import Lane, OnLane
 
 Key = TypeVar("Key", bound=Hashable)
-OnError = Callable[[LaneError], None]
+OnError = Callable[[LaneError], object]
 
 # Limit for the messages of ``tell`` that wait for a dial. The oldest is dropped first.
 MESSAGES_MAX = 8

@@ -19,7 +19,7 @@ class QueuedFrame(NamedTuple):
 
     buffers: list[Buffer]
     size: int
-    on_sent: Callable[[], None] | None
+    on_sent: Callable[[], object] | None
 
 
 class SendOrder:

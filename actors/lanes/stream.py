@@ -16,6 +16,7 @@ import os
 import socket
 from collections import deque
 from collections.abc import Callable, Iterable
+from typing import Final
 
 from logeion.host import MORE, prepare_stream, send_file
 from logeion.wire.buffers import Buffer, FileRange
@@ -25,28 +26,28 @@ from .intake import FIRST_BYTES, intake
 
 __all__ = ["Frame", "FrameError", "FrameStream", "Measure"]
 
-SCRATCH = 256 * 1024
+SCRATCH: Final = 256 * 1024
 # Frames of this size or more are received into a buffer of their own; smaller unfinished ones are copied out of
 # scratch.
-LARGE = 64 * 1024
+LARGE: Final = 64 * 1024
 # After a large frame another is likely. Only this many bytes of the next frame pass through scratch; the rest goes
 # straight to the frame's own buffer.
 HEAD = 2048
 SOCKET_BUFFER = 2 * 1024 * 1024
-IOV_MAX = 64
+IOV_MAX: Final = 64
 FILE_CHUNK = 1024 * 1024
 # How much one socket may move in one turn of the loop before the others have theirs.
-TURN_BYTES = 4 * 1024 * 1024
+TURN_BYTES: Final = 4 * 1024 * 1024
 # A system call that sends counts as at least so many bytes: a response may consist of thousands of small ranges.
 CALL_BYTES = 8 * 1024
 # An untrusted client may send only this many bytes of small requests in one turn, because each request costs far more
 # than its bytes. The leaders' answers wait behind the requests of all clients. So do the pings of Node, which kills a
 # process that answers too late.
-TURN_SMALL = 4096
+TURN_SMALL: Final = 4096
 # A trusted peer gets no further read in a turn after so many frames.
-TURN_FRAMES = 1_000
+TURN_FRAMES: Final = 1_000
 
-_scratch_view = memoryview(bytearray(SCRATCH))
+_scratch_view: Final = memoryview(bytearray(SCRATCH))
 
 
 class FrameError(Exception):
@@ -66,9 +67,6 @@ class FrameStream:
     further frame will come, while the stream can still write.
     """
 
-    # Whether ``write`` may give its buffers straight to the socket.
-    _sends_at_once = True
-
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
@@ -76,10 +74,10 @@ class FrameStream:
         *,
         header_size: int,
         measure: Measure,
-        on_frame: Callable[[Frame], None],
-        on_closed: Callable[[str], None],
-        on_drained: Callable[[], None] | None = None,
-        on_last: Callable[[], None] | None = None,
+        on_frame: Callable[[Frame], object],
+        on_closed: Callable[[str], object],
+        on_drained: Callable[[], object] | None = None,
+        on_last: Callable[[], object] | None = None,
         trusted: bool = True,
         first_bytes: int = FIRST_BYTES,
         high_water: int = 8 * 1024 * 1024,
@@ -109,12 +107,14 @@ class FrameStream:
         # How much is received into scratch at once, and how much of that after a small frame.
         self._most = SCRATCH if trusted else TURN_SMALL
         self._head = self._most if trusted else min(self._first_bytes, self._most)
-        self._out: deque[Buffer | Callable[[], None]] = deque()
+        self._out: deque[Buffer | Callable[[], object]] = deque()
         # Bytes that wait to leave.
         self.waiting: int = 0
         # Whether more waits than the high water mark; ``on_drained`` tells when that is over.
         self.congested: bool = False
         self._broken = False
+        # Whether ``write`` may give its buffers straight to the socket.
+        self._sends_at_once = True
         # Reading is wanted by the user, and not held up by the intake.
         self._wanted = False
         self._held = False
@@ -210,13 +210,13 @@ class FrameStream:
         at, end = 0, len(data)
         header_size, measure = self._header_size, self._measure
         while end - at >= header_size:
-            size = measure(data[at:])
+            size = measure(data[at:] if at else data)
             if end - at < size:
                 self._begin(data[at:], size)
                 return
             self._head = self._most if size <= TURN_SMALL else SCRATCH
             self.frames += 1
-            frame = Frame(data[at : at + size], None, size == end)
+            frame = Frame(data if size == end else data[at : at + size], None, size == end)
             self._on_frame(frame)
             if frame.on_end is not None:
                 # Nothing else is to be done about a frame in scratch.
@@ -272,16 +272,19 @@ class FrameStream:
 
     # Out
 
-    def write(self, buffers: Iterable[Buffer], on_sent: Callable[[], None] | None = None) -> None:
+    def write(self, buffers: Iterable[Buffer], on_sent: Callable[[], object] | None = None) -> None:
         """Send these buffers in order; ``on_sent`` when the kernel has the last byte, or the stream closes."""
         if self.closed:
             if on_sent is not None:
                 on_sent()
             return
         parts = buffers if isinstance(buffers, list) else list(buffers)
-        size, sent = sum(map(len, parts)), 0
-        idle = self._sends_at_once and not self._out and not self._writing and not self._broken
-        if size and idle and len(parts) <= IOV_MAX and FileRange not in map(type, parts):
+        size = sent = 0
+        at_once = self._sends_at_once and not self._out and not self._writing and not self._broken
+        for part in parts:
+            size += len(part)
+            at_once = at_once and type(part) is not FileRange
+        if size and at_once and len(parts) <= IOV_MAX:
             # Most messages leave at once and whole, without a place in the queue.
             try:
                 sent = self.sock.sendmsg(parts) if len(parts) > 1 else self.sock.send(parts[0])  # type: ignore[arg-type]
@@ -293,7 +296,7 @@ class FrameStream:
                 if on_sent is not None:
                     on_sent()
                 return
-        self._out.extend(part for part in parts if len(part))
+        self._out.extend([part for part in parts if len(part)])
         self.waiting += size
         self._left(sent)
         if on_sent is not None:

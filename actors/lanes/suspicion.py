@@ -8,7 +8,6 @@ peer gets a cheap probe. The probe is sent early, because it must stay unanswere
 from __future__ import annotations
 
 import asyncio
-import itertools
 from collections.abc import Callable, Sequence
 
 from logeion.wire.buffers import Buffer
@@ -27,17 +26,20 @@ PROBE_S = 10.0
 class Suspicion:
     """Requests without an answer. ``tell`` says something to Node; there is one timer, and none while idle."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, tell: Callable[[Message], None] = lambda message: None) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, tell: Callable[[Message], object] = lambda message: None
+    ) -> None:
         self.tell = tell
         self._loop = loop
-        self._numbers = itertools.count()
+        self._count = 0
         # For each number: the deadline, the lane, and the probe to send first (None: suspect the peer without a probe).
         self._waiting: dict[int, tuple[float, Lane, Message | None]] = {}
         self._alarm = Alarm(loop, self._look)
 
     def begin(self, lane: Lane, probe: Message | None = None) -> int:
         """A request was sent on this lane; the result is for ``end``. ``probe`` is what to ask before suspecting."""
-        number = next(self._numbers)
+        number = self._count
+        self._count += 1
         due = self._loop.time() + (PATIENCE_S if probe is None else PROBE_AFTER_S)
         self._waiting[number] = (due, lane, probe)
         if due < self._alarm.at:
@@ -101,4 +103,4 @@ class Suspicion:
             elif lane.peer is not None:
                 self.tell(Suspect(actor=lane.peer.actor, incarnation=lane.peer.incarnation))
         if self._waiting:
-            self._alarm.set(min(due for due, _, _ in self._waiting.values()))
+            self._alarm.set(min([due for due, _, _ in self._waiting.values()]))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from logeion.console.steering import Fault, Line
 from logeion.wire.buffers import Buffer
@@ -71,4 +71,4 @@ class Taps:
         trace.add(kind, name, number & REQUEST_MAX, message, sum(map(len, payload)))
 
 
-taps: Taps = Taps()
+taps: Final[Taps] = Taps()

@@ -35,7 +35,6 @@ class TlsStream(FrameStream):
     """Frames over TLS."""
 
     waiting: int
-    _sends_at_once = False
 
     def __init__(self, loop: asyncio.AbstractEventLoop, sock: ssl.SSLSocket, **options: Any) -> None:
         self._tls = sock
@@ -43,6 +42,7 @@ class TlsStream(FrameStream):
         self._wakes_at = 1
         super().__init__(loop, sock, **options)
         self._receive = self._decrypt
+        self._sends_at_once = False
 
     # In
 

@@ -13,22 +13,14 @@ from asyncio import Handle, TimerHandle, events
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
-from time import monotonic
 from typing import Any
 
-from ..lanes.stream import Frame
 from ..messages import Hello, Work
+from .actor_exit import ActorExit
+from .actor_scope import ActorScope, frames_in
 
 # Timers that have gone off or were cancelled are forgotten once so many have gathered.
 TIMERS_MIN = 64
-
-
-class ActorExit(SystemExit):
-    """Raised by an actor to end itself at once. This is a ``SystemExit``, because tasks catch other exceptions."""
-
-    def __init__(self, status: int) -> None:
-        super().__init__(status)
-        self.status = status
 
 
 class ActorLoop(asyncio.AbstractEventLoop):
@@ -45,56 +37,24 @@ class ActorLoop(asyncio.AbstractEventLoop):
         # The loop of the process, which no actor can end.
         self.process: asyncio.AbstractEventLoop = process
         self.hello: Hello = hello
-        self.ended: bool = False
-        # How long the actor's code has run since the worker last measured its load, and how long before.
-        self.worked_s: float = 0.0
-        self.worked_before_s: float = 0.0
+        self.scope: ActorScope = ActorScope(self, on_exit, on_error)
+        self.enter: Callable[..., None] = self.scope.enter
         self.time: Callable[[], float] = process.time
-        self._on_exit = on_exit
-        self._on_error = on_error
         self._timers: set[TimerHandle] = set()
         self._prune_at = TIMERS_MIN
         self._tasks: dict[asyncio.Task[Any], Coroutine[Any, Any, Any]] = {}
         self._readers: dict[int, tuple[Callable[..., object], tuple[Any, ...]]] = {}
         self._writers: dict[int, tuple[Callable[..., object], tuple[Any, ...]]] = {}
-        # The callbacks that wait while the actor is paused; None if the actor is not paused.
-        self._held: deque[tuple[Callable[..., object], tuple[Any, ...]]] | None = None
 
-    def enter(self, callback: Callable[..., object], *arguments: Any) -> None:
-        """Run the callback now, as the actor."""
-        if self.ended:
-            return
-        if self._held is not None:
-            for frame in _frames(arguments):
-                # The frame's bytes are borrowed: they are overwritten once this call returns.
-                frame.retain()
-            self._held.append((callback, arguments))
-            return
-        before = events._get_running_loop()
-        events._set_running_loop(self)
-        began = monotonic()
-        try:
-            callback(*arguments)
-        except ActorExit as exit:
-            self._on_exit(exit.status)
-        except BaseException as error:
-            # Also a CancelledError: the loop of the process would end the whole process for it.
-            self._failed(error)
-        finally:
-            events._set_running_loop(before)
-            self.worked_s += monotonic() - began
-
-    def _failed(self, error: BaseException) -> None:
-        try:
-            self._on_error(error)
-        except ActorExit as exit:
-            self._on_exit(exit.status)
+    @property
+    def ended(self) -> bool:
+        return self.scope.ended
 
     def end(self) -> None:
         """Run nothing of the actor from here on."""
         if self.ended:
             return
-        self.ended, self._held = True, None
+        self.scope.ended, self.scope.held = True, None
         for timer in self._timers:
             timer.cancel()
         for descriptor in self._readers:
@@ -115,18 +75,18 @@ class ActorLoop(asyncio.AbstractEventLoop):
 
     def work(self) -> Work:
         """The actor's figures."""
-        held = sum(1 for _, arguments in self._held or () if _frames(arguments))
-        return Work(self.worked_before_s + self.worked_s, held, self.paused)
+        held = sum(1 for _, arguments in self.scope.held or () if frames_in(arguments))
+        return Work(self.scope.worked_before_s + self.scope.worked_s, held, self.paused)
 
     @property
     def paused(self) -> bool:
         """Whether the actor waits for ``resume``."""
-        return self._held is not None
+        return self.scope.held is not None
 
     def pause(self) -> None:
         """Let the actor do nothing until ``resume``, as SIGSTOP does with a process."""
-        if self._held is None and not self.ended:
-            self._held = deque()
+        if self.scope.held is None and not self.ended:
+            self.scope.held = deque()
             for descriptor in self._readers:
                 self.process.remove_reader(descriptor)
             for descriptor in self._writers:
@@ -134,7 +94,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
 
     def resume(self) -> None:
         """Let the actor go on: it gets what has come meanwhile, in order."""
-        held, self._held = self._held, None
+        held, self.scope.held = self.scope.held, None
         if held is None or self.ended:
             return
         for descriptor, (callback, arguments) in self._readers.items():
@@ -144,7 +104,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
         # The held callbacks run at once, so that later frames of the same connection cannot overtake them.
         for callback, arguments in held:
             self.enter(callback, *arguments)
-            for frame in _frames(arguments):
+            for frame in frames_in(arguments):
                 frame.release()
 
     # What asyncio asks of a loop
@@ -160,7 +120,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         if not self.ended:
-            self._failed(context.get("exception") or RuntimeError(str(context.get("message"))))
+            self.scope.fail(context.get("exception") or RuntimeError(str(context.get("message"))))
 
     def call_soon(self, callback: Any, *arguments: Any, context: Any = None) -> Handle:  # type: ignore[override]
         return self.process.call_soon(self.enter, callback, *arguments, context=context)
@@ -238,7 +198,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
 
     def add_reader(self, fd: Any, callback: Callable[..., Any], *args: Any) -> None:  # type: ignore[override]
         self._readers[fd] = (callback, args)
-        if self._held is None:
+        if self.scope.held is None:
             self.process.add_reader(fd, self.enter, callback, *args)
 
     def remove_reader(self, fd: Any) -> bool:
@@ -247,16 +207,12 @@ class ActorLoop(asyncio.AbstractEventLoop):
 
     def add_writer(self, fd: Any, callback: Callable[..., Any], *args: Any) -> None:  # type: ignore[override]
         self._writers[fd] = (callback, args)
-        if self._held is None:
+        if self.scope.held is None:
             self.process.add_writer(fd, self.enter, callback, *args)
 
     def remove_writer(self, fd: Any) -> bool:
         self._writers.pop(fd, None)
         return self.process.remove_writer(fd)
-
-
-def _frames(arguments: tuple[Any, ...]) -> list[Frame]:
-    return [argument for argument in arguments if isinstance(argument, Frame)]
 
 
 def current_actor() -> Hello | None:

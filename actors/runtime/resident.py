@@ -17,7 +17,8 @@ from ..lanes.lane_table import LaneTable
 from ..messages import Message
 from ..messages.exit_codes import EXIT_CRASH
 from ..settings.config import Config
-from .actor_loop import ActorExit, ActorLoop
+from .actor_exit import ActorExit
+from .actor_loop import ActorLoop
 from .own_files import OwnFiles
 from .pacer import Pacer
 from .shared_threads import SharedThreads

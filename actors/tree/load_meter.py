@@ -51,8 +51,8 @@ class LoadMeter:
         total = 0.0
         busiest: list[tuple[float, str]] = []
         for resident in list(self._residents.values()):
-            worked, resident.loop.worked_s = resident.loop.worked_s, 0.0
-            resident.loop.worked_before_s += worked
+            worked, resident.loop.scope.worked_s = resident.loop.scope.worked_s, 0.0
+            resident.loop.scope.worked_before_s += worked
             total += worked
             # The move of a leader would start the actors beside it again.
             if worked and resident.spec.kind == "partition" and resident.spec.topic not in COMPANION_TOPICS:

@@ -11,7 +11,7 @@ from logeion.log.steps import finish
 class Resident:
     def __init__(self, kind, topic):
         self.spec = SimpleNamespace(actor=f"{kind}/{topic}-0", kind=kind, topic=topic)
-        self.loop = SimpleNamespace(worked_s=0.0, worked_before_s=0.0)
+        self.loop = SimpleNamespace(scope=SimpleNamespace(worked_s=0.0, worked_before_s=0.0))
 
 
 def test_a_worker_that_stays_busy_names_the_shares_of_the_leaders_that_may_move(monkeypatch):
@@ -26,7 +26,7 @@ def test_a_worker_that_stays_busy_names_the_shares_of_the_leaders_that_may_move(
         clock.now += delay
         clock.cpu += delay * load
         for resident, seconds in zip(residents, worked, strict=True):
-            resident.loop.worked_s += seconds
+            resident.loop.scope.worked_s += seconds
         measure(*arguments)
 
     period(1.0, 1, 0, 0)

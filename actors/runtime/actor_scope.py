@@ -1,0 +1,66 @@
+"""Runs a callback as one actor of a worker. Each message and each timer of that actor passes here."""
+
+from __future__ import annotations
+
+from asyncio import AbstractEventLoop, _get_running_loop, _set_running_loop
+from collections import deque
+from collections.abc import Callable
+from time import monotonic
+from typing import Any
+
+from ..lanes.stream import Frame
+from .actor_exit import ActorExit
+
+
+class ActorScope:
+    """``on_exit`` gets the status if the actor ends itself, and ``on_error`` an uncaught exception."""
+
+    __slots__ = ("_loop", "_on_error", "_on_exit", "ended", "held", "worked_before_s", "worked_s")
+
+    def __init__(
+        self, loop: AbstractEventLoop, on_exit: Callable[[int], object], on_error: Callable[[BaseException], object]
+    ) -> None:
+        self.ended: bool = False
+        # How long the actor's code has run since the worker last measured its load, and how long before.
+        self.worked_s: float = 0.0
+        self.worked_before_s: float = 0.0
+        # The callbacks that wait while the actor is paused; None if the actor is not paused.
+        self.held: deque[tuple[Callable[..., object], tuple[Any, ...]]] | None = None
+        self._loop = loop
+        self._on_exit = on_exit
+        self._on_error = on_error
+
+    def enter(self, callback: Callable[..., object], *arguments: Any) -> None:
+        """Run the callback now, as the actor."""
+        if self.ended:
+            return
+        if self.held is not None:
+            for frame in frames_in(arguments):
+                # The frame's bytes are borrowed: they are overwritten once this call returns.
+                frame.retain()
+            self.held.append((callback, arguments))
+            return
+        before = _get_running_loop()
+        _set_running_loop(self._loop)
+        began = monotonic()
+        try:
+            callback(*arguments)
+        except ActorExit as exit:
+            self._on_exit(exit.status)
+        except BaseException as error:
+            # Also a CancelledError: the loop of the process would end the whole process for it.
+            self.fail(error)
+        finally:
+            _set_running_loop(before)
+            self.worked_s += monotonic() - began
+
+    def fail(self, error: BaseException) -> None:
+        """Report an exception that the actor has not caught."""
+        try:
+            self._on_error(error)
+        except ActorExit as exit:
+            self._on_exit(exit.status)
+
+
+def frames_in(arguments: tuple[Any, ...]) -> list[Frame]:
+    return [argument for argument in arguments if isinstance(argument, Frame)]
