@@ -3,6 +3,7 @@
 import asyncio
 import math
 import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -150,7 +151,9 @@ def test_the_shapes_of_bad_networks():
 
 def test_a_slow_processor_rests_four_times_as_long_as_it_works(monkeypatch):
     rests = []
-    monkeypatch.setattr(time, "sleep", rests.append)
+    # Only for this module: other threads of the tests sleep too.
+    clock = SimpleNamespace(sleep=rests.append, thread_time=time.thread_time)
+    monkeypatch.setattr("logeion.actors.runtime.host_faults.time", clock)
     loop = asyncio.new_event_loop()
     host_faults = HostFaults(loop, "worker")
     host_faults.change([fault("slow-cpu", 1, factor=5)])
