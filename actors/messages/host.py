@@ -103,6 +103,10 @@ class AwaitReady(Message, frozen=True, kw_only=True):
     nodes: int = 1
 
 
+class AwaitSweep(Message, frozen=True, kw_only=True):
+    """A replica to Node: answer with Done once the directories of deleted topics are renamed."""
+
+
 class Ready(Message, frozen=True, kw_only=True):
     """Node to the command: the listeners' addresses, the running actors, the unfenced nodes, and how many partitions
     this node leads."""
@@ -129,5 +133,6 @@ AnyHostMessage = (
     | DiskHangs
     | InjectActorFault
     | AwaitReady
+    | AwaitSweep
     | Ready
 )

@@ -446,6 +446,8 @@ class NodeShell(Shell):
                 self.steering.on_message(lane, request, message, frame)
             case m.ErrorLogged():
                 self._inspector.errors.logged(message)
+            case m.AwaitSweep():
+                self._sweeper.swept.add_done_callback(lambda _: lane.reply(request, m.Done()))
             case m.AwaitReady():
                 self._awaiting.append((lane, request, message.nodes))
                 self._answer_ready()

@@ -18,7 +18,8 @@ from logeion.log.opening import has_to_be_checked, topic_id_in
 from logeion.log.store import DamageError, Store
 from logeion.wire.errors import CorruptMessageError, KafkaStorageError, StorageError
 
-from ..messages import AnyMessage, Configure, Slice, StateChanged
+from ..lanes.errors import LaneError
+from ..messages import AnyMessage, AwaitSweep, Configure, Slice, StateChanged
 from ..messages.exit_codes import EXIT_CRASH, EXIT_DAMAGED, EXIT_STORAGE
 from ..runtime.shell import TRANSIENT, Shell
 from .open_logs import OpenLogs
@@ -36,7 +37,7 @@ MEET_NODE_S = 2.0
 LOCK_S = 2.0
 LOCK_AGAIN_S = 0.01
 # How long to wait until Node has renamed the directory of a deleted topic of the same name.
-RENAME_S, RENAME_AGAIN_S = 30.0, 0.1
+RENAME_S = 30.0
 
 # A log of at most so many bytes is checked quickly, also without the mark of a clean close.
 SMALL = 1024 * 1024
@@ -141,7 +142,11 @@ class LogShell(Shell, Generic[S]):
         """A node that has missed a topic's deletion finds the old directory only while its actors start."""
         deadline, files = self.loop.time() + RENAME_S, self.system.files
         while topic_id_in(files, self._directory) not in (None, self.spec.topic_id) and self.loop.time() < deadline:
-            await asyncio.sleep(RENAME_AGAIN_S)
+            if self.node_lane is not None:
+                with contextlib.suppress(LaneError):
+                    await self.node_lane.request(AwaitSweep(), timeout_s=deadline - self.loop.time())
+                    return
+            await asyncio.sleep(LOCK_AGAIN_S)
 
     async def _unlocked(self) -> Log:
         await self._await_rename()

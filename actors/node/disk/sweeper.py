@@ -38,6 +38,8 @@ class Sweeper:
     """``step`` gives an event to the machine. Renames go before removals: a new topic may wait for the name."""
 
     def __init__(self, system: System, data_dir: Path, step: Callable[[AnyEvent], None]) -> None:
+        # Done when the sweep at the start has ended.
+        self.swept: asyncio.Future[None] = system.loop.create_future()
         self._system = system
         self._data_dir = data_dir
         self._step = step
@@ -96,6 +98,7 @@ class Sweeper:
             self._aside.extend(left)
             self._begin()
             self._purge_soon(node_state)
+        self.swept.set_result(None)
 
     def committed(self, event: Committed, node_state: NodeState) -> None:
         """The machine has applied these records."""
