@@ -77,12 +77,8 @@ class LaneTable:
         hello = replace(hello or introduction(), to=path.stem, process=self.path.name)
         process = str(path) if str(path) in self._shared else _process_of(path)
         multiplexer = self._shared.get(process)
-        if multiplexer is not None and multiplexer.shared is None:
-            begun = loop.create_future()
-            self._waiting.setdefault(multiplexer, []).append(begun)
-            await begun
-            if multiplexer.shared is None:
-                raise LaneClosed(f"the connection to {process} has ended")
+        if multiplexer is not None:
+            await self._until_begun(multiplexer, loop, process)
         opening = Opening(loop, on_message, on_closed, self._of(loop))
         if multiplexer is not None and multiplexer.shared and not multiplexer.full:
             return await opening.at(multiplexer, multiplexer.open(hello, opening))
@@ -95,6 +91,15 @@ class LaneTable:
         if multiplexer is None or multiplexer.shared:
             self._shared[process] = own
         return await opening.over(own, hello)
+
+    async def _until_begun(self, multiplexer: Multiplexer, loop: asyncio.AbstractEventLoop, process: str) -> None:
+        """Wait until the peer has said whether it can share the connection."""
+        while multiplexer.shared is None:
+            if multiplexer.closed:
+                raise LaneClosed(f"the connection to {process} has ended")
+            begun = loop.create_future()
+            self._waiting.setdefault(multiplexer, []).append(begun)
+            await begun
 
     async def over(
         self,

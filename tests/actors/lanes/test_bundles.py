@@ -30,6 +30,7 @@ async def gathering(world: World, count: int) -> tuple[list[Lane], list[list[int
 
 
 @run_by(run)
+@pytest.mark.plain_build
 async def test_many_lanes_share_one_message(world: World) -> None:
     lanes, heard = await gathering(world, 100)
     assert lanes[0].multiplexer is not None
@@ -45,6 +46,7 @@ async def test_many_lanes_share_one_message(world: World) -> None:
 
 
 @run_by(run)
+@pytest.mark.plain_build
 async def test_the_appends_of_a_turn_take_one_write_and_their_answers_another(world: World) -> None:
     actor = world.actor("leader")
     lanes = [await world.dial("leader") for _ in range(20)]
@@ -66,6 +68,7 @@ async def test_the_appends_of_a_turn_take_one_write_and_their_answers_another(wo
     assert (asked.call_count, answered.call_count) == (1, 1)
 
 
+@pytest.mark.plain_build
 def test_a_bundle_for_another_host_is_what_older_releases_know_as_a_shared_fetch(tmp_path: Path) -> None:
     class SharedFetch(Message, frozen=True, kw_only=True):
         parts: list[tuple[int, LogFetched, int]]
