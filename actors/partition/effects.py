@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Hashable
+from dataclasses import dataclass
 from typing import final
-
-import msgspec
 
 from logeion.wire.errors import KafkaError
 
@@ -15,72 +14,99 @@ from ..messages import AlterPartition, FetchStands, LogFetched, Message, Refused
 Ticket = Hashable
 
 
-class Mail(msgspec.Struct):
+@final
+class Mail:
     """One batch that waits to be appended; ``batch`` is the shell's, the machine never looks at it.
 
     ``deadline`` is in seconds of the machine's clock.
     """
 
-    ticket: Ticket
-    epoch: int
-    acks: int
-    deadline: float
-    batch: object
-    writer: str = ""
-    incarnation: int = 0
+    def __init__(
+        self,
+        ticket: Ticket,
+        epoch: int,
+        acks: int,
+        deadline: float,
+        batch: object,
+        writer: str = "",
+        incarnation: int = 0,
+    ) -> None:
+        self.ticket = ticket
+        self.epoch = epoch
+        self.acks = acks
+        self.deadline = deadline
+        self.batch = batch
+        self.writer = writer
+        self.incarnation = incarnation
 
 
-class Written(msgspec.Struct, frozen=True, gc=False):
+@final
+class Written:
     """Where one batch of a ``Write`` went; for a duplicate, where its first copy is. See ``Appended``."""
 
-    first_offset: int
-    last_offset: int
-    append_time_ms: int = -1
-    differs: bool = False
+    def __init__(self, first_offset: int, last_offset: int, append_time_ms: int = -1, differs: bool = False) -> None:
+        self.first_offset = first_offset
+        self.last_offset = last_offset
+        self.append_time_ms = append_time_ms
+        self.differs = differs
 
 
 @final
-class Write(msgspec.Struct, frozen=True):
+class Write:
     """Append these batches, in this order, with one write; then call ``written`` with one result for each."""
 
-    batches: list[Mail]
+    def __init__(self, batches: list[Mail]) -> None:
+        self.batches = batches
 
 
 @final
-class Sync(msgspec.Struct, frozen=True, gc=False):
+@dataclass(init=False)
+class Sync:
     """Make all that is written durable, then call ``synced``; no other sync is asked for until then."""
 
 
 @final
-class Commit(msgspec.Struct, frozen=True, gc=False):
+@dataclass(init=False)
+class Commit:
     """Record this new high watermark."""
 
     high_watermark: int
 
+    def __init__(self, high_watermark: int) -> None:
+        self.high_watermark = high_watermark
+
 
 @final
-class Answer(msgspec.Struct, frozen=True):
+@dataclass(init=False)
+class Answer:
     """Reply to this ticket."""
 
     ticket: Ticket
     message: Message
 
+    def __init__(self, ticket: Ticket, message: Message) -> None:
+        self.ticket = ticket
+        self.message = message
 
-class Refuse(msgspec.Struct, frozen=True):
+
+@dataclass
+class Refuse:
     """Reply to this mail, which is not appended."""
 
     mail: Mail
     message: Refused
 
 
-class Notify(msgspec.Struct, frozen=True):
+@dataclass
+class Notify:
     """Reply to this ticket with ``state()`` as it is when the effect is carried out."""
 
     ticket: Ticket
 
 
 @final
-class SendLog(msgspec.Struct, frozen=True):
+@dataclass(init=False)
+class SendLog:
     """Send ``message`` to a follower, with whole batches of the log from ``offset`` on.
 
     The first batch is always sent; further batches only up to ``max_bytes``.
@@ -91,33 +117,44 @@ class SendLog(msgspec.Struct, frozen=True):
     max_bytes: int
     message: LogFetched
 
+    def __init__(self, lane: Hashable, offset: int, max_bytes: int, message: LogFetched) -> None:
+        self.lane = lane
+        self.offset = offset
+        self.max_bytes = max_bytes
+        self.message = message
 
-class Tell(msgspec.Struct, frozen=True):
+
+@dataclass
+class Tell:
     """Send this message to a follower."""
 
     lane: Hashable
     message: LogFetched | Watermark | FetchStands
 
 
-class Drop(msgspec.Struct, frozen=True):
+@dataclass
+class Drop:
     """Close a follower's lane."""
 
     lane: Hashable
     reason: str
 
 
-class ProposeIsr(msgspec.Struct, frozen=True, gc=False):
+@dataclass
+class ProposeIsr:
     """Ask the controller for another ISR; then call ``altered`` with this number and the answer."""
 
     number: int
     message: AlterPartition
 
 
-class Resigned(msgspec.Struct, frozen=True, gc=False):
+@dataclass
+class Resigned:
     """Another epoch has begun: all waiting requests are refused, and nothing will be appended here any more."""
 
 
-class GiveUp(msgspec.Struct, frozen=True, gc=False):
+@dataclass
+class GiveUp:
     """This log has lost committed records: end as a replica whose storage is lost."""
 
     reason: str

@@ -9,8 +9,7 @@ The batches for a follower that is new or lags are checked first. The follower c
 from __future__ import annotations
 
 from collections.abc import Callable
-
-import msgspec
+from typing import Final, final
 
 from logeion.log import index as indexes
 from logeion.log.log import Log
@@ -28,23 +27,25 @@ from ..runtime.system import System
 from ..storage.cold import ColdReads
 
 # Up to this size copying costs less than a second system call and a descriptor.
-SMALL = 16_384
+SMALL: Final = 16_384
 # The delay of the answer to a fetch that finds no bytes although the log ends later.
 NOTHING_S = 1.0
 
 
-class _Place(msgspec.Struct):
+@final
+class _Place:
     """``offset`` begins at byte ``position`` of the segment."""
 
-    offset: int
-    segment: Segment
-    position: int
+    def __init__(self, offset: int, segment: Segment, position: int) -> None:
+        self.offset = offset
+        self.segment = segment
+        self.position = position
 
 
 class Feeder:
     """Reads one partition's log for its followers' lanes."""
 
-    def __init__(self, log: Log, system: System, on_error: Callable[[Lane, StorageError], None]) -> None:
+    def __init__(self, log: Log, system: System, on_error: Callable[[Lane, StorageError], object]) -> None:
         self._on_error = on_error
         self._log = log
         self._loop = system.loop

@@ -12,19 +12,21 @@ dead, and may lag for longer. The producers with acks=all wait for it, so an ove
 from __future__ import annotations
 
 from collections.abc import Hashable
-
-import msgspec
+from typing import Final, final
 
 from ..messages import FetchLog
 
-NEVER = float("-inf")
+NEVER: Final = float("-inf")
 # A member may lag for so many times the shorter of two rounds in a row. One pause alone changes nothing.
-ROUNDS = 10.0
+ROUNDS: Final = 10.0
 # That is at most so many times the configured lag, and at most ``LONGEST_S``. It holds for up to ``HOLD_S``.
-GROWTH, LONGEST_S, HOLD_S = 6.0, 9.0, 15.0
+GROWTH: Final = 6.0
+LONGEST_S: Final = 9.0
+HOLD_S: Final = 15.0
 
 
-class Follower(msgspec.Struct):
+@final
+class Follower:
     """One follower in one leader epoch.
 
     - ``offset``: the follower's log end at its last fetch on ``lane`` that agreed with the leader's log; -1 before.
@@ -36,33 +38,34 @@ class Follower(msgspec.Struct):
       ended with a lost log has never heard of that epoch, so its late messages cannot bring it back.
     """
 
-    node: int
-    caught_up_at: float = NEVER
-    broker_epoch: int = -1
-    incarnation: int = -1
-    directory_id: str = ""
-    lane: Hashable = None
-    offset: int = -1
-    end: int = -1
-    acknowledged: int = -1
-    lost: bool = False
-    partition_epoch: int = -1
-    left_at: int = -1
-    member: bool = False
-    parked: FetchLog | None = None
-    # None: the fetch stands until there are new records.
-    parked_until: float | None = None
-    # The watermark and log start that the follower was last told.
-    high_watermark: int = -1
-    log_start: int = -1
-    mark_end: int = -1
-    mark_at: float = NEVER
-    # The last round, and when it ended.
-    round_s: float = 0.0
-    round_at: float = NEVER
-    # The longest of the rounds that count, and when it ended.
-    slow_s: float = 0.0
-    slow_at: float = NEVER
+    def __init__(self, node: int, caught_up_at: float = NEVER, left_at: int = -1, member: bool = False) -> None:
+        self.node = node
+        self.caught_up_at = caught_up_at
+        self.broker_epoch: int = -1
+        self.incarnation: int = -1
+        self.directory_id: str = ""
+        self.lane: Hashable = None
+        self.offset: int = -1
+        self.end: int = -1
+        self.acknowledged: int = -1
+        self.lost: bool = False
+        self.partition_epoch: int = -1
+        self.left_at = left_at
+        self.member = member
+        self.parked: FetchLog | None = None
+        # None: the fetch stands until there are new records.
+        self.parked_until: float | None = None
+        # The watermark and log start that the follower was last told.
+        self.high_watermark: int = -1
+        self.log_start: int = -1
+        self.mark_end: int = -1
+        self.mark_at: float = NEVER
+        # The last round, and when it ended.
+        self.round_s: float = 0.0
+        self.round_at: float = NEVER
+        # The longest of the rounds that count, and when it ended.
+        self.slow_s: float = 0.0
+        self.slow_at: float = NEVER
 
     def older(self, fetch: FetchLog) -> bool:
         """Whether this fetch comes from an earlier start of the replica than the one that is known."""

@@ -37,8 +37,8 @@ class Inspections:
         self,
         log: Log,
         system: System,
-        accept: Callable[[Mail, Batch], None],
-        refuse: Callable[[Mail, KafkaError], None],
+        accept: Callable[[Mail, Batch], object],
+        refuse: Callable[[Mail, KafkaError], object],
         run_dir: Path,
         topic: str,
     ) -> None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Hashable, Mapping, Sequence
-from functools import cached_property, partial
+from collections.abc import Callable, Hashable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import assert_never
 
@@ -114,13 +114,13 @@ class LeaderService:
         log: Log,
         hello: Hello,
         path: Path,
-        fatal: Callable[[errors.StorageError], None],
+        fatal: Callable[[errors.StorageError], object],
         slice: Slice | None = None,
         lag_time_max_s: float = 1.5,
-        propose: Callable[[AlterPartition, OnAltered], None] = _nobody,
+        propose: Callable[[AlterPartition, OnAltered], object] = _nobody,
         syncs: SharedSyncs | None = None,
         early: EarlyMessages | None = None,
-        on_full: Callable[[], None] = lambda: None,
+        on_full: Callable[[], object] = lambda: None,
         topic: str = "",
     ) -> None:
         assert hello.epoch is not None
@@ -129,6 +129,7 @@ class LeaderService:
         self.name: str = hello.actor
         self._node = hello.node
         self.log = log
+        self._time = loop.time
         self._now_ms = system.now_ms
         self._fatal = fatal
         self._propose = propose
@@ -141,6 +142,7 @@ class LeaderService:
         self._slow: Line | None = None
         # None until the first transaction.
         self._verification: Verification | None = None
+        self._records_end: RecordsEnd | None = None
         self._alarm: Alarm = Alarm(loop, self._tick)
         self._closed = False
         log.become_leader(hello.epoch)
@@ -216,19 +218,19 @@ class LeaderService:
     def _on_closed(self, lane: Lane, _reason: str) -> None:
         self.feeder.forget(lane)
         self.publisher.parted(lane)
-        self._run(self.machine.lane_closed(lane, self.loop.time()))
+        self._run(self.machine.lane_closed(lane, self._time()))
 
     def _on_message(self, lane: Lane, request: int, message: Message, frame: Frame) -> None:
         ticket = (lane, request)
         if type(message) is Append:
             frame.retain()
-            deadline = self.loop.time() + message.timeout_ms / 1000
+            deadline = self._time() + message.timeout_ms / 1000
             header = checked(frame.view, self.log.config.max_message_bytes, message.writer)
             batch = Batch(frame, header, message.enlisted_at, message.from_zero)
             mail = Mail(ticket, message.epoch, message.acks, deadline, batch, message.writer, message.incarnation)
             self._inspections.take(mail, batch)
         elif type(message) is Persisted:
-            self._run(self.machine.persisted(lane, message, self.loop.time()))
+            self._run(self.machine.persisted(lane, message, self._time()))
         elif type(message) is FetchLog:
             # What waits to be written goes out with the answer.
             self._drain()
@@ -236,7 +238,7 @@ class LeaderService:
                 lane.close(f"a fetch in the name of node {message.node}")
             else:
                 self._has_room[message.node] = not message.no_room
-                self._run(self.machine.fetched(lane, message, self.loop.time()))
+                self._run(self.machine.fetched(lane, message, self._time()))
         elif type(message) is Watch:
             # Earlier batches of this lane are written before the watch is answered, unless they wait for a check.
             self._drain()
@@ -244,7 +246,7 @@ class LeaderService:
                 self.publisher.watch(lane, only_gateway=message.only_gateway)
             self._run(self.machine.watch(lane, ticket, message.epoch, message.offset))
         elif type(message) is WriteMarker:
-            mail = Mail(ticket, message.epoch, ACKS_ALL, self.loop.time() + message.timeout_ms / 1000, message)
+            mail = Mail(ticket, message.epoch, ACKS_ALL, self._time() + message.timeout_ms / 1000, message)
             self._inspections.then(partial(self._verifying().take_marker, mail, message.producer_id))
         elif type(message) is OpenWriter:
             self._inspections.then(partial(self._open_writer, ticket, message))
@@ -303,9 +305,9 @@ class LeaderService:
         self._mail.append(mail)
 
     def _drain(self) -> None:
-        mail, self._mail = self._mail, []
-        if not mail:
+        if not self._mail:
             return
+        mail, self._mail = self._mail, []
         if self._verification is not None:
             self._verification.drained()
         self._run(self.machine.take(mail))
@@ -319,7 +321,7 @@ class LeaderService:
                 if message.probe and (obstacle := self.obstacle()):
                     raise errors.KafkaStorageError(obstacle)
                 if message.timestamp == RECORDS_END:
-                    return OffsetFound(offset=self.records_end.search(self.loop.time()))
+                    return OffsetFound(offset=self.records_end.search(self._time()))
                 return self._find(message.timestamp, read_committed=message.read_committed)
             case FindEpochEnd():
                 self._check(message.epoch)
@@ -341,10 +343,12 @@ class LeaderService:
             return self._room.refusal()
         return "a sync of the log hangs" if self.syncer.overdue else ""
 
-    @cached_property
+    @property
     def records_end(self) -> RecordsEnd:
         """The search for the last record, from which lags are counted."""
-        return RecordsEnd(self.log)
+        if self._records_end is None:
+            self._records_end = RecordsEnd(self.log)
+        return self._records_end
 
     def described(self) -> LogDescribed:
         """The log's figures."""
@@ -358,7 +362,7 @@ class LeaderService:
             synced_end=self.log.synced_end,
             producers=len(self.log.producers),
             isr=sorted(self.machine.isr),
-            followers=self.machine.progress.described(self.loop.time()),
+            followers=self.machine.progress.described(self._time()),
             last_stable=self.log.last_stable_offset,
             open_transactions=len(idle_ms),
             transaction_idle_ms=max([0, *idle_ms]),
@@ -422,7 +426,7 @@ class LeaderService:
 
     def slice_changed(self, slice: Slice) -> None:
         """Take over the partition's new state in the metadata log."""
-        self._run(self.machine.slice_changed(slice, self.loop.time()))
+        self._run(self.machine.slice_changed(slice, self._time()))
 
     def _send_log(self, effect: SendLog) -> None:
         lane = _lane(effect.lane)
@@ -448,19 +452,19 @@ class LeaderService:
                 # The controller refuses a proposal that another change has overtaken.
                 cause = errors.for_code(result).name if result else "the controller did not answer"
                 log.info("%s: the ISR %s was not granted: %s", self.name, message.isr, cause)
-            self._run(self.machine.altered(effect.number, result, self.loop.time()))
+            self._run(self.machine.altered(effect.number, result, self._time()))
 
         self._propose(message, on_altered)
 
     # Effects --------------------------------------------------------------------------------------------------------
 
-    def _run(self, effects: Sequence[Effect]) -> None:
+    def _run(self, effects: list[Effect]) -> None:
         if self._closed:
             return
         self._carry_out(effects)
         self._alarm.set(self.machine.deadline)
 
-    def _carry_out(self, effects: Sequence[Effect]) -> None:
+    def _carry_out(self, effects: list[Effect]) -> None:
         """Carry out these effects and their consequences.
 
         The order is: one write, one sync, one step of the watermark, then all answers.
@@ -475,7 +479,8 @@ class LeaderService:
                 self.log.advance_high_watermark(effect.high_watermark)
                 self.publisher.publish(self._state())
             elif type(effect) is Sync:
-                self.syncer.sync(*self.writer.unsynced(), crowded=self._crowded)
+                batches, size = self.writer.unsynced()
+                self.syncer.sync(batches, size, crowded=self._crowded)
             elif type(effect) is SendLog:
                 self._send_log(effect)
             else:
@@ -505,14 +510,14 @@ class LeaderService:
 
     def _write(self, mail: list[Mail]) -> None:
         settled, broken = self.writer.write(mail, self._now_ms())
-        self._carry_out(self.machine.written(mail, settled, self.log.end_offset, self.loop.time()))
+        self._carry_out(self.machine.written(mail, settled, self.log.end_offset, self._time()))
         if broken is not None:
             self._fatal(broken)
 
     def _full(self) -> None:
         """A batch has found no room. If all disks are full, the leadership must not go round and round (L15)."""
-        if self.loop.time() >= self._warned_at + WARN_AGAIN_S:
-            self._warned_at = self.loop.time()
+        if self._time() >= self._warned_at + WARN_AGAIN_S:
+            self._warned_at = self._time()
             log.warning("%s refuses records: %s", self.name, self._room.measure().refusal())
         if all(self._has_room.get(node) for node in self.machine.isr if node != self._node):
             self._on_full()
@@ -524,18 +529,19 @@ class LeaderService:
 
     def _state(self) -> Advanced:
         """The log's present state, for gateways."""
-        state = self.machine.state(*self.log.watermark.position())
+        segment, position = self.log.watermark.position()
+        state = self.machine.state(segment, position)
         stable, last_abort = self.log.last_stable_offset, self.log.aborts.last_offset
-        if stable < state.high_watermark:
+        if stable < self.machine.offsets.high_watermark:
             segment, position = self.log.watermark.stable_position()
             state = replace(state, unstable_from=stable, stable_segment=segment, stable_position=position)
         return state if last_abort < 0 else replace(state, last_abort=last_abort)
 
     def _tick(self) -> None:
-        self._run(self.machine.tick(self.loop.time()))
+        self._run(self.machine.tick(self._time()))
 
     def _synced(self, end: int) -> None:
-        self._run(self.machine.synced(end, self.loop.time()))
+        self._run(self.machine.synced(end, self._time()))
 
     # Upkeep ---------------------------------------------------------------------------------------------------------
 
@@ -546,7 +552,7 @@ class LeaderService:
         except errors.ConfigError as error:
             raise errors.UnknownServerError(str(error)) from error
         self.log.configure(config)
-        now = self.loop.time()
+        now = self._time()
         self._run(self.machine.set_durable(config.flush == "ack", now))
         self._run(self.machine.set_min_insync(config.min_insync_replicas, now))
         self.upkeep.configured()
@@ -555,8 +561,8 @@ class LeaderService:
         """The log begins later now: gateways that read its files must know."""
         if start <= self.machine.offsets.log_start:
             return
-        self.machine.trimmed(start, self.loop.time())
-        self._run(())
+        self.machine.trimmed(start, self._time())
+        self._run([])
         self.publisher.publish(self._state(), to_all=True)
 
 

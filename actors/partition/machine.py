@@ -18,10 +18,10 @@ The rules, which docs/internals/replication.md explains (L1 to L14):
 
 from __future__ import annotations
 
-import heapq
-from collections.abc import Hashable, Sequence
-
-import msgspec
+from bisect import insort
+from collections.abc import Hashable
+from operator import attrgetter
+from typing import Final, final
 
 from logeion.log.epochs import EpochCache
 from logeion.wire import errors
@@ -30,17 +30,20 @@ from ..messages import Advanced, Appended, FetchLog, PartitionAltered, Persisted
 from .effects import Answer, Commit, Effect, Mail, Notify, Refuse, Resigned, Sync, Ticket, Write, Written, refusal
 from .progress import CHECK_S, Offsets, Progress
 
-ACKS_ALL, ACKS_NONE, ACKS_LEADER = -1, 0, 1
+ACKS_ALL: Final = -1
+ACKS_NONE: Final = 0
+ACKS_LEADER: Final = 1
 
 
-class _Waiter(msgspec.Struct, order=True):
-    """An append that is written but not yet as durable as asked; ordered by the end it waits for."""
+@final
+class _Waiter:
+    """An append that is written but not yet as durable as asked. It waits for the offset ``end``."""
 
-    end: int
-    number: int
-    ticket: Ticket
-    deadline: float
-    answer: Appended
+    def __init__(self, end: int, ticket: Ticket, deadline: float, answer: Appended) -> None:
+        self.end = end
+        self.ticket = ticket
+        self.deadline = deadline
+        self.answer = answer
 
 
 class Machine:
@@ -83,7 +86,7 @@ class Machine:
         self.durable: bool = durable
         self.progress: Progress = Progress(self.offsets, epochs, slice, min_insync, lag_time_max_s, now)
         self._syncing = False
-        self._number = 0
+        # Both are ordered by end.
         self._committing: list[_Waiter] = []
         self._persisting: list[_Waiter] = []
         self._watches: dict[Hashable, tuple[Ticket, int]] = {}
@@ -117,7 +120,7 @@ class Machine:
         self.progress.look_again(now)
         return effects
 
-    def take(self, mail: Sequence[Mail]) -> list[Effect]:
+    def take(self, mail: list[Mail]) -> list[Effect]:
         """Take all waiting batches: refuse some at once, and append the rest by one ``Write``."""
         effects: list[Effect] = []
         accepted: list[Mail] = []
@@ -146,12 +149,13 @@ class Machine:
         return None
 
     def written(
-        self, batches: Sequence[Mail], results: Sequence[Written | errors.KafkaError], end: int, now: float
+        self, batches: list[Mail], results: list[Written | errors.KafkaError], end: int, now: float
     ) -> list[Effect]:
         """Take the results of a ``Write``, and the log's new end."""
         effects: list[Effect] = []
-        for item, result in zip(batches, results, strict=True):
-            if isinstance(result, errors.KafkaError):
+        for at, item in enumerate(batches):
+            result = results[at]
+            if not isinstance(result, Written):
                 effects.append(Answer(item.ticket, refusal(result, self.epoch)))
                 continue
             answer = Appended(
@@ -163,9 +167,8 @@ class Machine:
             if item.acks == ACKS_NONE:
                 effects.append(Answer(item.ticket, answer))
             else:
-                self._number += 1
-                waiter = _Waiter(result.last_offset + 1, self._number, item.ticket, item.deadline, answer)
-                heapq.heappush(self._committing if item.acks == ACKS_ALL else self._persisting, waiter)
+                waiter = _Waiter(result.last_offset + 1, item.ticket, item.deadline, answer)
+                _enqueue(self._committing if item.acks == ACKS_ALL else self._persisting, waiter)
         if end > self.offsets.end:
             before, self.offsets.end = self.offsets.end, end
             if self.progress.followers:
@@ -295,7 +298,6 @@ class Machine:
             late = [waiter for waiter in waiters if waiter.deadline <= now]
             if late:
                 waiters[:] = [waiter for waiter in waiters if waiter.deadline > now]
-                heapq.heapify(waiters)
                 error = errors.RequestTimedOutError(
                     f"written, but not acknowledged by the in-sync replicas {sorted(self.isr)} in time"
                 )
@@ -402,7 +404,9 @@ class Machine:
         effects.append(Commit(lowest))
         if progress.followers:
             progress.watermark_moved(now)
-        for lane, (ticket, offset) in list(self._watches.items()) if self._watches else ():
+        if not self._watches:
+            return
+        for lane, (ticket, offset) in list(self._watches.items()):
             if offset < lowest:
                 del self._watches[lane]
                 effects.append(Notify(ticket))
@@ -412,14 +416,13 @@ class Machine:
             return
         self._advance(effects, now)
         own, committed = self._own_end(), self.offsets.high_watermark
-        while self._persisting and self._persisting[0].end <= own:
-            waiter = heapq.heappop(self._persisting)
-            effects.append(Answer(waiter.ticket, waiter.answer))
+        if self._persisting:
+            for waiter in _reached(self._persisting, own):
+                effects.append(Answer(waiter.ticket, waiter.answer))
         if not self._committing or self._committing[0].end > committed:
             return
         short = len(self.progress.isr.committed) < self.progress.min_isr
-        while self._committing and self._committing[0].end <= committed:
-            waiter = heapq.heappop(self._committing)
+        for waiter in _reached(self._committing, committed):
             if short:
                 error = errors.NotEnoughReplicasAfterAppendError(f"only {len(self.isr)} in-sync replicas are left")
                 effects.append(Answer(waiter.ticket, refusal(error, self.epoch)))
@@ -434,12 +437,30 @@ class Machine:
         assert error is not None
         answer = refusal(error, self.epoch)
         for waiters in (self._persisting, self._committing):
-            effects.extend(Answer(waiter.ticket, answer) for waiter in sorted(waiters))
+            effects.extend(Answer(waiter.ticket, answer) for waiter in waiters)
             waiters.clear()
         effects.extend(Answer(ticket, answer) for ticket, _offset in self._watches.values())
         self._watches.clear()
         effects.append(Resigned())
         return effects
+
+
+def _enqueue(waiters: list[_Waiter], waiter: _Waiter) -> None:
+    """Only a duplicate can wait for a lower end than the batch before it."""
+    if waiters and waiter.end < waiters[-1].end:
+        insort(waiters, waiter, key=attrgetter("end"))
+    else:
+        waiters.append(waiter)
+
+
+def _reached(waiters: list[_Waiter], end: int) -> list[_Waiter]:
+    """Remove and return those that wait for no more than this end."""
+    count = 0
+    while count < len(waiters) and waiters[count].end <= end:
+        count += 1
+    reached = waiters[:count]
+    del waiters[:count]
+    return reached
 
 
 def _fenced(writer: str, incarnation: int) -> errors.KafkaError:

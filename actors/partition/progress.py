@@ -14,8 +14,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable
-
-import msgspec
+from typing import Final, final
 
 from logeion.log.epochs import EpochCache
 from logeion.wire.errors import (
@@ -43,22 +42,24 @@ from .followers import NEVER, Follower
 from .isr import Isr
 
 # How often clients' timeouts and followers' lags are looked at while there are any.
-CHECK_S = 0.1
+CHECK_S: Final = 0.1
 # A tick this late means that the leader itself was held up. That time does not count as the followers' lag.
 SLEPT_S = 0.5
 # How soon a parked follower hears of a watermark that moved without a reason to answer its fetch.
-WATERMARK_S = 0.05
+WATERMARK_S: Final = 0.05
 # How long a follower in the ISR may be without a lane while no record waits for it.
 ABSENT_S = 30.0
 
 
-class Offsets(msgspec.Struct, gc=False):
+@final
+class Offsets:
     """The offsets of a leader's log. ``Machine`` moves them, and ``Progress`` only reads them."""
 
-    epoch_start: int
-    log_start: int
-    high_watermark: int
-    end: int
+    def __init__(self, epoch_start: int, log_start: int, high_watermark: int, end: int) -> None:
+        self.epoch_start = epoch_start
+        self.log_start = log_start
+        self.high_watermark = high_watermark
+        self.end = end
 
 
 class Progress:

@@ -6,10 +6,9 @@ The leader's machine and the checks of each batch decide which batches may be ap
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
-
-import msgspec
+from typing import final
 
 from logeion.log.admission import Inspected
 from logeion.log.files import Data
@@ -27,22 +26,26 @@ from .effects import Mail, Refuse, Written
 from .transactions import Transactions
 
 
-class Batch(msgspec.Struct):
+@final
+class Batch:
     """One received batch: its frame is given back once it is written or refused. See ``Append``."""
 
-    frame: Frame
-    # What ``checked`` has found.
-    header: BatchHeader | errors.KafkaError
-    enlisted_at: int = -1
-    from_zero: bool = False
-    # The result of its inspection; None if the batch needed none.
-    inspected: Inspected | errors.KafkaError | None = None
+    def __init__(
+        self, frame: Frame, header: BatchHeader | errors.KafkaError, enlisted_at: int = -1, from_zero: bool = False
+    ) -> None:
+        self.frame = frame
+        # What ``checked`` has found.
+        self.header = header
+        self.enlisted_at = enlisted_at
+        self.from_zero = from_zero
+        # The result of its inspection; None if the batch needed none.
+        self.inspected: Inspected | errors.KafkaError | None = None
 
 
 class Writer:
     """Appends to one log in one leader epoch. The ``batch`` of each mail is a ``Batch`` or a ``WriteMarker``."""
 
-    def __init__(self, log: Log, epoch: int, room: Room, on_full: Callable[[], None]) -> None:
+    def __init__(self, log: Log, epoch: int, room: Room, on_full: Callable[[], object]) -> None:
         self._room = room
         self._log = log
         self._on_full = on_full
@@ -109,7 +112,7 @@ class Writer:
             )
 
     def write(
-        self, mail: Sequence[Mail], now_ms: int
+        self, mail: list[Mail], now_ms: int
     ) -> tuple[list[Written | errors.KafkaError], errors.StorageError | None]:
         """Append these batches. Returns what became of each, and the error after which this replica must end."""
         log = self._log
@@ -121,7 +124,7 @@ class Writer:
         for item in mail:
             batch = item.batch
             try:
-                if type(batch) is Batch:
+                if isinstance(batch, Batch):
                     view, header = batch.frame.view, batch.header
                     if not isinstance(header, BatchHeader):
                         results.append(header)
@@ -133,11 +136,13 @@ class Writer:
                         self._check_order(header)
                     if header.attributes & TRANSACTIONAL:
                         self._check_transactional(header, batch)
-                    inspected = batch.inspected or Inspected(view, header)
-                    if not isinstance(inspected, Inspected):
-                        results.append(inspected)
+                    if batch.inspected is None:
+                        batches.append((view, header))
+                    elif isinstance(batch.inspected, errors.KafkaError):
+                        results.append(batch.inspected)
                         continue
-                    batches.append(inspected)
+                    else:
+                        batches.append(batch.inspected)
                 else:
                     assert isinstance(batch, WriteMarker)
                     original = self.transactions.check_marker(batch)
@@ -152,15 +157,18 @@ class Writer:
             results.append(None)
             self._new_batches += 1
             self._new_bytes += len(view)
-        infos = iter(log.append_many(batches, epoch=self._epoch, now_ms=now_ms) if batches else ())
+        infos = log.append_many(batches, epoch=self._epoch, now_ms=now_ms, inspected=True) if batches else []
+        infos.reverse()
         broken: errors.StorageError | None = None
         settled: list[Written | errors.KafkaError] = []
         for at, item in enumerate(mail):
             batch, result = item.batch, results[at]
             if result is None:
-                info = next(infos)
+                info = infos.pop()
                 if isinstance(info, AppendInfo):
-                    differs = info.duplicate or info.changed or (type(batch) is Batch and batch.inspected is not None)
+                    differs = (
+                        info.duplicate or info.changed or (isinstance(batch, Batch) and batch.inspected is not None)
+                    )
                     result = Written(info.first_offset, info.last_offset, info.append_time_ms, differs)
                     if type(batch) is WriteMarker:
                         self.transactions.note_marker(batch, info.first_offset)
@@ -172,7 +180,7 @@ class Writer:
                         self._on_full()
                     result = as_kafka(info)
             settled.append(result)
-            if type(batch) is Batch:
+            if isinstance(batch, Batch):
                 batch.frame.release()
         return settled, broken
 

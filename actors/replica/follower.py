@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping
+from functools import partial
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
@@ -20,7 +21,6 @@ from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage
 from ..lanes.stream import Frame
 from ..messages import (
-    AnyMessage,
     DescribeLog,
     FetchStands,
     Hello,
@@ -61,6 +61,8 @@ INLINE_BYTES = 1_048_576
 # How often a follower without room looks at its disk again.
 ROOM_AGAIN_S = 2.0
 
+_NO_PAYLOAD: Final = memoryview(b"")
+
 
 class DialLeader(Protocol):
     """How the leader's Partition is reached (``System.dial_host``)."""
@@ -89,14 +91,15 @@ class FollowerService:
         slice: Slice,
         settings: ReplicaSection,
         dial: DialLeader,
-        fatal: Callable[[StorageError], None],
-        report: Callable[[LogReport], None],
+        fatal: Callable[[StorageError], object],
+        report: Callable[[LogReport], object],
         syncs: SharedSyncs | None = None,
         internal: bool = False,
     ) -> None:
         loop = system.loop
         self.loop: asyncio.AbstractEventLoop = loop
         self.log = log
+        self._time = loop.time
         self._now_ms = system.now_ms
         self.name: str = hello.actor
         self._fatal = fatal
@@ -109,7 +112,7 @@ class FollowerService:
         self._room_alarm: Alarm = Alarm(loop, self._look_for_room)
         self._internal = internal
         self._closed = self._held_up = False
-        self._payload = memoryview(b"")
+        self._payload = _NO_PAYLOAD
         self._appends = self._bytes = 0
         self.machine: ReplicaMachine = ReplicaMachine(
             node=hello.node,
@@ -160,19 +163,19 @@ class FollowerService:
         """Use this effective configuration of the topic from now on."""
         config = LogConfig.from_topic(configs)
         self.log.configure(config)
-        self._run(self.machine.set_durable(config.flush == "ack", self.loop.time()))
+        self._run(self.machine.set_durable(config.flush == "ack", self._time()))
         self.upkeep.configured()
 
     def slice_changed(self, slice: Slice) -> None:
         """Take over the partition's new state in the metadata log."""
-        self._run(self.machine.slice_changed(slice, self.loop.time()))
+        self._run(self.machine.slice_changed(slice, self._time()))
 
     # From others of this host ---------------------------------------------------------------------------------------
 
     def _on_lane(self, lane: Lane) -> None:
         lane.on_message = self._asked
 
-    def _asked(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+    def _asked(self, lane: Lane, request: int, message: Message, frame: Frame) -> None:
         answer: Message
         match message:
             case DescribeLog():
@@ -197,36 +200,36 @@ class FollowerService:
 
     async def _connect(self, effect: Dial) -> None:
         dial = effect.dial
-
-        def on_message(lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
-            now = self.loop.time()
-            if isinstance(message, LogFetched):
-                self._payload = frame.view
-                self._run(self.machine.answered(dial, message, len(frame.view), now))
-                self._payload = memoryview(b"")
-            elif isinstance(message, Watermark):
-                self._run(self.machine.watermark(dial, message, now))
-            elif isinstance(message, FetchStands):
-                self.machine.stands(dial, message)
-            else:
-                lane.close(f"a leader does not say {type(message).__name__}")
-
-        def on_closed(lane: Lane, reason: str) -> None:
-            if self._lane is lane:
-                self._lane = None
-                log.debug("%s has lost its leader on node %d: %s", self.name, effect.node, reason)
-            self._run(self.machine.disconnected(dial, self.loop.time()))
-
+        on_message, on_closed = partial(self._on_message, dial), partial(self._on_closed, effect)
         try:
             lane = await self._dial(effect.host, effect.port, on_message=on_message, on_closed=on_closed)
         except (OSError, LaneError) as error:
             log.debug("%s cannot reach its leader on node %d: %s", self.name, effect.node, error)
             host_gone = isinstance(error, OSError)
-            self._run(self.machine.disconnected(dial, self.loop.time(), host_gone=host_gone))
+            self._run(self.machine.disconnected(dial, self._time(), host_gone=host_gone))
             return
         self._lane = lane
         self.upkeep.room.measure()
-        self._run(self.machine.connected(dial, self.loop.time()))
+        self._run(self.machine.connected(dial, self._time()))
+
+    def _on_message(self, dial: int, lane: Lane, request: int, message: Message, frame: Frame) -> None:
+        now = self._time()
+        if isinstance(message, LogFetched):
+            self._payload = frame.view
+            self._run(self.machine.answered(dial, message, len(frame.view), now))
+            self._payload = _NO_PAYLOAD
+        elif isinstance(message, Watermark):
+            self._run(self.machine.watermark(dial, message, now))
+        elif isinstance(message, FetchStands):
+            self.machine.stands(dial, message)
+        else:
+            lane.close(f"a leader does not say {type(message).__name__}")
+
+    def _on_closed(self, effect: Dial, lane: Lane, reason: str) -> None:
+        if self._lane is lane:
+            self._lane = None
+            log.debug("%s has lost its leader on node %d: %s", self.name, effect.node, reason)
+        self._run(self.machine.disconnected(effect.dial, self._time()))
 
     def _hang_up(self) -> None:
         if self._dialling is not None:
@@ -238,7 +241,7 @@ class FollowerService:
 
     # Effects --------------------------------------------------------------------------------------------------------
 
-    def _run(self, effects: Sequence[Effect]) -> None:
+    def _run(self, effects: list[Effect]) -> None:
         if self._closed:
             return
         for effect in effects:
@@ -246,28 +249,33 @@ class FollowerService:
         self._alarm.set(self.machine.deadline)
 
     def _tick(self) -> None:
-        self._run(self.machine.tick(self.loop.time()))
+        self._run(self.machine.tick(self._time()))
 
     def _synced(self, end: int) -> None:
-        self._run(self.machine.synced(end, self.loop.time()))
+        self._run(self.machine.synced(end, self._time()))
 
     def _do(self, effect: Effect) -> None:
+        # The effects of each batch are told apart without ``match``, which is slower.
+        if type(effect) is Fetch:
+            self._fetch(effect)
+        elif type(effect) is Append:
+            self._append()
+        elif type(effect) is Commit:
+            self.log.advance_high_watermark(effect.high_watermark)
+        elif type(effect) is Sync:
+            appends, size = self._appends, self._bytes
+            self._appends = self._bytes = 0
+            self.syncer.sync(appends, size)
+        elif type(effect) is Report:
+            if self._lane is not None:
+                self._lane.tell(effect.message)
+        else:
+            self._do_rare(effect)
+
+    def _do_rare(self, effect: LogReport | Trim | Truncate | Reset | Dial | Hangup) -> None:
         match effect:
-            case Fetch():
-                self._fetch(effect)
-            case Report(message=message):
-                if self._lane is not None:
-                    self._lane.tell(message)
-            case Append():
-                self._append()
             case LogReport():
                 self._report(effect)
-            case Sync():
-                appends, size = self._appends, self._bytes
-                self._appends = self._bytes = 0
-                self.syncer.sync(appends, size)
-            case Commit(high_watermark=high_watermark):
-                self.log.advance_high_watermark(high_watermark)
             case Trim(offset=offset):
                 self._trim(offset)
             case Truncate(offset=offset, below_watermark=below_watermark):
@@ -286,7 +294,7 @@ class FollowerService:
         message = effect.message
         if self.upkeep.room.is_short:
             message = replace(message, no_room=True)
-            self._room_alarm.set(self.loop.time() + ROOM_AGAIN_S)
+            self._room_alarm.set(self._time() + ROOM_AGAIN_S)
         else:
             self._room_alarm.cancel()
         if self._lane is not None:
@@ -295,7 +303,7 @@ class FollowerService:
     def _look_for_room(self) -> None:
         self.upkeep.make_room()
         if self.upkeep.room.measure().is_short:
-            self._room_alarm.set(self.loop.time() + ROOM_AGAIN_S)
+            self._room_alarm.set(self._time() + ROOM_AGAIN_S)
         elif self._lane is not None:
             # The fetch that is parked at the leader says otherwise. The next lane brings a new fetch.
             self._lane.close("the disk has room again")
@@ -304,10 +312,10 @@ class FollowerService:
         if not self._held_up:
             log.error("%s cannot append: %s", self.name, cause)
         self._held_up = True
-        self._run(self.machine.append_failed(self.loop.time()))
+        self._run(self.machine.append_failed(self._time()))
 
     def _append(self) -> None:
-        now = self.loop.time()
+        now = self._time()
         room = self.upkeep.room.glance()
         if (room.for_coordinators if self._internal else room.for_followers) <= 0:
             self._no_room(room.refusal())
@@ -370,7 +378,7 @@ class FollowerService:
 
     def _was_cut(self) -> None:
         of = self.log
-        self._run(self.machine.cut(of.end_offset, of.high_watermark, of.start_offset, self.loop.time()))
+        self._run(self.machine.cut(of.end_offset, of.high_watermark, of.start_offset, self._time()))
 
     def _trim(self, offset: int) -> None:
         try:

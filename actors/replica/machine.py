@@ -17,7 +17,8 @@ docs/internals/replication.md):
 
 from __future__ import annotations
 
-import msgspec
+from dataclasses import dataclass
+from typing import Final, final
 
 from logeion.log.epochs import EpochCache
 from logeion.wire.errors import OffsetOutOfRangeError
@@ -32,14 +33,15 @@ REDIAL_S = 0.015
 REDIAL_SOON_S = 1.0
 REDIAL_MAX_S = 0.5
 # How long an answer may take beyond the fetch's own wait, before the lane is given up.
-ANSWER_S = 5.0
+ANSWER_S: Final = 5.0
 # How much a throttled follower may fetch at once: so many seconds' worth.
 BURST_S = 0.5
 # The first and the longest pause before the end of the log is reported again.
 REPORT_S, REPORT_MAX_S = 0.1, 3.0
 
 
-class Dial(msgspec.Struct, frozen=True, gc=False):
+@dataclass
+class Dial:
     """Open a lane to the partition's leader on this node; then call ``connected`` or ``disconnected``."""
 
     dial: int
@@ -48,59 +50,87 @@ class Dial(msgspec.Struct, frozen=True, gc=False):
     port: int
 
 
-class Hangup(msgspec.Struct, frozen=True, gc=False):
+@dataclass
+class Hangup:
     """Close this dial's lane, or give the dial up; nothing more is reported of it."""
 
     dial: int
 
 
-class Fetch(msgspec.Struct, frozen=True, gc=False):
+@final
+@dataclass(init=False)
+class Fetch:
     """Send this fetch to the leader; the answer goes to ``answered``."""
 
     dial: int
     message: FetchLog
 
+    def __init__(self, dial: int, message: FetchLog) -> None:
+        self.dial = dial
+        self.message = message
 
-class Append(msgspec.Struct, frozen=True, gc=False):
+
+@final
+@dataclass(init=False)
+class Append:
     """Append the payload of the answer that was just given; then call ``written`` or ``append_failed``."""
 
     dial: int
 
+    def __init__(self, dial: int) -> None:
+        self.dial = dial
 
-class Truncate(msgspec.Struct, frozen=True, gc=False):
+
+@dataclass
+class Truncate:
     """Cut the log off at ``offset``, and the epochs that begin there; then call ``cut``."""
 
     offset: int
     below_watermark: bool
 
 
-class Reset(msgspec.Struct, frozen=True, gc=False):
+@dataclass
+class Reset:
     """Empty the log and begin anew at ``offset``; then call ``cut``."""
 
     offset: int
 
 
-class Sync(msgspec.Struct, frozen=True, gc=False):
+@final
+@dataclass(init=False)
+class Sync:
     """Make all that is written durable, then call ``synced``; no other sync is asked for until then."""
 
 
-class Commit(msgspec.Struct, frozen=True, gc=False):
+@final
+@dataclass(init=False)
+class Commit:
     """Record this new high watermark."""
 
     high_watermark: int
 
+    def __init__(self, high_watermark: int) -> None:
+        self.high_watermark = high_watermark
 
-class Trim(msgspec.Struct, frozen=True, gc=False):
+
+@dataclass
+class Trim:
     """The leader's log begins here: delete what lies before; then call ``trimmed``."""
 
     offset: int
 
 
-class Report(msgspec.Struct, frozen=True, gc=False):
+@final
+@dataclass(init=False)
+class Report:
     """Tell the leader what is durable now."""
 
     dial: int
     message: Persisted
+
+    def __init__(self, dial: int, message: Persisted) -> None:
+        self.dial = dial
+        self.message = message
 
 
 Effect = Dial | Hangup | Fetch | Append | Truncate | Reset | Sync | Commit | Trim | Report | LogReport
@@ -169,8 +199,7 @@ class ReplicaMachine:
     @property
     def deadline(self) -> float | None:
         """When ``tick`` is to be called, at the latest; None: nothing is awaited."""
-        times = [at for at in (self._redial_at, self._fetch_at, self._answer_by) if at is not None]
-        return min(times) if times else None
+        return _earlier(_earlier(self._redial_at, self._fetch_at), self._answer_by)
 
     # Whom to follow -------------------------------------------------------------------------------------------------
 
@@ -452,10 +481,10 @@ class ReplicaMachine:
 
     def _hold_loss(self, effects: list[Effect], now: float) -> None:
         """Replace a cut of acknowledged records by a report, until the metadata log has the loss (F4)."""
-        match effects:
-            case [Truncate(offset) | Reset(offset)] if offset < self.acknowledged_end and self.slice.report_loss:
-                effects[0] = self._log_report(lost=(offset, max(offset, self.high_watermark)))
-                self._give_up(effects, now)
+        cut = effects[0] if len(effects) == 1 else None
+        if isinstance(cut, (Truncate, Reset)) and cut.offset < self.acknowledged_end and self.slice.report_loss:
+            effects[0] = self._log_report(lost=(cut.offset, max(cut.offset, self.high_watermark)))
+            self._give_up(effects, now)
 
     def _log_report(self, lost: tuple[int, int] | None = None) -> LogReport:
         return LogReport(
@@ -499,7 +528,8 @@ class ReplicaMachine:
 
     @property
     def _rate(self) -> int:
-        return 0 if self.node in self.slice.isr else self.slice.throttle
+        throttle = self.slice.throttle
+        return throttle if throttle and self.node not in self.slice.isr else 0
 
     def _spend(self, size: int, now: float) -> None:
         rate = self._rate
@@ -509,3 +539,7 @@ class ReplicaMachine:
     def _max_bytes(self) -> int:
         rate = self._rate
         return min(self.max_bytes, max(int(rate * BURST_S), 1)) if rate else self.max_bytes
+
+
+def _earlier(first: float | None, second: float | None) -> float | None:
+    return second if first is None or (second is not None and second < first) else first

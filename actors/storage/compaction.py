@@ -40,7 +40,7 @@ class Compaction:
         name: str,
         now_ms: Callable[[], int],
         sync: Callable[[], None],
-        fatal: Callable[[StorageError], None],
+        fatal: Callable[[StorageError], object],
         room: Callable[[], int],
     ) -> None:
         self._room = room

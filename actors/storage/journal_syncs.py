@@ -7,6 +7,7 @@ import logging
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
+from functools import partial
 from typing import Protocol
 
 from logeion.log.journal import MARK_BYTES, Entry, Journal, size_for
@@ -34,7 +35,7 @@ class Member(Protocol):
     def take_entry(self) -> Entry | None:
         """The entry for all that is written now; None if the log no longer waits for the journal."""
 
-    def entry_synced(self, entry: Entry, error: StorageError | None) -> Callable[[], None]:
+    def entry_synced(self, entry: Entry, error: StorageError | None) -> Callable[[], object]:
         """Take note of the result. Returns a callback that tells the actor."""
 
     def entry_unwritten(self) -> None:
@@ -128,7 +129,7 @@ class JournalSyncs:
                 member.entry_unwritten()
             return
         if size <= LOOP_BYTES and self._pace.is_quick():
-            self._ended(journal, taken, self._pace.timed(lambda: self._sync(journal)))
+            self._ended(journal, taken, self._pace.timed(partial(self._sync, journal)))
         else:
             self._hand_over(journal, taken)
 

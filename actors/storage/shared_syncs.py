@@ -48,7 +48,7 @@ class Waiting(Protocol):
     def prepare(self, job: Job) -> bool:
         """Give the job a handle for all that is written now; False if there is nothing to sync."""
 
-    def note(self, job: Job) -> Callable[[], None]:
+    def note(self, job: Job) -> Callable[[], object]:
         """Take note of the result. Returns a callback that tells the actor, to be run after the next sync has begun."""
 
 
@@ -239,7 +239,7 @@ class SharedSyncs:
                 future.result()
 
     def _collect(self) -> None:
-        answers: list[Callable[[], None]] = []
+        answers: list[Callable[[], object]] = []
         while self._done:
             job = self._done.popleft()
             answers.append(job.log.note(job))

@@ -46,8 +46,8 @@ class LogSyncer:
         log: Log,
         system: System,
         *,
-        done: Callable[[int], None],
-        fatal: Callable[[StorageError], None],
+        done: Callable[[int], object],
+        fatal: Callable[[StorageError], object],
         inline_bytes: int = INLINE_BYTES,
         syncs: SharedSyncs | None = None,
     ) -> None:
@@ -59,6 +59,7 @@ class LogSyncer:
         self._inline_bytes = inline_bytes
         self._own = syncs is None
         self._syncs = syncs or SharedSyncs(system)
+        self._journal = self._syncs.journal
         # Only one sync runs at a time. The next one covers all that is written meanwhile.
         self._waits: Job | None = None
         # The size of the log when the last sync began.
@@ -66,7 +67,7 @@ class LogSyncer:
         self._runs = False
         self._began = 0.0
         self._again = False
-        self._drained: Callable[[], None] | None = None
+        self._drained: Callable[[], object] | None = None
         # Whether the actor waits for ``done``.
         self._asked = False
         self._may_join = False
@@ -132,7 +133,7 @@ class LogSyncer:
     def _add_entry(self) -> None:
         self._forget()
         self._waits_for_journal = True
-        self._syncs.journal.add(self)
+        self._journal.add(self)
 
     def _forget(self) -> None:
         self._waits_for_journal = False
@@ -171,18 +172,18 @@ class LogSyncer:
         if self._loop.time() > self._began + JOIN_PAUSE_S:
             self._small_syncs = 0
         self._small_syncs = self._small_syncs + 1 if small else 0
-        if self._small_syncs > JOIN_AFTER and not self._syncs.journal.join(self, self._log):
+        if self._small_syncs > JOIN_AFTER and not self._journal.join(self, self._log):
             self._small_syncs = 0
 
-    def note(self, job: Job) -> Callable[[], None]:
+    def note(self, job: Job) -> Callable[[], object]:
         """See ``shared_syncs.Waiting``."""
         return self._as_actor(self._settle(job))
 
-    def _as_actor(self, answer: Callable[[], None]) -> Callable[[], None]:
+    def _as_actor(self, answer: Callable[[], object]) -> Callable[[], object]:
         # The callback of ``drain`` must run even if the actor has ended, so it bypasses the actor's loop.
         return answer if answer is self._drained else partial(run_as, self._loop, answer)
 
-    def _settle(self, job: Job) -> Callable[[], None]:
+    def _settle(self, job: Job) -> Callable[[], object]:
         """Take note of the result; returns the callback that tells the actor."""
         if job.handle is not None:
             job.handle.discard()
@@ -190,7 +191,7 @@ class LogSyncer:
                 self._note_synced(job.handle)
         return self._go_on(job.error, urgent=job.urgent)
 
-    def _go_on(self, error: StorageError | None, *, urgent: bool) -> Callable[[], None]:
+    def _go_on(self, error: StorageError | None, *, urgent: bool) -> Callable[[], object]:
         """A sync has ended: ask for the next one, if one is due. Returns the callback that tells the actor."""
         again, left_journal = self._again, self._left_journal
         self._runs = self._again = self._left_journal = False
@@ -211,7 +212,7 @@ class LogSyncer:
             self._add(urgent=False)
         return answer
 
-    def _answer(self) -> Callable[[], None]:
+    def _answer(self) -> Callable[[], object]:
         asked, self._asked = self._asked, False
         return partial(self._done, self._log.synced_end) if asked else _nothing
 
@@ -235,7 +236,7 @@ class LogSyncer:
         self._prepared_size = self._log.size
         return self._log.links.entry()
 
-    def entry_synced(self, entry: Entry, error: StorageError | None) -> Callable[[], None]:
+    def entry_synced(self, entry: Entry, error: StorageError | None) -> Callable[[], object]:
         """See ``journal_syncs.Member``."""
         if error is None:
             self._log.links.note_synced(entry)
@@ -258,7 +259,7 @@ class LogSyncer:
 
     # The end
 
-    def drain(self, drained: Callable[[], None]) -> None:
+    def drain(self, drained: Callable[[], object]) -> None:
         """Begin no further sync, and call ``drained`` in the loop once none is under way: at once, if none is.
 
         Until then the log must keep its lock and its descriptors, also if its actor has crashed. Otherwise the next
@@ -282,4 +283,4 @@ class LogSyncer:
     def _stop(self) -> None:
         self._forget()
         self._log.links.leave()
-        self._syncs.journal.leave(self)
+        self._journal.leave(self)

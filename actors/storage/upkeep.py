@@ -37,8 +37,8 @@ class Upkeep:
         *,
         name: str,
         syncer: LogSyncer,
-        moved: Callable[[int], None],
-        fatal: Callable[[StorageError], None],
+        moved: Callable[[int], object],
+        fatal: Callable[[StorageError], object],
     ) -> None:
         loop = system.loop
         self.room: Room = Room(system, of.store.directory)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
-from typing import NamedTuple
 
 from logeion.wire.batch import (
     CODEC_MASK,
@@ -38,20 +37,18 @@ from .steps import Steps, finish
 NAMED_MAX, SHOWN = 1_000, 3
 
 
-class Inspected(NamedTuple):
-    """A batch that has passed ``inspect``."""
-
-    view: Data
-    header: BatchHeader
+Inspected = tuple[Data, BatchHeader]
+"""A batch that has passed ``inspect``."""
 
 
-def admit(batch: tuple[Data, BatchHeader], config: LogConfig, now_ms: int) -> tuple[Data, BatchHeader, int]:
+def admit(
+    view: Data, header: BatchHeader, config: LogConfig, now_ms: int, *, inspected: bool
+) -> tuple[Data, BatchHeader, int]:
     """Check the batch, and change it where the topic's configuration asks for it. Raises what ``inspect`` raises.
 
     Returns the batch as it will be written, except offset and epoch, and its time of append: -1 with CreateTime.
     """
-    view, header = batch
-    if type(batch) is not Inspected and needs_inspection(header, config, now_ms):
+    if not inspected and needs_inspection(header, config, now_ms):
         view, header = finish(inspect(view, header, config, now_ms))
     _check_header(header, config)
     if not (config.log_append_time or header.attributes & LOG_APPEND_TIME):
@@ -90,10 +87,10 @@ def inspect(view: Data, header: BatchHeader, config: LogConfig, now_ms: int) -> 
         except UNREADABLE as error:
             raise InvalidRecordError(f"the records cannot be recompressed: {error}") from error
     elif newest == header.max_timestamp:
-        return Inspected(view, header)
+        return view, header
     changed = replace(header, attributes=header.attributes & ~CODEC_MASK | codec, max_timestamp=newest)
     batch = pack_batch(changed, memoryview(view)[HEADER_SIZE : header.size] if body is None else body)
-    return Inspected(batch, read_header(batch))
+    return batch, read_header(batch)
 
 
 def _has_rules(header: BatchHeader, config: LogConfig, now_ms: int) -> bool:
@@ -110,7 +107,7 @@ def _lacks_time(header: BatchHeader, config: LogConfig) -> bool:
 
 def _check_header(header: BatchHeader, config: LogConfig) -> None:
     _check_size(header.size, config)
-    if config.log_append_time and header.log_append_time:
+    if header.attributes & LOG_APPEND_TIME and config.log_append_time:
         claimed = InvalidTimestampError("a producer must not set the timestamp type to LogAppendTime")
         claimed.records = tuple((number, str(claimed)) for number in range(min(header.count, NAMED_MAX)))
         raise claimed

@@ -6,11 +6,9 @@ is never copied, decoded or rebuilt unless the topic's configuration needs it. A
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
-
-import msgspec
+from typing import final
 
 from logeion.wire.batch import CONTROL, BatchHeader, stamped, verify_crc
 from logeion.wire.errors import CorruptMessageError, KafkaError, LogeionError, StorageError, WireError
@@ -23,7 +21,8 @@ from .durability import Durability
 from .files import Data
 from .index import MAX_RELATIVE, OFFSET_ENTRY
 from .journal_links import JournalLinks
-from .producers import Producer, ProducerStates
+from .producer_snapshot import Producer
+from .producers import ProducerStates
 from .replay import ProducerStateManager
 from .segment import Placed
 from .segments import Segments
@@ -32,7 +31,9 @@ from .txn_index import Ended
 from .watermark import Watermark
 
 
-class AppendInfo(msgspec.Struct, frozen=True, gc=False):
+@final
+@dataclass(init=False)
+class AppendInfo:
     """The place of one batch in the log; ``append_time_ms`` is -1 unless the topic has LogAppendTime.
 
     ``duplicate`` means that the log already had the batch. The producer still gets its answer only when the high
@@ -41,9 +42,23 @@ class AppendInfo(msgspec.Struct, frozen=True, gc=False):
 
     first_offset: int
     last_offset: int
-    append_time_ms: int = -1
-    duplicate: bool = False
-    changed: bool = False
+    append_time_ms: int
+    duplicate: bool
+    changed: bool
+
+    def __init__(
+        self,
+        first_offset: int,
+        last_offset: int,
+        append_time_ms: int = -1,
+        duplicate: bool = False,
+        changed: bool = False,
+    ) -> None:
+        self.first_offset = first_offset
+        self.last_offset = last_offset
+        self.append_time_ms = append_time_ms
+        self.duplicate = duplicate
+        self.changed = changed
 
 
 class _Run:
@@ -60,7 +75,7 @@ class _Run:
         self.position: int = position
         self.next_offset: int = next_offset
 
-    def add(self, buffers: Sequence[Data], first: int, header: BatchHeader) -> None:
+    def add(self, buffers: list[Data], first: int, header: BatchHeader) -> None:
         """Add a batch whose first offset is ``first``."""
         self.buffers += buffers
         last, size = first + header.last_offset_delta, header.size
@@ -83,19 +98,27 @@ class _Run:
             producers.restore(producer_id, before)
 
 
-@dataclass
 class Appender:
     """Writes batches to the active segment, begins new segments, and tells the log's other parts of each write."""
 
-    _segments: Segments
-    _durability: Durability
-    _links: JournalLinks
-    _producer_state: ProducerStateManager
-    _watermark: Watermark
-    _state: StateFiles
+    def __init__(
+        self,
+        segments: Segments,
+        durability: Durability,
+        links: JournalLinks,
+        producer_state: ProducerStateManager,
+        watermark: Watermark,
+        state: StateFiles,
+    ) -> None:
+        self._segments = segments
+        self._durability = durability
+        self._links = links
+        self._producer_state = producer_state
+        self._watermark = watermark
+        self._state = state
 
     def append_produced(
-        self, batches: Sequence[tuple[Data, BatchHeader]], config: LogConfig, now_ms: int
+        self, batches: list[tuple[Data, BatchHeader]], config: LogConfig, now_ms: int, *, inspected: bool
     ) -> list[AppendInfo | LogeionError]:
         """See ``Log.append_many``."""
         segments, producers = self._segments, self._producer_state.producers
@@ -103,14 +126,14 @@ class Appender:
         run = _Run(segments.active.size, segments.end)
         for batch in batches:
             view, sent = batch
-            control, marker, duplicate = sent.attributes & CONTROL and sent.producer_id >= 0, None, None
+            control, marker, duplicate = sent.attributes & CONTROL != 0 and sent.producer_id >= 0, None, None
             try:
                 if control:
                     # No setting of the topic may keep a transaction from ending.
                     header, append_time, marker = sent, -1, read_marker(view, sent)
                     producers.check_marker(header, marker)
                 else:
-                    view, header, append_time = admit(batch, config, now_ms)
+                    view, header, append_time = admit(view, sent, config, now_ms, inspected=inspected)
                     duplicate = producers.check(sent) if sent.producer_id >= 0 else None
             except (KafkaError, WireError) as error:
                 results.append(error)
@@ -152,7 +175,7 @@ class Appender:
             results[slot] = error
 
     def append_fetched(
-        self, whole: memoryview, headers: Sequence[tuple[int, BatchHeader]], latest: int, config: LogConfig, now_ms: int
+        self, whole: memoryview, headers: list[tuple[int, BatchHeader]], latest: int, config: LogConfig, now_ms: int
     ) -> None:
         """See ``Log.append_fetched`` and docs/internals/replication.md, F2. ``latest`` is the log's last epoch."""
         segments, producers, state = self._segments, self._producer_state.producers, self._state

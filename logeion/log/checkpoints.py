@@ -60,11 +60,6 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     high_watermark: int
     log_start: int
 
-    def encode(self) -> bytes:
-        """The bytes of ``partition-state``: of fixed size, with a CRC-32C at the end."""
-        body = _STATE.pack(1, self.epoch, self.high_watermark, self.log_start)
-        return body + _STATE_CRC.pack(fastcrc.crc32.iscsi(body))
-
     @classmethod
     def decode(cls, data: bytes) -> State:
         """The state from the file's bytes; raises ``MalformedError`` for a torn or foreign file."""
@@ -74,6 +69,12 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
         if version != 1:
             raise MalformedError(f"partition state of version {version}")
         return cls(epoch=epoch, high_watermark=high_watermark, log_start=log_start)
+
+
+def encode_state(epoch: int, high_watermark: int, log_start: int) -> bytes:
+    """The bytes of ``partition-state``: of fixed size, with a CRC-32C at the end."""
+    body = _STATE.pack(1, epoch, high_watermark, log_start)
+    return body + _STATE_CRC.pack(fastcrc.crc32.iscsi(body))
 
 
 def encode_synced_end(offset: int) -> bytes:

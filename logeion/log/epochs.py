@@ -8,10 +8,11 @@ from __future__ import annotations
 from bisect import bisect_right
 from itertools import pairwise
 from operator import itemgetter
+from typing import Final
 
 from logeion.wire.errors import MalformedError
 
-UNKNOWN = -1
+UNKNOWN: Final = -1
 
 
 def extends(new: bytes, old: bytes) -> bool:

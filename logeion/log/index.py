@@ -9,14 +9,15 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
+from typing import Final
 
-OFFSET_ENTRY = struct.Struct(">iI")
-TIME_ENTRY = struct.Struct(">qi")
+OFFSET_ENTRY: Final = struct.Struct(">iI")
+TIME_ENTRY: Final = struct.Struct(">qi")
 # Relative offsets in the indexes are 31 bits wide.
-MAX_RELATIVE = 2**31 - 1
+MAX_RELATIVE: Final = 2**31 - 1
 
 # Entries read at once at the end of a search: one page of an offset index.
-_BLOCK = 512
+_BLOCK: Final = 512
 
 ReadAt = Callable[[int, int], bytes]
 

@@ -16,8 +16,9 @@ from __future__ import annotations
 
 import os
 import struct
-from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final, final
 
 import fastcrc
 
@@ -25,13 +26,14 @@ from . import names
 from .files import Files
 from .store import Store, failed
 
-MARK_BYTES = 8
-_FIELDS = struct.Struct(">IIqq")
-_CRC_END = MARK_BYTES + 4
-HEADER_BYTES = _CRC_END + _FIELDS.size
+MARK_BYTES: Final = 8
+_FIELDS: Final = struct.Struct(">IIqq")
+_CRC_END: Final = MARK_BYTES + 4
+HEADER_BYTES: Final = _CRC_END + _FIELDS.size
+_crc32c: Final = fastcrc.crc32.iscsi
 
 # A log that has grown by more than this since its last sync has its segment synced: large appends are written once.
-ENTRY_BYTES = 64 * 1024
+ENTRY_BYTES: Final = 64 * 1024
 # A journal takes no further entries once it has this size, or this share of the room that was free at its creation.
 FULL_BYTES = 8 * 1024 * 1024
 SHARE = 64
@@ -39,7 +41,9 @@ SHARE = 64
 STEP_BYTES = 256 * 1024
 
 
-class Entry(NamedTuple):
+@final
+@dataclass(init=False)
+class Entry:
     """Whole batches of one log: ``data`` belongs at ``position`` of the link's segment, and ends before ``end``."""
 
     link: int
@@ -47,16 +51,22 @@ class Entry(NamedTuple):
     end: int
     data: bytes
 
+    def __init__(self, link: int, position: int, end: int, data: bytes) -> None:
+        self.link = link
+        self.position = position
+        self.end = end
+        self.data = data
+
 
 def encode(mark: bytes, entry: Entry) -> bytes:
     """The entry as the file has it."""
     rest = _FIELDS.pack(entry.link, len(entry.data), entry.position, entry.end) + entry.data
-    return b"".join((mark, fastcrc.crc32.iscsi(rest).to_bytes(4), rest))
+    return b"".join((mark, _crc32c(rest).to_bytes(4, "big"), rest))
 
 
 def decode(data: bytes) -> Entry | None:
     """The entry from the bytes that ``places`` has named; None if it is torn or damaged."""
-    if len(data) < HEADER_BYTES or fastcrc.crc32.iscsi(data[_CRC_END:]) != int.from_bytes(data[MARK_BYTES:_CRC_END]):
+    if len(data) < HEADER_BYTES or _crc32c(data[_CRC_END:]) != int.from_bytes(data[MARK_BYTES:_CRC_END]):
         return None
     link, _, position, end = _FIELDS.unpack_from(data, _CRC_END)
     return Entry(link, position, end, data[HEADER_BYTES:])
@@ -122,7 +132,7 @@ class Journal:
         self.closed = not self._paths
         self._close_unused()
 
-    def write(self, entries: Sequence[Entry]) -> None:
+    def write(self, entries: list[Entry]) -> None:
         """Append the entries. ``sync`` and ``synced`` must follow, unless this raises ``OSError``."""
         pieces = [encode(self.mark, entry) for entry in entries]
         end = self._end + sum(map(len, pieces))

@@ -103,7 +103,7 @@ class JournalLinks:
         self._appended = []
         self._offset, self._position, self._size = offset, position, 0
 
-    def note(self, buffers: Sequence[Data], size: int) -> None:
+    def note(self, buffers: list[Data], size: int) -> None:
         """These bytes were appended to the segment."""
         self._size += size
         if self._size <= ENTRY_BYTES:
@@ -114,9 +114,9 @@ class JournalLinks:
         """Whether one entry would make the whole log durable."""
         durability = self._durability
         follows = self._link is not None and self._offset == durability.synced_end and 0 < self._size <= ENTRY_BYTES
-        return follows and not (
-            self._store.names_dirty or self._segments.unsynced or durability.doubt or durability.failed
-        )
+        if not follows or self._store.names_dirty or self._segments.unsynced:
+            return False
+        return durability.doubt is None and durability.failed is None
 
     def entry(self) -> Entry:
         """The entry for all that was appended. ``fits`` must hold."""

@@ -7,11 +7,9 @@ parts. No part knows ``Log``. The searches (``lookup``, ``records_end``) and ``c
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
-from operator import attrgetter
 from pathlib import Path
-from typing import Any
 
 from sortedcontainers import SortedDict
 
@@ -44,11 +42,6 @@ from .writer_lock import WriterLock
 __all__ = ["AppendInfo", "Log", "SyncHandle"]
 
 
-def _kept_in(path: str) -> Any:
-    """A read-only attribute that a part keeps. Unlike a ``@property``, it costs the hot path no Python call."""
-    return property(attrgetter(path))
-
-
 class Log:
     """Made by ``Log.open``. Offsets are absolute, sizes and positions bytes, times milliseconds since 1970.
 
@@ -56,25 +49,6 @@ class Log:
     ``synced_end``. ``failed`` is set, for good, once a sync has failed. ``warnings`` lists the faults that the log
     could tolerate.
     """
-
-    segments: SortedDict[int, Segment] = _kept_in("segment_files.by_base")
-    active: Segment = _kept_in("segment_files.active")
-    unsynced: Sequence[Segment] = _kept_in("segment_files.unsynced")
-    size: int = _kept_in("segment_files.size")
-    generation: int = _kept_in("segment_files.generation")
-    start_offset: int = _kept_in("segment_files.start")
-    end_offset: int = _kept_in("segment_files.end")
-    synced_end: int = _kept_in("durability.synced_end")
-    failed: StorageError | None = _kept_in("durability.failed")
-    resting: bool = _kept_in("lock.resting")
-    producers: ProducerStates = _kept_in("producer_state.producers")
-    aborts: Aborts = _kept_in("producer_state.aborts")
-    snapshots: Snapshots = _kept_in("producer_state.snapshots")
-    high_watermark: int = _kept_in("watermark.offset")
-    last_stable_offset: int = _kept_in("watermark.last_stable")
-    epoch: int = _kept_in("state.epoch")
-    epochs: EpochCache = _kept_in("state.epochs")
-    warnings: list[str] = _kept_in("store.warnings")
 
     def __init__(
         self, store: Store, config: LogConfig, lock_fd: int, opened: Opened, journals: Journals, now_ms: int
@@ -195,6 +169,80 @@ class Log:
         self.durability.raise_saved_end()
         self.state.write()
 
+    # What the parts keep ---------------------------------------------------------------------------------------------
+
+    @property
+    def segments(self) -> SortedDict[int, Segment]:
+        return self.segment_files.by_base
+
+    @property
+    def active(self) -> Segment:
+        return self.segment_files.active
+
+    @property
+    def unsynced(self) -> list[Segment]:
+        return self.segment_files.unsynced
+
+    @property
+    def size(self) -> int:
+        return self.segment_files.size
+
+    @property
+    def generation(self) -> int:
+        return self.segment_files.generation
+
+    @property
+    def start_offset(self) -> int:
+        return self.segment_files.start
+
+    @property
+    def end_offset(self) -> int:
+        return self.segment_files.end
+
+    @property
+    def synced_end(self) -> int:
+        return self.durability.synced_end
+
+    @property
+    def failed(self) -> StorageError | None:
+        return self.durability.failed
+
+    @property
+    def resting(self) -> bool:
+        return self.lock.resting
+
+    @property
+    def producers(self) -> ProducerStates:
+        return self.producer_state.producers
+
+    @property
+    def aborts(self) -> Aborts:
+        return self.producer_state.aborts
+
+    @property
+    def snapshots(self) -> Snapshots:
+        return self.producer_state.snapshots
+
+    @property
+    def high_watermark(self) -> int:
+        return self.watermark.offset
+
+    @property
+    def last_stable_offset(self) -> int:
+        return self.watermark.last_stable
+
+    @property
+    def epoch(self) -> int:
+        return self.state.epoch
+
+    @property
+    def epochs(self) -> EpochCache:
+        return self.state.epochs
+
+    @property
+    def warnings(self) -> list[str]:
+        return self.store.warnings
+
     # Appending -------------------------------------------------------------------------------------------------------
 
     def become_leader(self, epoch: int) -> None:
@@ -213,13 +261,14 @@ class Log:
         return result
 
     def append_many(
-        self, batches: Sequence[tuple[Data, BatchHeader]], *, epoch: int, now_ms: int
+        self, batches: list[tuple[Data, BatchHeader]], *, epoch: int, now_ms: int, inspected: bool = False
     ) -> list[AppendInfo | LogeionError]:
         """Append batches in order, with one write (or one for each segment if the log rolls).
 
         Returns one result for each batch: its place, or the error for which it was not appended. A refused batch does
         not stop the others. After a failed write all later batches get its ``StorageError``, and none of them is in the
-        log. The views must be whole batches that ``check_produced`` has passed, or markers.
+        log. The views must be whole batches that ``check_produced`` has passed, or markers. ``inspected``: the
+        caller has run ``admission.inspect`` on each batch that needs it.
         """
         self._now_ms = now_ms
         try:
@@ -230,7 +279,7 @@ class Log:
             kind = FencedLeaderEpochError if epoch < self.epoch else UnknownLeaderEpochError
             refusal = kind(f"the log is in leader epoch {self.epoch}, but the batch is for epoch {epoch}")
             return [refusal] * len(batches)
-        return self._appender.append_produced(batches, self.config, now_ms)
+        return self._appender.append_produced(batches, self.config, now_ms, inspected=inspected)
 
     def append_fetched(self, view: Data, *, now_ms: int) -> int:
         """Append whole batches as the leader sent them: offsets, epochs and CRCs stay. Returns the log's new end.

@@ -1,64 +1,28 @@
 """A partition's state of its producers (KIP-98, KIP-360): their epochs, last batches and open transactions.
 
-Pure: no I/O, no clock. ``ProducerStates`` decides, the log writes; ``encode_snapshot`` and ``decode_snapshot`` are the
-bytes of Kafka's ``.snapshot`` files.
+Pure: no I/O, no clock. ``ProducerStates`` decides, the log writes.
 """
 
 from __future__ import annotations
 
-import struct
+from typing import Final
 
-import fastcrc
-import msgspec
 from msgspec.structs import replace
 
 from logeion.wire.batch import TRANSACTIONAL, BatchHeader
 from logeion.wire.errors import (
     InvalidProducerEpochError,
     InvalidTxnStateError,
-    MalformedError,
     OutOfOrderSequenceNumberError,
     TransactionCoordinatorFencedError,
 )
 from logeion.wire.markers import Marker
 
+from . import producer_snapshot
+from .producer_snapshot import MAX_SEQUENCE, REMEMBERED, Producer, ProducerBatch
 from .txn_index import Ended
 
-# Kafka clients have at most five batches in flight, so a retry is one of the last five.
-REMEMBERED = 5
-MAX_SEQUENCE = 2**31 - 1
-
-_HEAD = struct.Struct(">hIi")
-_ENTRY = struct.Struct(">qhiqiqiq")
-_CRC_FROM = 6
-
-
-class ProducerBatch(msgspec.Struct, frozen=True, gc=False):
-    """One appended batch: its sequences and offsets, both inclusive."""
-
-    first_sequence: int
-    last_sequence: int
-    first_offset: int
-    last_offset: int
-
-
-class Producer(msgspec.Struct, frozen=True, gc=False):
-    """One producer: its epoch, its last batches (oldest first) and when it last appended (milliseconds).
-
-    ``batches`` is empty after a marker that began the epoch. ``coordinator_epoch`` is that of the last marker,
-    ``transaction_start`` the first offset of the open transaction; both are -1 if there is none.
-    """
-
-    epoch: int
-    batches: tuple[ProducerBatch, ...]
-    last_append_ms: int
-    coordinator_epoch: int = -1
-    transaction_start: int = -1
-
-
-_UNKNOWN = Producer(-1, (), -1)
-# A snapshot has this in place of the batches of a producer that has none.
-_NO_BATCH = ProducerBatch(-1, -1, -1, -1)
+_UNKNOWN: Final = Producer(-1, (), -1)
 
 
 def next_sequence(sequence: int, by: int = 1) -> int:
@@ -181,8 +145,12 @@ class ProducerStates:
             self._find_open()
 
     def _find_open(self) -> None:
-        starts = ((state.transaction_start, producer_id) for producer_id, state in self._producers.items())
-        self._open = {producer_id: start for start, producer_id in sorted(start for start in starts if start[0] >= 0)}
+        starts = [
+            (state.transaction_start, producer_id)
+            for producer_id, state in self._producers.items()
+            if state.transaction_start >= 0
+        ]
+        self._open = {producer_id: start for start, producer_id in sorted(starts)}
 
     def expire(self, before_ms: int) -> int:
         """Forget the producers that last appended before this time and have no open transaction; returns how many."""
@@ -196,49 +164,14 @@ class ProducerStates:
         return len(silent)
 
     def encode_snapshot(self) -> bytes:
-        """Kafka's snapshot, version 1.
-
-        Kafka keeps only the last batch of a producer. Logeion writes one entry for each remembered batch, oldest first.
-        Kafka can read this too: of several entries for one producer it keeps the last.
-        """
-        entries = bytearray()
-        count = 0
-        for producer_id, state in self._producers.items():
-            for batch in state.batches or (_NO_BATCH,):
-                entries += _ENTRY.pack(
-                    producer_id,
-                    state.epoch,
-                    batch.last_sequence,
-                    batch.last_offset,
-                    batch.last_offset - batch.first_offset,
-                    state.last_append_ms,
-                    state.coordinator_epoch,
-                    state.transaction_start,
-                )
-                count += 1
-        body = count.to_bytes(4, "big") + entries
-        return _HEAD.pack(1, fastcrc.crc32.iscsi(body), count) + entries
+        """The bytes of a ``.snapshot`` file."""
+        return producer_snapshot.encode(self._producers)
 
     @classmethod
     def decode_snapshot(cls, data: bytes) -> ProducerStates:
         """The states of a snapshot file; raises ``MalformedError`` if length, version or CRC are wrong."""
-        if len(data) < _HEAD.size:
-            raise MalformedError(f"a producer snapshot has at least {_HEAD.size} bytes, not {len(data)}")
-        version, crc, count = _HEAD.unpack_from(data)
-        if version != 1 or count < 0 or len(data) != _HEAD.size + count * _ENTRY.size:
-            raise MalformedError(f"a producer snapshot of version {version} with {count} entries in {len(data)} bytes")
-        if fastcrc.crc32.iscsi(memoryview(data)[_CRC_FROM:]) != crc:
-            raise MalformedError("the CRC of the producer snapshot is wrong")
         states = cls()
-        for row in _ENTRY.iter_unpack(memoryview(data)[_HEAD.size :]):
-            producer_id, epoch, last_sequence, last_offset, delta, timestamp, coordinator_epoch, start = row
-            batch = ProducerBatch(
-                (last_sequence - delta) & MAX_SEQUENCE, last_sequence, last_offset - delta, last_offset
-            )
-            before = states._producers.pop(producer_id, None)
-            earlier = before.batches if before is not None and before.epoch == epoch else ()
-            batches = (*earlier, batch)[-REMEMBERED:] if last_offset >= 0 else ()
-            states._producers[producer_id] = Producer(epoch, batches, timestamp, coordinator_epoch, start)
+        states._producers = producer_snapshot.decode(data)
         states._find_open()
         return states
 

@@ -13,7 +13,8 @@ from logeion.wire.errors import MalformedError
 
 from . import names
 from .aborts import Aborts
-from .producers import REMEMBERED, ProducerStates
+from .producer_snapshot import REMEMBERED
+from .producers import ProducerStates
 from .segment import Segment
 from .segments import Segments
 from .snapshots import Snapshots
@@ -71,7 +72,7 @@ def replay(
     # A snapshot does not name the transactions that ended just before it. A committed one may be read at once, as its
     # coordinator writes a lost marker again. An aborted one must wait: its entry is lost with its marker.
     stability = Stability()
-    stability.note((abort for abort in aborts.ending_from(high_watermark) if abort.last_offset < start), high_watermark)
+    stability.note([abort for abort in aborts.ending_from(high_watermark) if abort.last_offset < start], high_watermark)
     stability.note(ended, high_watermark)
     return Replayed(producers, aborts, stability, batches)
 

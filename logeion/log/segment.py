@@ -6,11 +6,10 @@ writing. A segment grows only by appends, and a failed append leaves it as it wa
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, nullcontext
 from struct import Struct
-
-import msgspec
+from typing import final
 
 from logeion.wire.batch import BatchHeader, verify_crc
 from logeion.wire.errors import CorruptMessageError, StorageError
@@ -23,13 +22,15 @@ from .store import DamageError, Store, failed
 from .walk import Walk
 
 
-class Placed(msgspec.Struct, frozen=True, gc=False):
+@final
+class Placed:
     """The place of one batch in a segment: its last offset, position, size and newest timestamp."""
 
-    last_offset: int
-    position: int
-    size: int
-    max_timestamp: int
+    def __init__(self, last_offset: int, position: int, size: int, max_timestamp: int) -> None:
+        self.last_offset = last_offset
+        self.position = position
+        self.size = size
+        self.max_timestamp = max_timestamp
 
 
 class Segment:
@@ -113,22 +114,14 @@ class Segment:
                 self.store.files.close(fd)
         self.index_fd = self.time_fd = -1
 
-    @contextmanager
-    def reading(self, suffix: str = LOG) -> Iterator[int]:
+    def reading(self, suffix: str = LOG) -> AbstractContextManager[int]:
         """A descriptor for reading one of the files, opened if it is not open."""
         kept = self.fd if suffix == LOG else {INDEX: self.index_fd, TIME_INDEX: self.time_fd}.get(suffix, -1)
-        if kept >= 0:
-            yield kept
-            return
-        fd = self.store.open_read(self.name + suffix)
-        try:
-            yield fd
-        finally:
-            self.store.files.close(fd)
+        return nullcontext(kept) if kept >= 0 else self.store.reading(self.name + suffix)
 
     # Appending -------------------------------------------------------------------------------------------------------
 
-    def append(self, buffers: Sequence[Data], batches: Sequence[Placed], index_interval: int) -> None:
+    def append(self, buffers: list[Data], batches: list[Placed], index_interval: int) -> None:
         """Write whole batches at the end in one go, then the index entries that are due.
 
         Raises ``StorageError`` that names the file; the segment is then as before. If only an index cannot be written,

@@ -65,7 +65,7 @@ class Segments:
 
     # Growing
 
-    def append(self, buffers: Sequence[Data], batches: Sequence[Placed], index_interval: int) -> int:
+    def append(self, buffers: list[Data], batches: list[Placed], index_interval: int) -> int:
         """Append to the active segment; returns the bytes written. Raises ``StorageError``; all is then as before."""
         if self._half_made is not None:
             self._remove_half_made()

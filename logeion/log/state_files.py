@@ -81,11 +81,11 @@ class StateFiles:
     def _put(self, start: int) -> None:
         if self._lock.resting:
             self._lock.check_usable()
-        state = checkpoints.State(epoch=self.epoch, high_watermark=self._watermark.offset, log_start=start)
+        state = checkpoints.encode_state(self.epoch, self._watermark.offset, start)
         if self._fd < 0:
             self._fd = self._store.open_write(names.STATE, create=True)
         try:
-            self._store.files.pwritev(self._fd, [state.encode()], 0)
+            self._store.files.pwritev(self._fd, [state], 0)
         except OSError as error:
             raise failed(error, "write", self._store.path(names.STATE)) from error
 

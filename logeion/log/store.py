@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from itertools import chain, count
 from typing import TypeVar
 
@@ -94,6 +95,18 @@ class Store:
             return self.files.open(self.path(name), os.O_RDONLY)
         except OSError as error:
             raise failed(error, "open", self.path(name)) from error
+
+    @contextmanager
+    def reading(self, name: str) -> Iterator[int]:
+        """A descriptor for reading, until the ``with`` block ends or its generator is dropped.
+
+        This must stay interpreted: a compiled generator that is dropped does not run its ``finally``.
+        """
+        fd = self.open_read(name)
+        try:
+            yield fd
+        finally:
+            self.files.close(fd)
 
     def open_write(self, name: str, *, create: bool = False, empty: bool = False) -> int:
         """A descriptor for reading and writing; ``empty`` truncates the file."""

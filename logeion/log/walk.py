@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
 from logeion.wire.batch import HEADER_SIZE, LENGTH_OVERHEAD, BatchHeader, read_header, verify_crc
 from logeion.wire.errors import KafkaError, WireError
@@ -10,8 +11,8 @@ from logeion.wire.errors import KafkaError, WireError
 from .files import Files
 
 # Small batches are read ahead together; of large ones only the headers are read.
-_AHEAD = 65_536
-_LARGE = 32_768
+_AHEAD: Final = 65_536
+_LARGE: Final = 32_768
 
 
 class Walk:

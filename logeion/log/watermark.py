@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Sequence
+from typing import Final
 
 from .replay import ProducerStateManager
 from .segment import Placed
 from .segments import Segments
 
 # The ends of at most this many batches are remembered, so that the high watermark's position needs no search.
-_REMEMBERED_ENDS = 65_536
+_REMEMBERED_ENDS: Final = 65_536
 
 
 class Watermark:
@@ -27,7 +26,7 @@ class Watermark:
         # A last stable offset, with its position.
         self._stable_at = (-1, (0, 0))
 
-    def note_appended(self, batches: Sequence[Placed]) -> None:
+    def note_appended(self, batches: list[Placed]) -> None:
         """These batches were appended to the active segment."""
         if len(self._ends) < self._ends_max:
             base = self._segments.active.base
@@ -40,7 +39,7 @@ class Watermark:
         if offset <= self.offset:
             return False
         position, producers = self._position, self._producer_state.producers
-        if position and producers.first_open() == self.offset and position[0] == self._segments.active.base:
+        if position is not None and producers.first_open() == self.offset and position[0] == self._segments.active.base:
             # The last stable offset stays here, so its position need not be searched in the files.
             self._stable_at = (self.offset, position)
         self.offset, self._position = offset, None
@@ -56,11 +55,13 @@ class Watermark:
         """The position of the high watermark. Raises ``StorageError``."""
         if self._position is None:
             self._ends_max = _REMEMBERED_ENDS
-            passed = bisect_left(self._ends, (self.offset + 1,))
+            passed = 0
+            while passed < len(self._ends) and self._ends[passed][0] <= self.offset:
+                passed += 1
             found = self._ends[passed - 1] if passed else None
             del self._ends[:passed]
             if found is not None and found[0] == self.offset:
-                self._position = found[1:]
+                self._position = (found[1], found[2])
             else:
                 self._position = self._segments.position_of(self.offset)
         return self._position

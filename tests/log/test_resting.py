@@ -133,3 +133,17 @@ def test_an_actor_reads_a_small_file_whole_or_not_at_all(tmp_path: Path, size: i
     path.write_bytes(b"x" * (size + 1))
     with pytest.raises(OSError, match="expected at most"):
         OwnFiles().read_file(str(path), size)
+
+
+def test_a_search_that_stops_within_a_sealed_segment_leaves_no_file_open(tmp_path: Path) -> None:
+    files = OwnFiles()
+    log = opened(tmp_path / "orders-0", files)
+    log.become_leader(0)
+    for value in (b"a", b"b", b"c"):
+        append(log, value)
+    log.roll()
+    log.sync()
+    before = files.open_now
+    assert log.position_of(1)[0] == 0
+    assert files.open_now == before
+    log.close()

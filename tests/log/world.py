@@ -48,7 +48,7 @@ def append(log: Log, *values: bytes | None, **options: object) -> AppendInfo:
 
 def append_all(log: Log, *batches: tuple[memoryview, BatchHeader]) -> list[AppendInfo | LogeionError]:
     """Append a mailbox."""
-    return log.append_many(batches, epoch=log.epoch, now_ms=NOW)
+    return log.append_many(list(batches), epoch=log.epoch, now_ms=NOW)
 
 
 def settle(log: Log) -> None:

@@ -87,7 +87,7 @@ def mail(ticket: str, acks: int = ALL, deadline: float = 60.0) -> Mail:
 def append(machine: Machine, now: float, *items: Mail) -> list[Effect]:
     """Take these batches of ten records each, and write what the machine wants written."""
     effects: list[Effect] = []
-    for effect in machine.take(items):
+    for effect in machine.take(list(items)):
         if isinstance(effect, Write):
             end = machine.offsets.end
             results = [Written(end + 10 * n, end + 10 * n + 9) for n in range(len(effect.batches))]

@@ -6,7 +6,6 @@ import asyncio
 import errno
 import random
 from pathlib import Path
-from unittest.mock import DEFAULT, patch
 
 import pytest
 
@@ -14,7 +13,7 @@ from logeion.actors.lanes.lane import RefusedError, dial
 from logeion.actors.messages import DescribeLog, LogDescribed, Ping, Pong, TrimLog
 from logeion.actors.settings.config import ReplicaSection
 from logeion.log.files import Files
-from logeion.wire.errors import CorruptMessageError, StorageError
+from logeion.wire.errors import StorageError
 from tests.actors.replica.replica_world import World, batch, running
 from tests.harness.async_polling import until
 
@@ -246,12 +245,24 @@ async def test_a_follower_that_lost_its_disk_is_out_of_the_isr_before_it_is_fed(
 
 @running
 async def test_batches_that_arrive_damaged_are_fetched_again(world: World) -> None:
-    await world.lead(1, isr=[1, 2])
-    log = world.follow(2).log
-    damage = [CorruptMessageError("a flipped bit"), DEFAULT]
-    with patch.object(log, "append_fetched", wraps=log.append_fetched, side_effect=damage) as appended:
-        assert await world.append(batch(b"a")) == [0]
-    assert appended.call_count == 2 and log.end_offset == 1
+    leader = await world.lead(1, isr=[1, 2])
+    world.follow(2)
+    await world.append(batch(b"first"))
+
+    class FlipsOnce(Files):
+        flipped = False
+
+        def pread(self, fd: int, size: int, at: int) -> bytes:
+            data = super().pread(fd, size, at)
+            if self.flipped or b"second" not in data:
+                return data
+            self.flipped = True
+            return data.replace(b"second", b"Second")
+
+    leader.log.store.files = files = FlipsOnce()
+    assert await world.append(batch(b"second")) == [1]
+    assert files.flipped
+    await world.agreed(2)
 
 
 @running

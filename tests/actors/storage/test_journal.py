@@ -486,7 +486,7 @@ NUMBERS = st.integers(0, 2**31)
 ENTRY = st.builds(journal.Entry, NUMBERS, NUMBERS, NUMBERS, st.binary(max_size=60))
 
 
-@given(st.lists(ENTRY, min_size=1, max_size=6, unique=True), st.data())
+@given(st.lists(ENTRY, min_size=1, max_size=6, unique_by=repr), st.data())
 def test_damage_costs_only_the_entries_that_it_touches(entries, data):
     mark = b"\x01mark\xfe\x02\xfd"
     pieces = [journal.encode(mark, entry) for entry in entries]

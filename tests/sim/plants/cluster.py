@@ -196,14 +196,14 @@ def suffix_kept(patch: pytest.MonkeyPatch) -> None:
         cut(self, found, answer)
         if found[0].below_watermark:
             vars(self)["kept"] = True
-            found[0] = msgspec.structs.replace(found[0], offset=self.end)
+            found[0].offset = self.end
         effects += found
 
     def trusting(self: ReplicaMachine, effects: list[Any], now: float) -> None:
         fetch(self, effects, now)
         if "kept" in vars(self) and effects and isinstance(effects[-1], Fetch):
             message = msgspec.structs.replace(effects[-1].message, last_epoch=-1)
-            effects[-1] = msgspec.structs.replace(effects[-1], message=message)
+            effects[-1].message = message
 
     def waiting(self: ReplicaMachine, effects: list[Any], answer: m.LogFetched, now: float) -> None:
         if "kept" in vars(self):
