@@ -18,6 +18,12 @@ HOSTS ?= 0
 VOTERS ?= 0
 KILLS ?= 500
 EARLIER ?= c6cf3d73
+MARKS ?= not release
+# The tests of compiled modules, and those whose nodes meet foreign clients and faults.
+COMPILED_TESTS := $(addprefix tests/,access actors authentication cluster interop log steering testing wire)
+ifdef GATEWAYS
+export LOGEION_NODE__GATEWAYS := $(GATEWAYS)
+endif
 
 .PHONY: help
 help: ## list the commands
@@ -34,24 +40,34 @@ $(VENV)/.installed: setup.cfg pyproject.toml
 .PHONY: install
 install: $(VENV)/.installed ## make .venv with everything in it (does nothing when up to date)
 
+.PHONY: compile
+compile: install ## compile the hot path, if a C compiler is there (does nothing when up to date)
+	$(PY) -m logeion.builds --keep
+
 .PHONY: test
 test: install ## the first tier of tests: every part, without root or further tools (TESTS=tests/wire for one part)
 	$(PYTEST) -m 'not second_tier and not release' $(TESTS)
 
+.PHONY: test-compiled
+test-compiled: export LOGEION_BUILD = compiled
+test-compiled: TESTS = $(COMPILED_TESTS)
+test-compiled: compile ## unit tests, clusters, foreign clients and faults, with pytest's own process compiled too
+	$(PYTEST) -p tests.compiled -m '$(MARKS)' $(TESTS)
+
 .PHONY: test-all
-test-all: tools ## what CI tests: adds foreign clients, test hosts and an upgrade (needs root, and the tools of .ci/run)
+test-all: tools compile ## what CI tests: adds foreign clients, test hosts and an upgrade (needs root, and the tools of .ci/run)
 	$(PYTEST) -m 'not release' $(TESTS)
 
 .PHONY: second-tier
-second-tier: tools ## only what `make test-all` adds to `make test`
+second-tier: tools compile ## only what `make test-all` adds to `make test`
 	$(PYTEST) -m 'second_tier and not release' --durations 25 $(TESTS)
 
 .PHONY: long-tests
-long-tests: tools ## the tests that CI leaves out: long runs and whole matrices
+long-tests: tools compile ## the tests that CI leaves out: long runs and whole matrices
 	$(PYTEST) -m release --ignore tests/soak/test_upgrade.py $(TESTS)
 
 .PHONY: upgrades
-upgrades: install ## upgrade a cluster of each release under load
+upgrades: compile ## upgrade a cluster of each release under load
 	$(PY) -m pytest tests/soak/test_upgrade.py
 
 .PHONY: release-check
@@ -71,7 +87,7 @@ check: install ## lint, format, types, layers, house rules, links, documents, wh
 types: install ## what a user's type checker sees of the built wheel: everything has a type
 	test -x .tools/types/bin/pyright || ($(PYTHON) -m venv .tools/types && .tools/types/bin/pip install -qq --disable-pip-version-check pyright)
 	rm -rf .tools/types/wheel
-	$(PY) .ci/check_tree.py --wheel .tools/types/wheel
+	LOGEION_BUILD=plain $(PY) .ci/check_tree.py --wheel .tools/types/wheel
 	.tools/types/bin/pip install -qq --disable-pip-version-check --force-reinstall .tools/types/wheel/logeion-*.whl
 	cd .tools/types && PATH="$$PWD/bin:$$PATH" VIRTUAL_ENV="$$PWD" bin/pyright --ignoreexternal --verifytypes logeion
 
@@ -81,11 +97,11 @@ format: install ## write what `make check` asks of the layout
 	$(BIN)/ruff format .
 
 .PHONY: demo
-demo: install ## three nodes: publish the standard library's source, kill a leader half way, lose nothing
+demo: compile ## three nodes: publish the standard library's source, kill a leader half way, lose nothing
 	$(BIN)/logeion demo
 
 .PHONY: mac
-mac: install ## on a Mac: try the broker, and write what happens into mac-report.txt
+mac: compile ## on a Mac: try the broker, and write what happens into mac-report.txt
 	{ uname -a; sw_vers; $(PY) -VV; git rev-parse HEAD; $(BIN)/logeion demo; \
 		$(PY) -m pytest tests/host tests/log/test_log.py tests/testing; } 2>&1 | tee mac-report.txt
 
@@ -104,37 +120,37 @@ sim: install ## simulate a whole cluster, transactions, queues, a group's machin
 	$(PY) -m tests.sim.planted --jobs 2
 
 .PHONY: fuzz
-fuzz: install ## damaged frames: FRAMES=1000000 into the decoders, 20,000 into a live node, from SEED=0
+fuzz: compile ## damaged frames: FRAMES=1000000 into the decoders, 20,000 into a live node, from SEED=0; GATEWAYS=2
 	$(PY) -m tests.wire.fuzz --frames $(FRAMES) --seed $(SEED)
 	$(PY) -m tests.soak.fuzz_live --frames 20000 --seed $(SEED)
 
 .PHONY: chaos
-chaos: install ## MINUTES=10 of faults of power, network, disks, clocks and processes, judged: SEED=0 draws the shape, or HOSTS=4 VOTERS=3
+chaos: compile ## MINUTES=10 of faults of power, network, disks, clocks and processes, judged: SEED=0 draws the shape, or HOSTS=4 VOTERS=3; GATEWAYS=2
 	$(PY) -m tests.hosts.chaos --minutes $(MINUTES) --hosts $(HOSTS) --voters $(VOTERS) --seed $(SEED) --or-processes
 
 .PHONY: process-chaos
-process-chaos: install ## MINUTES=10 of kill -9, SIGSTOP and restarts on three nodes, judged; needs no root: SEED=0
+process-chaos: compile ## MINUTES=10 of kill -9, SIGSTOP and restarts on three nodes, judged; needs no root: SEED=0
 	$(PY) -m tests.soak.chaos --minutes $(MINUTES) --seed $(SEED)
 
 .PHONY: rolling
-rolling: install ## one rolling upgrade and ten rolling restarts under load
+rolling: compile ## one rolling upgrade and ten rolling restarts under load
 	$(PY) -m tests.soak.rolling
 
 .PHONY: transaction-kills
-transaction-kills: install ## KILLS=500 of partitions, coordinators and nodes under transactions, judged: SEED=0
+transaction-kills: compile ## KILLS=500 of partitions, coordinators and nodes under transactions, judged: SEED=0
 	$(PY) -m tests.soak.transaction_kills --kills $(KILLS) --seed $(SEED)
 
 .PHONY: registry-kills
-registry-kills: install ## 100 kills of registries, leaders and nodes under registrations at three nodes, judged: SEED=0
+registry-kills: compile ## 100 kills of registries, leaders and nodes under registrations at three nodes, judged: SEED=0
 	$(PY) -m tests.soak.registry_kills --kills 100 --seed $(SEED)
 
 .PHONY: queue-kills
-queue-kills: install ## KILLS=500 of a queue's workers, its actors and nodes, judged: SEED=0
+queue-kills: compile ## KILLS=500 of a queue's workers, its actors and nodes, judged: SEED=0
 	$(PY) -m tests.soak.queue_kills --kills $(KILLS) --seed $(SEED)
 
 .PHONY: stream-kills
 stream-kills: KILLS = 200
-stream-kills: install ## KILLS=200 of a stream processor's instances and of brokers, beside an undisturbed run: SEED=0
+stream-kills: compile ## KILLS=200 of a stream processor's instances and of brokers, beside an undisturbed run: SEED=0
 	$(PY) -m tests.soak.stream_kills --kills $(KILLS) --seed $(SEED)
 
 .PHONY: tools
@@ -178,7 +194,7 @@ plots: install ## draw bench/results into docs/images
 	$(PY) -m bench.plots
 
 .PHONY: bench
-bench: tools ## every figure of docs/internals/performance.md (two hours, needs Go; `python -m bench.ordinary --help` for parts)
+bench: tools compile ## every figure of docs/internals/performance.md (two hours, needs Go; `python -m bench.ordinary --help` for parts)
 	$(PY) -m bench.ordinary --earlier $(EARLIER)
 	$(PY) -m bench.ordinary_counts
 	$(PY) -m bench.saturated
@@ -212,9 +228,9 @@ bench: tools ## every figure of docs/internals/performance.md (two hours, needs 
 	$(PY) -m bench.export
 
 .PHONY: wheel
-wheel: install ## build the wheel into dist/
-	$(PY) .ci/check_tree.py --wheel dist
+wheel: install ## build the compiled wheel into dist/
+	LOGEION_BUILD=$${LOGEION_BUILD:-compiled} $(PY) .ci/check_tree.py --wheel dist
 
 .PHONY: clean
 clean: ## remove what was built (not .venv, not .tools)
-	rm -rf build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis .benchmarks .coverage*
+	rm -rf build logeion/_compiled dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis .benchmarks .coverage*

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import argparse
+import os
 import re
 import shutil
 import subprocess
@@ -20,6 +21,7 @@ PIP = [sys.executable, "-W", "ignore", "-m", "pip", "-qq", "--disable-pip-versio
 ROOMS = {"actors": "../actors", "client": "../client"}
 IN_WHEEL = [
     "logeion/py.typed",
+    "logeion/compiled.txt",
     "logeion/wire/apis.py",
     "logeion/log/log.py",
     "logeion/console/static/index.html",
@@ -99,7 +101,7 @@ def name_faults(files: list[Path]) -> Iterator[str]:
                     yield f"{name}: no module {module}"
 
 
-def build_wheel(files: list[Path], into: Path) -> Path:
+def build_wheel(files: list[Path], into: Path, **variables: str) -> Path:
     """Build from a copy of the tracked files, so that neither an old build/ nor a file git does not know gets in."""
     with tempfile.TemporaryDirectory() as scratch:
         copy = Path(scratch) / "tree"
@@ -110,6 +112,7 @@ def build_wheel(files: list[Path], into: Path) -> Path:
         built = Path(scratch) / "wheel"
         subprocess.run(
             [*PIP, "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", str(built), str(copy)],
+            env=os.environ | variables,
             check=True,
         )
         (wheel,) = built.glob("*.whl")
@@ -119,7 +122,7 @@ def build_wheel(files: list[Path], into: Path) -> Path:
 
 def wheel_faults(files: list[Path]) -> Iterator[str]:
     with tempfile.TemporaryDirectory() as scratch:
-        wheel = build_wheel(files, Path(scratch))
+        wheel = build_wheel(files, Path(scratch), LOGEION_BUILD="plain")
         names = set(zipfile.ZipFile(wheel).namelist())
     for name in IN_WHEEL:
         if name not in names:

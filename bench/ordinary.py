@@ -11,6 +11,9 @@ A round counts only if no record failed or stayed unread, at 95 % of the offered
 the rounds that count. "Others' cores" is what neither this system nor the clients have used: idle nodes of Logeion, the
 kernel's threads and any neighbour.
 
+To compare two states of the code, keep the first with its compiled modules: `mkdir /tmp/old; cp -rL logeion /tmp/old`.
+Then edit, `make compile`, and run with `--trees /tmp/old --systems logeion-ack,old-ack`.
+
 `make plots` draws latency against rate. Needs Go. For a short run:
 `--nodes 1 --systems logeion-os --loads 2000 --rounds 1 --seconds 3 --warm-seconds 0`.
 """
@@ -53,7 +56,11 @@ WARM_S = {1: 70.0, 3: 180.0}
 WARMING = load_named("2000")
 COMPARED = ("p50 ms", "p99 ms", "records/s", "CPU µs a record")
 FIGURES = (*COMPARED, "others' cores")
-RIVALS = {"logeion-os": ("kafka", "earlier-os"), "logeion-ack": ("kafka", "kafka-sync", "earlier-ack")}
+RIVALS = {
+    "logeion-os": ("kafka", "earlier-os"),
+    "logeion-ack": ("kafka", "kafka-sync", "earlier-ack"),
+    **dict.fromkeys(("kafka", "kafka-sync", "earlier-os", "earlier-ack"), ()),
+}
 TIME_OUTS = ("broker.session.timeout.ms", "controller.quorum.fetch.timeout.ms", "replica.lag.time.max.ms")
 PATIENT_KAFKA = dict.fromkeys(TIME_OUTS, "3600000")
 SYSTEMS: dict[str, Start] = {
@@ -106,7 +113,7 @@ class Rivals:
             if key.startswith("kafka"):
                 stack.callback(kill_tree, set(self.clusters[key].roots))
             with self.turn(key, WARMING):
-                print(f"{nodes} node(s), {key} runs", file=sys.stderr)
+                print(f"{nodes} node(s), {key} runs {self.clusters[key].build}".rstrip(), file=sys.stderr)
 
     @contextlib.contextmanager
     def turn(self, key: str, load: Load) -> Iterator[Trio]:
@@ -151,6 +158,12 @@ def measure(rivals: Rivals, loads: list[Load], options: argparse.Namespace) -> R
     return rounds
 
 
+def rivals_of(key: str) -> tuple[str, ...]:
+    """A variant of Logeion is compared with this checkout and with the earlier commit, at the same flush."""
+    flush = key.rpartition("-")[2]
+    return RIVALS.get(key, (f"logeion-{flush}", f"earlier-{flush}"))
+
+
 def tables(rounds: Rounds) -> str:
     """The medians, Logeion's divided by those of the others, and the rounds that do not count."""
     rows, ratios, flaws = [], [], []
@@ -167,9 +180,9 @@ def tables(rounds: Rounds) -> str:
             ]
         ratios += [
             [f"{ours} / {theirs}", load, *map(report.ratio, medians[ours][: len(COMPARED)], medians[theirs])]
-            for ours, rivals in RIVALS.items()
-            for theirs in rivals
-            if ours in medians and theirs in medians
+            for ours in medians
+            for theirs in rivals_of(ours)
+            if theirs in medians
         ]
     parts = [report.table(["medians", "load", *FIGURES, "rounds"], rows)]
     parts += [report.table(["ours / theirs", "load", *COMPARED], ratios)] if ratios else []
@@ -179,8 +192,16 @@ def tables(rounds: Rounds) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--nodes", type=int, nargs="+", choices=LOADS, default=list(LOADS), help="default: both")
-    parser.add_argument("--systems", help=f"of {', '.join(SYSTEMS)}, earlier-os, earlier-ack (default: all)")
+    parser.add_argument(
+        "--systems",
+        help=f"of {', '.join(SYSTEMS)}, earlier-os, earlier-ack (default: all these); "
+        "also plain-os and plain-ack (the plain build), gateways-os and gateways-ack",
+    )
+    parser.add_argument("--gateways", type=int, default=2, help="of gateways-os and gateways-ack (default 2)")
     parser.add_argument("--earlier", metavar="COMMIT", help="what earlier-os and earlier-ack run")
+    parser.add_argument(
+        "--trees", type=Path, nargs="+", default=[], metavar="FOLDER", help="adds the systems FOLDER-os and FOLDER-ack"
+    )
     parser.add_argument("--loads", help=f"default for one node: {LOADS[1]}; for three: {LOADS[3]}")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=10.0, help="of one round (default 10)")
@@ -199,15 +220,23 @@ def main() -> None:
     go_program()
     with tempfile.TemporaryDirectory(dir=options.folder, prefix="logeion-bench-") as scratch:
         known = dict(SYSTEMS)
+        trees = {tree.name: tree for tree in map(Path.resolve, options.trees)}
         if options.earlier:
-            code = check_out(options.earlier, Path(scratch) / "earlier")
-            known |= {f"earlier-{flush}": partial(logeion_trio, flush=flush, code=code) for flush in ("os", "ack")}
+            trees["earlier"] = check_out(options.earlier, Path(scratch) / "earlier")
+        for name, code in trees.items():
+            if not (code / "logeion/actors").is_dir():
+                parser.error(f"--trees: {code} has no package logeion")
+            known |= {f"{name}-{flush}": partial(logeion_trio, flush=flush, code=code) for flush in ("os", "ack")}
         keys = options.systems.split(",") if options.systems else list(known)
+        for flush in ("os", "ack"):
+            ours = SYSTEMS[f"logeion-{flush}"]
+            known[f"plain-{flush}"] = partial(ours, LOGEION_BUILD="plain")
+            known[f"gateways-{flush}"] = partial(ours, LOGEION_NODE__GATEWAYS=str(options.gateways))
         if not set(keys) <= known.keys():
             parser.error(f"--systems: there are {', '.join(known)}; the earlier ones need --earlier")
         systems = {key: known[key] for key in keys}
         parameters = {name: value for name, value in vars(options).items() if name != "folder"}
-        parameters |= {"systems": keys, "kafka": kafka_version(), "kafka_jvm": KAFKA_JVM}
+        parameters |= {"systems": keys, "trees": list(trees), "kafka": kafka_version(), "kafka_jvm": KAFKA_JVM}
         for nodes, chosen in loads.items():
             with contextlib.ExitStack() as stack:
                 rivals = Rivals(stack, Path(scratch) / str(nodes), systems, nodes, any(load.tls for load in chosen))

@@ -125,6 +125,8 @@ def count(
         # Two workers would race each other with their answers.
         "LOGEION_NODE__WORKERS": "2" if load else "1",
     }
+    if meter is python_calls:
+        environment["LOGEION_BUILD"] = "plain"  # the meter sees no compiled call
     with running_cluster(folder, nodes, environment=environment) as node:
         ready = ready_load(load, node, seconds) if load else ready_steps(node.bootstrap)
         with ready as run, meter(node) as counts:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import random
+import re
 import socket
 import subprocess
 from collections.abc import Iterator, Mapping
@@ -47,6 +48,7 @@ class Trio:
     bootstrap: str
     roots: list[int]
     tls_bootstrap: str = ""
+    build: str = ""
 
     def cpu_seconds(self) -> float:
         return sum(cpu_seconds(root) for root in self.roots)
@@ -63,7 +65,7 @@ class Trio:
 
 @contextlib.contextmanager
 def logeion_trio(
-    folder: Path, *, flush: str, nodes: int = NODES, tls: Secrets | None = None, code: Path = ROOT
+    folder: Path, *, flush: str, nodes: int = NODES, tls: Secrets | None = None, code: Path = ROOT, **variables: str
 ) -> Iterator[Trio]:
     """`logeion up -n 3`. With ``tls`` each node has a second listener. ``code`` is the checkout that runs."""
     environment = {"LOGEION_STORAGE__FLUSH": flush, "PYTHONPATH": str(code), "PYTHONSAFEPATH": "1"}
@@ -73,9 +75,10 @@ def logeion_trio(
         listener = '[[listeners.more]]\nport = 0\nbind = ["127.0.0.1"]\nprotocol = "SSL"\n'
         settings.write_text(f"{listener}[tls]\n{tls.pair('node')}")
         flags = ["--config", str(settings)]
-    with running_cluster(folder, nodes, *flags, environment=environment) as cluster:
+    with running_cluster(folder, nodes, *flags, environment=environment | variables) as cluster:
         secured = [node["endpoints"]["SSL"]["address"] for node in cluster.details.values() if tls]
-        yield Trio(cluster.bootstrap, [cluster.root()], ",".join(secured))
+        build = re.search(r"build: (.+)", cluster.log.read_text())
+        yield Trio(cluster.bootstrap, [cluster.root()], ",".join(secured), build[1] if build else "plain")
 
 
 def quiet_ports(count: int) -> list[int]:

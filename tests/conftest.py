@@ -6,12 +6,18 @@ import gc
 import os
 import signal
 import sys
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
 
+from logeion import builds
+from tests.harness import type_errors
 from tests.harness.tools import AS_ON_A_MAC
+
+# Tests patch the product, so this process is plain unless tests/compiled.py came first. Nodes choose for themselves.
+builds.load("plain")
 
 # Where Python is told to keep no bytecode, each of the thousands of processes that tests start would compile the
 # product again, and pytest the tests.
@@ -50,6 +56,25 @@ def pytest_configure(config: pytest.Config) -> None:
     # their clients together would get as much as one node, and a client would starve beside other tests' clusters.
     if hasattr(config, "workerinput"):
         own_session()
+
+
+def pytest_report_header() -> str:
+    return f"build: {builds.load().name} in pytest, {builds.available()} in nodes"
+
+
+@pytest.fixture(scope="session", autouse=True)
+def logs_of_nodes() -> Iterator[type_errors.Logs]:
+    with type_errors.watched() as logs:
+        yield logs
+
+
+@pytest.fixture(autouse=True)
+def build_of_nodes(request: pytest.FixtureRequest, logs_of_nodes: type_errors.Logs) -> Iterator[None]:
+    """A test with the marker ``plain_build`` starts plain nodes. A TypeError in a node's log fails any test."""
+    if request.node.get_closest_marker("plain_build"):
+        request.getfixturevalue("monkeypatch").setenv(builds.VARIABLE, "plain")
+    yield
+    logs_of_nodes.check()
 
 
 def own_session() -> None:

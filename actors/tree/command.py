@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from logeion import host
+from logeion import builds, host
 from logeion.console import probe, tokens
 from logeion.wire.errors import ConfigError
 
@@ -220,6 +220,7 @@ class Command:
         # The node starts all the same: its other ports serve, and it reads a replaced certificate without a restart.
         for warning in (*flaws(self.config), *doubts(self.config)):
             log.warning("%s", warning)
+        log.info("build: %s", builds.describe())
         preload(self.config)
         trees = Restarts(TREES)
         served = False

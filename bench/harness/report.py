@@ -6,6 +6,7 @@ import datetime
 import json
 import os
 import platform
+import shutil
 import statistics
 import subprocess
 import sys
@@ -13,23 +14,26 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from logeion import builds
+
 RESULTS = Path(__file__).parents[1] / "results"
 
 
 def machine() -> dict[str, Any]:
-    """The machine on which the figures were measured."""
+    """The machine on which the figures were measured, and the build of its nodes."""
     cpu = "unknown"
     for line in Path("/proc/cpuinfo").read_text().splitlines():
         if line.startswith("model name"):
             cpu = line.partition(":")[2].strip()
             break
-    java = subprocess.run(["java", "-version"], capture_output=True, text=True).stderr.splitlines()
+    java = subprocess.getoutput("java -version").splitlines() if shutil.which("java") else []
     return {
         "cpu": cpu,
         "cores": os.cpu_count(),
         "memory_gib": round(os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30),
         "kernel": platform.release(),
         "python": platform.python_version(),
+        "build": builds.available().name,
         "java": java[0] if java else None,
     }
 
@@ -103,5 +107,5 @@ def heading(title: str) -> str:
     return (
         f"### {title}\n\n{datetime.date.today().isoformat()}, commit {commit()}, {about['cpu']}, "
         f"{about['cores']} cores, {about['memory_gib']} GiB, Linux {about['kernel']}, Python {about['python']}, "
-        f"{about['java']}\n"
+        f"{about['java'] or 'no Java'}, nodes' build: {builds.available()}\n"
     )

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from logeion import host
+from logeion import builds, host
 from logeion.log.names import SET_ASIDE
 
 
@@ -23,7 +23,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     ``certificates`` has the end of each certificate file's validity; None if the file cannot be read. ``strays`` has
     the bytes of each directory that the node has set aside. ``cores`` and ``load`` are the whole host's, also in a
-    container. ``allowed_cores`` is what this process may use; older nodes do not tell it.
+    container. ``allowed_cores`` is what this process may use; older nodes tell neither that nor ``build``.
     """
 
     version: str
@@ -40,6 +40,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     now: float
     strays: dict[str, int] = {}
     allowed_cores: int | None = None
+    build: str = "plain"
 
 
 def host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
@@ -62,6 +63,7 @@ def host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
         now=time.time(),
         strays=_strays(data),
         allowed_cores=host.allowance()[0],
+        build=builds.describe(),
     )
 
 

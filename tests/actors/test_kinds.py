@@ -28,6 +28,7 @@ class ClockShell(Shell):
 """
 # Python imports ``sitecustomize`` first of all, so the node finds the row as if it stood in the table.
 ROW = """
+from logeion import builds; builds.load()
 from logeion.actors.kinds import *
 
 KINDS["clock"] = Kind("clock", "clock.actor:ClockShell", {placement})

@@ -58,12 +58,16 @@ def test_no_process_outlives_the_command(broker: Broker) -> None:
 
 @pytest.mark.second_tier
 @pytest.mark.parametrize("name", ["controller", "node", "gateway", "supervisor", "admin"])
-def test_a_real_fault_ends_a_process_instead_of_repeating_for_ever(broker: Broker, name: str) -> None:
+def test_a_real_fault_ends_a_process_instead_of_repeating_for_ever(broker: Broker, name: str, logs_of_nodes) -> None:
     pid = broker.pid_of(f"logeion[1] {name}")
     title = broker.processes()[pid]
     os.kill(pid, signal.SIGSEGV)
     gone({pid: title})
     until(lambda: broker.serves() and broker.whole(), READY_S, f"serving after the fault of {name}\n{broker.tail()}")
+    # The scan of the logs must see this fault, as it would see one of compiled code.
+    if name in ("controller", "node", "gateway"):
+        (found,) = until(logs_of_nodes.news, READY_S, "the fault is in the log")
+        assert f"pid={pid} signal=11" in found
 
 
 @pytest.mark.second_tier

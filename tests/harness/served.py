@@ -22,6 +22,7 @@ from tests.harness.wire_client import ask
 
 # This release as one that knows no level of metadata.version but the first.
 OLDER = (
+    "from logeion import builds; builds.load(); "
     "from logeion.actors.controller.features import SUPPORTED; SUPPORTED['metadata.version'][1] = 1; "
     "from logeion.cli.main import main; main()"
 )

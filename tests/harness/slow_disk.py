@@ -11,22 +11,21 @@ import os
 import sys
 
 from logeion.cli.main import main
-from logeion.log.files import Files
 
 
 def slow(gate: str) -> None:
     """Have all syncs of this process, and of those that it forks, pass the gate."""
-    sync = Files.fdatasync
+    sync = os.fdatasync
 
-    def fdatasync(files: Files, fd: int) -> None:
+    def fdatasync(fd: int) -> None:
         if os.path.exists(gate):
             waits = [(os.POSIX_SPAWN_OPEN, 0, gate, os.O_RDONLY, 0)]
             child = os.posix_spawn("/bin/true", ["true"], {}, file_actions=waits)
             with contextlib.suppress(ChildProcessError):
                 os.waitpid(child, 0)
-        sync(files, fd)
+        sync(fd)
 
-    Files.fdatasync = fdatasync  # type: ignore[method-assign]
+    os.fdatasync = fdatasync
 
 
 if __name__ == "__main__":

@@ -11,6 +11,9 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+from logeion import builds
+from tests.harness import type_errors
+
 
 class Workload(abc.ABC):
     """Clients that work while the faults come, and the judge of what they saw."""
@@ -50,6 +53,8 @@ def run_folder(keep: Path | None = None) -> Iterator[Path]:
     folder = (keep or Path(tempfile.mkdtemp(prefix="logeion-soak-"))).resolve()
     folder.mkdir(parents=True, exist_ok=True)
     print(f"data, logs and histories stay in {folder} if the run fails", file=sys.stderr)
-    yield folder
+    print(f"build: {builds.available()}", file=sys.stderr)
+    with type_errors.watched():
+        yield folder
     if keep is None:
         shutil.rmtree(folder)

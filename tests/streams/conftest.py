@@ -14,7 +14,10 @@ from tests.harness.broker import running_broker
 from tests.streams.scene import Scene
 
 # A tombstone goes in the second compaction, and compactions are 15 s apart. Without this file a test only waits longer.
-SOON_COMPACTED = "from logeion.actors.storage import compaction; compaction.CHECK_S = 0.5"
+SOON_COMPACTED = """
+from logeion import builds; builds.load()
+from logeion.actors.storage import compaction; compaction.CHECK_S = 0.5
+"""
 
 
 @pytest.fixture(scope="module")

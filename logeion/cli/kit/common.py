@@ -70,6 +70,16 @@ def check_system() -> None:
         )
 
 
+def load_build() -> None:
+    """Chooses the compiled or the plain build. Comes before a node's modules are imported. Raises CliError."""
+    from logeion import builds
+
+    try:
+        builds.load()
+    except builds.BuildError as error:
+        raise CliError(str(error), f"unset {builds.VARIABLE}, or compile: python -m logeion.builds --fetch") from None
+
+
 def _addresses(context: click.Context, option: click.Parameter, text: str) -> str:
     """The value of ``-b``, separated by commas.
 

@@ -51,6 +51,7 @@ KILL_WITHIN_S = 10.0
 def demo(lines: int | None, flush: str, kill: str) -> None:
     """Publish Python's standard library to three nodes, kill a leader half way, and count what is lost."""
     signal.signal(signal.SIGTERM, _interrupt)
+    from logeion import builds
     from logeion.errors import LogeionError
 
     library = read_library(lines)
@@ -58,7 +59,7 @@ def demo(lines: int | None, flush: str, kill: str) -> None:
         with running_nodes(Path(folder)) as details:
             nodes = {node["node"]: node["pid"] for node in details}
             bootstrap = ",".join(node["listeners"][0] for node in details)
-            click.echo(f"{NODES} nodes ready at {bootstrap}, data in {folder}")
+            click.echo(f"{NODES} nodes ready at {bootstrap}, data in {folder}, build: {builds.describe()}")
             try:
                 report = asyncio.run(Demo(library, bootstrap, flush, nodes if kill == "node" else {}).run())
             except LogeionError as error:

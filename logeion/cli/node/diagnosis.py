@@ -43,7 +43,7 @@ def _judged(
 
 
 def of_host(where: str, host: HostFacts, *, has_data: bool = True) -> Iterator[Finding]:
-    """Limits, load and certificates; with ``has_data`` also the disk."""
+    """Limits, load, build and certificates; with ``has_data`` also the disk."""
     advice = f"raise the hard limit to {OPEN_FILES} or more: LimitNOFILE in a systemd unit, nofile in limits.conf"
     yield _judged(where, "open files", f"at most {host.open_files}", advice, warning=0 <= host.open_files < OPEN_FILES)
     if has_data:
@@ -53,6 +53,8 @@ def of_host(where: str, host: HostFacts, *, has_data: bool = True) -> Iterator[F
         found += f", of which Logeion may use {host.allowed_cores}"
     advice = "answers are late at this load: stop other work, or add cores"
     yield _judged(where, "load", found, advice, warning=host.load > LOAD_A_CORE * host.cores)
+    advice = "no node starts here: unset LOGEION_BUILD, or compile with `python -m logeion.builds --fetch`"
+    yield _judged(where, "build", host.build, advice, problem=host.build.startswith("none"))
     for file, until in host.certificates.items():
         days = -1 if until is None else (until - host.now) / 86_400
         state = "cannot be read" if until is None else "has expired" if days < 0 else f"lasts {days:.0f} more days"

@@ -50,7 +50,7 @@ COLOURS = {"ok": "green", "warning": "yellow", "problem": "red"}
 def doctor(file: Path | None, host_only: bool, output: str, bootstrap: str, timeout_s: float) -> int:
     """Check this host and the cluster, and say what to do.
 
-    The checks: settings, open files, disk, stray directories, load, certificates, clocks, health, addresses,
+    The checks: settings, open files, disk, stray directories, load, build, certificates, clocks, health, addresses,
     versions, and differences between the nodes' files. The exit code is 10 if there is a problem, and 0 if there are
     only warnings.
     """

@@ -16,7 +16,7 @@ from typing import Any
 import click
 
 from logeion.cli.kit import profiles
-from logeion.cli.kit.common import check_system
+from logeion.cli.kit.common import check_system, load_build
 from logeion.cli.kit.paths import UserPath
 
 
@@ -62,6 +62,7 @@ def up(
 ) -> None:
     """Run a node, or several as a cluster on this machine, in the foreground until Ctrl-C or SIGTERM."""
     check_system()
+    load_build()
     from logeion.actors.tree.command import run
     from logeion.actors.tree.options import Options
 

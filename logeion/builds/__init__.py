@@ -1,0 +1,146 @@
+"""Chooses the build that a node runs: the modules of ``compiled.txt`` as mypyc has compiled them, or plain Python.
+
+The extension modules lie in ``logeion/_compiled/``, where no import finds them before ``load``. Only nodes call that.
+setup.py imports this package, so it needs only the standard library.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import importlib
+import json
+import os
+import sys
+from collections.abc import Iterator
+from importlib.machinery import EXTENSION_SUFFIXES, ModuleSpec
+from importlib.util import spec_from_file_location
+from pathlib import Path
+from typing import NamedTuple
+
+VARIABLE = "LOGEION_BUILD"
+PACKAGE: Path = Path(__file__).parent.parent
+FOLDER = "_compiled"
+RECORD = "build.json"
+LIBRARY = "logeion._compiled.hot__mypyc"
+SUFFIX: str = EXTENSION_SUFFIXES[0]
+# The folders that mypyc sees. It copies constants and types also out of modules that it does not compile.
+_SEEN = ("actors", "builds", "console", "host", "log", "wire")
+
+
+class BuildError(Exception):
+    """The build that was asked for cannot be made or loaded."""
+
+
+class Build(NamedTuple):
+    """``name`` is "compiled" or "plain". ``reason`` says why it is plain."""
+
+    name: str
+    reason: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.name} ({self.reason})" if self.reason else self.name
+
+
+_loaded: Build | None = None
+
+
+def wanted() -> str:
+    """The build that the environment asks for; empty if either will do. Raises BuildError."""
+    name = os.environ.get(VARIABLE, "")
+    if name not in ("", "compiled", "plain"):
+        raise BuildError(f"{VARIABLE} is {name!r}; it must be compiled, plain or empty")
+    return name
+
+
+def modules(package: Path = PACKAGE) -> list[str]:
+    """The names in ``compiled.txt``."""
+    lines = (package / "compiled.txt").read_text(encoding="utf-8").splitlines()
+    return sorted({line.partition("#")[0].strip() for line in lines} - {""})
+
+
+def sources(package: Path) -> Iterator[Path]:
+    """All files on which the compiled code can depend."""
+    yield package / "compiled.txt"
+    # Editors leave lock files and back-ups whose names begin with a dot.
+    yield from sorted(package.glob("[!._]*.py"))
+    for folder in _SEEN:
+        yield from sorted((package / folder).rglob("[!.]*.py"))
+
+
+def fingerprint(package: Path) -> str:
+    digest, prefix = hashlib.sha256(), len(os.fsencode(package))
+    for path in sources(package):
+        digest.update(b"%b\0%b\0" % (os.fsencode(path)[prefix:], path.read_bytes()))
+    return digest.hexdigest()
+
+
+def file_of(module: str, package: Path = PACKAGE) -> Path:
+    """The extension module of this name."""
+    return package / FOLDER / (module.removeprefix(f"logeion.{FOLDER}.") + SUFFIX)
+
+
+def flaw(package: Path = PACKAGE) -> str:
+    """Why the compiled files do not fit these sources or this Python. Empty if they fit."""
+    try:
+        record: dict[str, str] = json.loads((package / FOLDER / RECORD).read_bytes())
+    except (OSError, ValueError):
+        return "nothing has been compiled"
+    if "reason" in record:
+        return f"not compiled at the installation: {record['reason']}"
+    if record.get("suffix") != SUFFIX:
+        return "the compiled code is for another Python or processor"
+    if record.get("sources") != fingerprint(package):
+        return "the source has changed since it was compiled"
+    missing = [module for module in modules(package) if not file_of(module, package).exists()]
+    return f"the compiled module {missing[0]} is missing" if missing else ""
+
+
+def available(name: str = "") -> Build:
+    """The build of a node that starts now. ``name`` overrides the environment. Raises BuildError."""
+    name = name or wanted()
+    if name == "plain":
+        return Build("plain", f"{VARIABLE}=plain")
+    if reason := flaw():
+        return _plain(name, reason)
+    try:
+        importlib.import_module(LIBRARY)
+    except ImportError as error:
+        return _plain(name, f"the compiled code cannot be loaded: {error}")
+    return Build("compiled")
+
+
+def load(name: str = "") -> Build:
+    """Chooses the build of this process and of its forks. Only the first call counts. Raises BuildError."""
+    global _loaded
+    if _loaded is None:
+        build = available(name)
+        if build.name == "compiled":
+            # Compiled modules reach each other directly, so a process must have all of them or none.
+            if early := sys.modules.keys() & modules():
+                build = _plain(name or wanted(), f"{min(early)} was imported before the build was chosen")
+            else:
+                sys.meta_path.insert(0, _Finder())
+        _loaded = build
+    return _loaded
+
+
+def describe() -> str:
+    """The build that this process has loaded, else that of a node that starts now."""
+    try:
+        return str(_loaded or available())
+    except BuildError as error:
+        return f"none ({error})"
+
+
+def _plain(asked: str, reason: str) -> Build:
+    if asked == "compiled":
+        raise BuildError(f"{VARIABLE}=compiled cannot be met: {reason}")
+    return Build("plain", reason)
+
+
+class _Finder:
+    def __init__(self) -> None:
+        self._modules = frozenset(modules())
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        return spec_from_file_location(name, file_of(name)) if name in self._modules else None

@@ -1,0 +1,58 @@
+"""Has mypyc write the C files. ``compiler`` runs this module in its copy of the sources, and reads extensions.json."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from logeion import builds
+
+# What is not in the copy has the type Any. Only errors in compiled modules count: `make check` sees to the others.
+_CONFIG = """
+[mypy]
+plugins = logeion.builds.translation
+no_site_packages = True
+ignore_missing_imports = True
+ignore_errors = True
+
+[mypy-{modules}]
+ignore_errors = False
+"""
+
+
+def plugin(version: str) -> type:
+    """Refuses a Struct in a compiled module. mypyc would silently drop its keywords and change its annotations."""
+    from mypy.plugin import Plugin
+
+    compiled = builds.modules()
+
+    def refuse(context: Any) -> None:
+        if context.cls.info.module_name in compiled:
+            context.api.fail(f"the Struct {context.cls.name} must be in a module that is not compiled", context.cls)
+
+    class Structs(Plugin):  # type: ignore[misc]
+        def get_base_class_hook(self, fullname: str) -> Callable[[Any], None] | None:
+            symbol = self.lookup_fully_qualified(fullname)
+            bases = getattr(symbol and symbol.node, "mro", ())
+            return refuse if any(base.fullname == "msgspec.Struct" for base in bases) else None
+
+    return Structs
+
+
+def main() -> None:
+    from mypyc.build import mypycify
+
+    modules = builds.modules()
+    Path("mypy.ini").write_text(_CONFIG.format(modules=",".join(modules)))
+    files = [module.replace(".", "/") + ".py" for module in modules]
+    group = builds.LIBRARY.removesuffix("__mypyc")
+    extensions = mypycify(["--config-file=mypy.ini", *files], multi_file=True, group_name=group, target_dir="c")
+    sources = {extension.name: extension.sources for extension in extensions}
+    includes = [*extensions[0].include_dirs, f"c/logeion/{builds.FOLDER}"]
+    Path("extensions.json").write_text(json.dumps({"sources": sources, "includes": includes}))
+
+
+if __name__ == "__main__":
+    main()

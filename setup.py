@@ -1,0 +1,39 @@
+"""Adds the compiled hot path to the wheel, where it can be built. All else is in setup.cfg."""
+
+import shutil
+import sys
+from pathlib import Path
+
+from setuptools import setup
+from setuptools.command.bdist_wheel import bdist_wheel
+
+sys.path.insert(0, str(Path(__file__).absolute().parent))
+
+from logeion import builds
+from logeion.builds import compiler
+
+
+class Wheel(bdist_wheel):
+    """Has a platform's tag only if the compilation has succeeded."""
+
+    def run(self) -> None:
+        package = Path(self.get_finalized_command("build").build_lib, "logeion").absolute()
+        # setuptools would keep the files of an earlier build.
+        shutil.rmtree(package, ignore_errors=True)
+        self.run_command("build")
+        if not builds.flaw():  # the result of `make compile` is up to date
+            shutil.copytree(builds.PACKAGE / builds.FOLDER, package / builds.FOLDER)
+        build = compiler.build(package)
+        print("build:", build)
+        if build.name == "compiled":
+            self.root_is_pure = False
+            self.distribution.has_ext_modules = lambda: True
+        else:
+            compiler.mark_plain(package, build.reason)
+        super().run()
+
+
+try:
+    setup(cmdclass={"bdist_wheel": Wheel}, setup_requires=[] if compiler.obstacle() else list(compiler.TOOLS))
+except builds.BuildError as error:
+    sys.exit(f"error: {error}")
