@@ -11,6 +11,7 @@ from pathlib import Path
 from .. import messages as m
 from ..lanes.bind import bind
 from ..lanes.port_file import PortFile
+from ..runtime import reserve
 from ..runtime.shell import Shell
 from ..runtime.usage import usage
 from .dialler import Dialler
@@ -42,6 +43,8 @@ class GatewayShell(Shell):
         self.dialler: Dialler = Dialler(self.gateway, spec.run_dir, self._tell_node)
         sockets = await self.bind_port()
         self.dialler.start()
+        if config.node.gateways > 1:
+            await self.gateway.clients.limits.join(self._number)
         # Until the metadata is known, clients wait in the sockets' backlog.
         while not await cluster.wait_until(lambda: bool(cluster.image.cluster_id), 10.0):
             log.warning("waiting for the controller")
@@ -66,17 +69,17 @@ class GatewayShell(Shell):
         return bool(leaders) and all(state is not None and state.leader_epoch >= epoch for state, epoch in states)
 
     @property
-    def _first(self) -> bool:
-        """Whether this is the first Gateway of its node."""
-        return "." not in self.spec.actor.partition("/")[2]
+    def _number(self) -> int:
+        """Which Gateway of its node this is, from 1 on."""
+        return int(self.spec.actor.partition(".")[2] or 1)
 
     async def bind_port(self) -> list[socket.socket]:
         """The sockets of all listeners, the same ports again after a restart."""
         listeners = self.config.listeners
         file = PortFile(self.spec.run_dir / "kafka-port", shared=self.config.node.gateways > 1)
-        port = await file.settle(listeners.bind, listeners.port, first=self._first)
+        port = await file.settle(listeners.bind, listeners.port, first=self._number == 1)
         sockets = bind(listeners.bind, port, shared=file.shared)
-        file.keep(sockets[0].getsockname()[1])
+        reserve.retrying(self.spec.data_dir, lambda: file.keep(sockets[0].getsockname()[1]))
         for listener in listeners.more:
             # The command has chosen these ports, and has proved them free.
             sockets += bind(listener.bind, listener.port, shared=file.shared, setting="port in listeners.more")
@@ -85,7 +88,7 @@ class GatewayShell(Shell):
     def serve_port(self, sockets: list[socket.socket]) -> Port:
         """Take clients from now on."""
         port = Port(self.gateway.clients, sockets)
-        if self._first:
+        if self._number == 1:
             self._console_port = ConsolePort(self.gateway.cluster, port.admit_console)
         return port
 

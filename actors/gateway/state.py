@@ -34,7 +34,7 @@ class GatewayState:
         self.groups: Groups = Groups(self.cluster, data_dir / "run")
         self.transactions: Transactions = Transactions(self.cluster, data_dir / "run")
         self.partitions: Partitions = Partitions(self.cluster, self.transactions, self.clients.turn_end)
-        self.queues: Queues = Queues(self.cluster)
+        self.queues: Queues = Queues(self.cluster, self.clients.limits)
         self.clients.on_lost = self.queues.connection_lost
         rows = api_rows(self.cluster, self.clients, self.partitions, self.groups, self.transactions, self.queues)
         self.clients.handlers = served(self.cluster, rows)

@@ -51,6 +51,8 @@ class PortFile:
 
     def keep(self, port: int) -> None:
         """Write down the bound port. On a full disk only other gateways miss the note: the command chose the port."""
+        if self._read() == (port, self._supervisor):
+            return
         new = self._path.with_suffix(f".{os.getpid()}")
         try:
             new.write_text(f"{port} {self._supervisor}\n", encoding="ascii")

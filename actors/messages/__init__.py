@@ -12,6 +12,7 @@ from .bundle import *
 from .codec import *
 from .controller import *
 from .every_lane import *
+from .gateways import *
 from .groups import *
 from .host import *
 from .monitor import *

@@ -8,6 +8,7 @@ from .base import Message
 from .bundle import Bundle
 from .controller import AnyControllerMessage
 from .every_lane import AnyPlainMessage
+from .gateways import LimitsUsed
 from .groups import AnyGroupMessage
 from .host import AnyHostMessage
 from .monitor import AnyMonitorMessage
@@ -42,6 +43,7 @@ AnyMessage = (
     | AnyQueueMessage
     | AnySteeringMessage
     | Bundle
+    | LimitsUsed
     | Told
 )
 

@@ -152,7 +152,7 @@ class LimitsSection(Section, frozen=True, kw_only=True):
     connections: Count = 10_000
     connections_per_address: Count = 2_000
     idle_ms: Milliseconds = 600_000
-    # How many connections of a Gateway may be in their TLS and SASL handshakes, and for how long.
+    # How many connections may be in their TLS and SASL handshakes (each Gateway has an equal share), and for how long.
     handshakes: Count = 1_500
     handshake_ms: Count = 10_000
     # Partitions of the whole cluster.

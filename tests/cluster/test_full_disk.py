@@ -124,8 +124,11 @@ def test_producers_leave_the_reserve_and_go_on_in_order_after_a_deletion(tmp_pat
         assert clients.outcomes == list(range(401))
 
 
-@pytest.mark.parametrize("kind", ["tmpfs", "ext4"])
-def test_a_node_starts_serves_and_deletes_while_another_program_takes_all_space(tmp_path: Path, kind: str) -> None:
+@pytest.mark.parametrize(("kind", "gateways"), [("tmpfs", 3), ("ext4", 1)])
+def test_a_node_starts_serves_and_deletes_while_another_program_takes_all_space(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, gateways: int
+) -> None:
+    monkeypatch.setenv("LOGEION_NODE__GATEWAYS", str(gateways))
     with small_disk(tmp_path / "data", kind) as disk, running_broker(tmp_path) as broker:
         clients = Clients(broker.bootstrap)
         for topic in ("trimmed", "expired", "deleted"):
@@ -136,6 +139,11 @@ def test_a_node_starts_serves_and_deletes_while_another_program_takes_all_space(
             broker.stop(number)
             take_the_rest(disk)
             broker.start()
+        take_the_rest(disk)
+        killed = broker.pids("] gateway")
+        assert len(killed) == gateways
+        for pid in killed:
+            os.kill(pid, signal.SIGKILL)
         clients = Clients(broker.bootstrap)
         take_the_rest(disk)
         clients.delete_records("trimmed")

@@ -198,8 +198,9 @@ class Authentication:
         self._count = 0
 
     def take(self, listener: Listener, sock: socket.socket, peer: tuple[str, int]) -> None:
-        """Begin the handshakes. At the limit, the address with the most applicants loses its oldest one."""
-        most = self._cluster.config.limits.handshakes
+        """Begin the handshakes. At this Gateway's share of the limit, the busiest address loses its oldest one."""
+        config = self._cluster.config
+        most = max(1, config.limits.handshakes // max(1, config.node.gateways))
         if self._count >= most:
             oldest, task = next(iter(max(self._waiting.values(), key=len).items()))
             oldest.complaint = f"more than {most} connections have not authenticated themselves (limits.handshakes)"

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from ...runtime.pacer import Line
 from ..core.cluster_view import ClusterView
 from .load import Load
-from .quotas import Buckets
+from .node_limits import NodeLimits
 from .turn_end import TurnEnd
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ class Clients:
         self.load: Load = Load()
         # Frees large requests and their responses.
         self.freeing: Line = Line(cluster.system.pacer, cluster.loop)
-        self.buckets: Buckets = Buckets()
+        self.limits: NodeLimits = NodeLimits(cluster)
         # How often a connection has paused for a quota.
         self.throttled: int = 0
         self.failed_logins: dict[str, int] = {listener.label: 0 for listener in cluster.config.listeners.all()}
@@ -50,3 +50,4 @@ class Clients:
         """Forget the work that waits for a later turn."""
         self.turn_end.close()
         self.freeing.close()
+        self.limits.close()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import socket
-from collections import Counter
+from functools import partial
 from typing import TYPE_CHECKING
 
 from ...messages import ConsoleClient
@@ -15,6 +15,7 @@ from ..core.log_limit import LogLimit
 from ..core.rights import EVERYTHING
 from .clients import Clients
 from .connection import Connection
+from .node_limits import CONNECTIONS
 
 if TYPE_CHECKING:
     from .authentication import Applicant, Authentication
@@ -38,7 +39,7 @@ class Port:
         self._cluster = cluster = clients.cluster
         self._limits = cluster.config.limits
         self._sockets = sockets
-        self._addresses: Counter[str] = Counter()
+        self._node = clients.limits
         self.connections: set[Connection] = set()
         self._refuses_until = 0.0
         self._log_limit = LogLimit(cluster.loop.time)
@@ -81,35 +82,43 @@ class Port:
                 self._cluster.loop.remove_reader(listener.fileno())
                 self._cluster.loop.call_later(REST_S, self._listen, listener)
                 return
-            host = str(peer[0])
-            most = self._most("max.connections", self._limits.connections)
-            most_each = self._most("max.connections.per.ip", self._limits.connections_per_address)
-            if overrides := self._cluster.image.broker_config("max.connections.per.ip.overrides"):
-                most_each = limits_by_address(overrides).get(ip_of(host), most_each)
-            if len(self.connections) >= most or self._addresses[host] >= most_each:
-                log.warning(
-                    "connection from %s refused: %d connections are open, %d of them from this address",
-                    host,
-                    len(self.connections),
-                    self._addresses[host],
-                )
-                sock.close()
-                continue
-            if self._cluster.loop.time() < self._refuses_until or self._too_fast(host):
-                sock.close()
-                continue
-            self._addresses[host] += 1
-            self._open(settings, sock, (host, int(peer[1])))
+            self._claim(settings, sock, (str(peer[0]), int(peer[1])))
 
-    def _open(self, listener: Listener, sock: socket.socket, peer: tuple[str, int]) -> None:
-        if listener.protocol == "PLAINTEXT":
+    def _claim(self, listener: Listener, sock: socket.socket, peer: tuple[str, int]) -> None:
+        host = peer[0]
+        most = self._most("max.connections", self._limits.connections)
+        most_each = self._most("max.connections.per.ip", self._limits.connections_per_address)
+        if overrides := self._cluster.image.broker_config("max.connections.per.ip.overrides"):
+            most_each = limits_by_address(overrides).get(ip_of(host), most_each)
+        if self._node.count(CONNECTIONS) >= most or self._node.count(host) >= most_each:
+            self._too_many(sock, host)
+        elif self._cluster.loop.time() < self._refuses_until or self._too_fast(host):
+            sock.close()
+        else:
+            # During its handshakes a client counts only for its address.
+            limits = {host: most_each, CONNECTIONS: most} if listener.protocol == "PLAINTEXT" else {host: most_each}
+            self._node.claim(limits, partial(self._open, listener, sock, peer))
+
+    def _too_many(self, sock: socket.socket, host: str) -> None:
+        counts = self._node.count(CONNECTIONS), self._node.count(host)
+        log.warning("connection from %s refused: %d connections are open, %d of them from this address", host, *counts)
+        sock.close()
+
+    def _open(self, listener: Listener, sock: socket.socket, peer: tuple[str, int], granted: bool) -> None:
+        if not granted:
+            self._too_many(sock, peer[0])
+        elif listener.protocol == "PLAINTEXT":
             self.connections.add(Connection(self._clients, sock, peer, self._ended))
         else:
             assert self._authentication is not None
             self._authentication.take(listener, sock, peer)
 
     def _admitted(self, client: Applicant) -> None:
-        if len(self.connections) >= self._most("max.connections", self._limits.connections):
+        most = self._most("max.connections", self._limits.connections)
+        self._node.claim({CONNECTIONS: most}, partial(self._open_secured, client))
+
+    def _open_secured(self, client: Applicant, granted: bool) -> None:
+        if not granted:
             client.complaint = "max.connections was reached during its handshake"
             client.connection.close()
             self._left(client)
@@ -125,12 +134,13 @@ class Port:
         connection = Connection(self._clients, sock, peer, self._ended, client.principal or ANONYMOUS, local=local)
         if client.principal is None:
             connection.rights = EVERYTHING
-        self._addresses[client.host] += 1
+        self._node.add(client.host, 1)
+        self._node.add(CONNECTIONS, 1)
         self.connections.add(connection)
 
     def _too_fast(self, host: str) -> bool:
         """Count a new connection, and say whether its address is above the quota connection_creation_rate."""
-        if self._clients.buckets.admits(self._cluster.image.security.quotas, host, self._cluster.loop.time()):
+        if self._node.buckets.admits(self._cluster.image.security.quotas, host, self._cluster.loop.time()):
             return False
         if self._log_limit.due(host, "too fast"):
             log.warning("connections from %s are refused: the address is above its connection_creation_rate", host)
@@ -142,15 +152,14 @@ class Port:
 
     def _ended(self, connection: Connection) -> None:
         self.connections.discard(connection)
+        self._node.add(CONNECTIONS, -1)
         self._left(connection)
 
     def _left(self, connection: Connection | Applicant) -> None:
         host = connection.peer[0]
         if connection.complaint and self._log_limit.due(host, connection.complaint):
             log.warning("a client at %s was refused: %s", show_address(*connection.peer), connection.complaint)
-        self._addresses[host] -= 1
-        if not self._addresses[host]:
-            del self._addresses[host]
+        self._node.add(host, -1)
 
     def _sweep(self) -> None:
         self._sweeping = self._cluster.loop.call_later(self._idle_s / 4, self._sweep)

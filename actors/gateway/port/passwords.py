@@ -16,6 +16,10 @@ from ...lanes.watched import Watched, read_file
 if TYPE_CHECKING:
     from ...metadata.image import MetadataImage
 
+# The command imports this module before it forks, so all Gateways of a node have one key. Otherwise a salt that differs
+# between two connections would show that its user is unknown.
+_SALT_KEY = secrets.token_bytes(32)
+
 
 class Account(NamedTuple):
     """One user's credential for one SCRAM mechanism. ``keys`` and ``accepts`` may take milliseconds."""
@@ -36,7 +40,6 @@ class Passwords:
 
     def __init__(self, users_file: str) -> None:
         self._file = Watched([users_file], partial(_read_users, users_file))
-        self._salt_key = secrets.token_bytes(32)
 
     def account(self, image: MetadataImage, user: str, mechanism: str | None = None) -> Account:
         """The user's account for this mechanism, or for any.
@@ -52,7 +55,7 @@ class Passwords:
             )
             return Account(mechanism, credential.salt, credential.iterations, keys)
         password = (None if stored else self._file.get().get(user)) or secrets.token_hex()
-        salt, iterations = hmac.digest(self._salt_key, f"{mechanism},{user}".encode(), "sha256"), scram.ITERATIONS_MIN
+        salt, iterations = hmac.digest(_SALT_KEY, f"{mechanism},{user}".encode(), "sha256"), scram.ITERATIONS_MIN
         return Account(mechanism, salt, iterations, lambda: _derived(mechanism, password, salt, iterations))
 
     def stamp(self, image: MetadataImage, user: str) -> bytes:
@@ -63,7 +66,7 @@ class Passwords:
             if stored
             else self._file.get().get(user, "").encode()
         )
-        return hmac.digest(self._salt_key, b"stamp " + secret, "sha256")
+        return hmac.digest(_SALT_KEY, b"stamp " + secret, "sha256")
 
 
 def _derived(mechanism: str, password: str, salt: bytes, iterations: int) -> scram.Credential:

@@ -5,9 +5,11 @@ Each quota is a token bucket that may go into debt. The clients of a bucket in d
 
 from __future__ import annotations
 
+import hashlib
 from collections import OrderedDict
-from collections.abc import Hashable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
+from ...messages import BucketId
 from ...metadata.security import Entity
 from ...settings.resources import ip_of
 
@@ -26,17 +28,20 @@ Table = Mapping[Entity, Mapping[str, float]]
 class Bucket:
     """``rate`` units a second, shared by all connections that the quota applies to."""
 
-    __slots__ = ("_burst_s", "free_at", "rate")
+    __slots__ = ("free_at", "id", "rate")
 
-    def __init__(self, rate: float, burst_s: float) -> None:
+    def __init__(self, rate: float, burst_s: float, owner: bytes = b"") -> None:
+        self.id: BucketId = (owner, rate, burst_s)
         self.rate: float = rate
-        self._burst_s = burst_s
         # When the debt is paid off.
         self.free_at: float = float("-inf")
 
-    def take(self, amount: float, now: float, longest_s: float = float("inf")) -> None:
-        """Use this much of the quota. Debt beyond ``longest_s`` is forgiven."""
-        self.free_at = min(max(self.free_at, now - self._burst_s) + amount / self.rate, now + longest_s)
+    def take(self, amount: float, now: float, longest_s: float = float("inf")) -> float:
+        """Use this much of the quota. Debt beyond ``longest_s`` is forgiven. Returns the seconds that were added."""
+        _, rate, burst_s = self.id
+        before = max(self.free_at, now - burst_s)
+        self.free_at = min(before + amount / rate, now + longest_s)
+        return max(0.0, self.free_at - before)
 
 
 def _entities(user: str, client_id: str) -> Iterator[Entity]:
@@ -50,19 +55,29 @@ def _entities(user: str, client_id: str) -> Iterator[Entity]:
 
 
 class Buckets:
-    """All buckets of a gateway."""
+    """A gateway's copy of the node's buckets. ``on_taken`` gets the seconds that this gateway's clients use."""
 
-    def __init__(self) -> None:
-        self._buckets: OrderedDict[Hashable, Bucket] = OrderedDict()
+    def __init__(self, on_taken: Callable[[BucketId, float], object] = lambda bucket, seconds: None) -> None:
+        self._buckets: OrderedDict[BucketId, Bucket] = OrderedDict()
+        self._on_taken = on_taken
+
+    def take(self, bucket: Bucket, amount: float, now: float, longest_s: float = float("inf")) -> None:
+        """A client of this gateway uses so much of a quota."""
+        if seconds := bucket.take(amount, now, longest_s):
+            self._on_taken(bucket.id, seconds)
+
+    def in_use(self, now: float) -> list[tuple[BucketId, float]]:
+        """``free_at`` of the buckets that may not be full."""
+        rested = now - max(BURST_S, CONNECTION_BURST_S)
+        return [(bucket.id, bucket.free_at) for bucket in self._buckets.values() if bucket.free_at > rested]
 
     def of_client(self, quotas: Table, key: str, user: str, client_id: str) -> Bucket | None:
         """The bucket of the client's quota ``key``. A default gives each user or client id a bucket of its own."""
         for entity in _entities(user, client_id):
             rate = quotas.get(entity, {}).get(key)
             if rate is not None:
-                # A client id may have 32 KB, so only its hash is kept.
-                owner = tuple(user if kind == USER else hash(client_id) for kind, _ in entity)
-                return self._bucket((key, owner), rate, BURST_S)
+                owner = [(kind, user if kind == USER else client_id) for kind, _ in entity]
+                return self.by_id((_digest(key, owner), rate, BURST_S))
         return None
 
     def admits(self, quotas: Table, host: str, now: float) -> bool:
@@ -70,17 +85,22 @@ class Buckets:
         values = quotas and (quotas.get(((IP, ip_of(host)),)) or quotas.get(((IP, None),)))
         if not values:
             return True
-        bucket = self._bucket((CONNECTION_RATE, host), values[CONNECTION_RATE], CONNECTION_BURST_S)
+        bucket = self.by_id((_digest(CONNECTION_RATE, host), values[CONNECTION_RATE], CONNECTION_BURST_S))
         if bucket.free_at >= now:
             return False
-        bucket.take(1, now)
+        self.take(bucket, 1, now)
         return True
 
-    def _bucket(self, owner: Hashable, rate: float, burst_s: float) -> Bucket:
-        bucket = self._buckets.pop(owner, None)
-        if bucket is None or bucket.rate != rate:
-            bucket = Bucket(rate, burst_s)
-        self._buckets[owner] = bucket
+    def by_id(self, bucket_id: BucketId) -> Bucket:
+        """The bucket with this id. An unknown one begins full."""
+        owner, rate, burst_s = bucket_id
+        bucket = self._buckets.pop(bucket_id, None) or Bucket(rate, burst_s, owner)
+        self._buckets[bucket_id] = bucket
         if len(self._buckets) > BUCKETS_MAX:
             self._buckets.popitem(last=False)
         return bucket
+
+
+def _digest(key: str, owner: object) -> bytes:
+    """A short name that is the same in all processes. A client id may have 32 KB."""
+    return hashlib.blake2b(ascii((key, owner)).encode(), digest_size=16).digest()

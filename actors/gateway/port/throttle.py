@@ -133,14 +133,14 @@ class Throttle:
         if self._valid_for != (now := (image.version, principal, self._client_id)):
             self._valid_for, self._buckets = now, {}
         if key not in self._buckets:
-            user = principal.partition(":")[2]
-            self._buckets[key] = self._clients.buckets.of_client(image.security.quotas, key, user, self._client_id)
+            quotas, user = image.security.quotas, principal.partition(":")[2]
+            self._buckets[key] = self._clients.limits.buckets.of_client(quotas, key, user, self._client_id)
         return self._buckets[key]
 
     def _take(self, key: str, amount: float, longest_s: float = float("inf")) -> None:
         bucket = self._bucket(key)
         if bucket is not None:
-            bucket.take(amount, self._cluster.loop.time(), longest_s)
+            self._clients.limits.buckets.take(bucket, amount, self._cluster.loop.time(), longest_s)
             self._pause(key, bucket)
 
     def _pause(self, key: str, bucket: Bucket) -> None:

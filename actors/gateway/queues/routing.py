@@ -20,6 +20,7 @@ from ..core.coordinator_topic import CoordinatorTopic
 from ..core.lane_errors import COORDINATOR, as_kafka, checked
 from ..core.requests import Deadline
 from ..port.connection import Connection
+from ..port.node_limits import SHARE_SESSIONS, NodeLimits
 from .links import QueueLinks
 from .sessions import Session, Sessions
 from .worker import Worker
@@ -33,13 +34,16 @@ AGAIN_S = 0.02
 class Queues(CoordinatorTopic):
     """Queues and QueueStores, as one gateway sees them."""
 
-    def __init__(self, cluster: ClusterView) -> None:
+    def __init__(self, cluster: ClusterView, limits: NodeLimits) -> None:
         settings = cluster.config.groups
         super().__init__(
             cluster, QUEUES_TOPIC, settings.offsets_partitions, settings.offsets_replication_factor, QUEUES_CONFIGS
         )
         self.links: QueueLinks = QueueLinks(cluster, self.topic)
-        self.sessions: Sessions[Worker] = Sessions(settings.share_max_sessions, partial(Worker, self.links))
+        self._limits = limits
+        self.sessions: Sessions[Worker] = Sessions(
+            settings.share_max_sessions, self._begin_session, partial(limits.count, SHARE_SESSIONS)
+        )
         self.stores: LeaderLanes = LeaderLanes(
             cluster.system, cluster.node, cluster.data_dir / "run", store_socket, cluster.suspicion
         )
@@ -61,9 +65,14 @@ class Queues(CoordinatorTopic):
         if not self.used:
             self._begin_creating()
 
+    def _begin_session(self, session: Session[Worker]) -> Worker:
+        self._limits.add(SHARE_SESSIONS, 1)
+        return Worker(self.links, session)
+
     def end_session(self, session: Session[Worker]) -> None:
         """Close a session, and release its locks."""
         self.sessions.close(session)
+        self._limits.add(SHARE_SESSIONS, -1)
         session.served.end()
 
     def connection_lost(self, connection: Connection) -> None:

@@ -48,9 +48,15 @@ class Session(Generic[Served]):
 
 
 class Sessions(Generic[Served]):
-    """At most ``most`` sessions. ``serve`` makes the gateway's part of a new session."""
+    """At most ``most`` sessions. ``serve`` makes the gateway's part of a new session.
 
-    def __init__(self, most: int, serve: Callable[[Session[Served]], Served]) -> None:
+    ``count`` tells the number of sessions of the whole node.
+    """
+
+    def __init__(
+        self, most: int, serve: Callable[[Session[Served]], Served], count: Callable[[], int] | None = None
+    ) -> None:
+        self._count = count or self.__len__
         self._most = most
         self._serve = serve
         self._sessions: dict[tuple[str, str], Session[Served]] = {}
@@ -103,9 +109,9 @@ class Sessions(Generic[Served]):
 
     def _check_new(self, group: str, member: str) -> None:
         check_ids(group, member)
-        if len(self._sessions) >= self._most:
+        if self._count() >= self._most:
             raise errors.ShareSessionLimitReachedError(
-                f"this gateway has {self._most} share sessions, and may not have more (groups.share_max_sessions)"
+                f"this node has {self._most} share sessions, and may not have more (groups.share_max_sessions)"
             )
 
     def _check_size(self, partitions: int, before: int) -> None:

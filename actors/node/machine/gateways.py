@@ -21,7 +21,7 @@ class Gateways:
     @property
     def addresses(self) -> list[str]:
         """Where the gateways listen, as ``host:port``."""
-        return [address for bound in self.all.values() for address in bound]
+        return list(dict.fromkeys(address for bound in self.all.values() for address in bound))
 
     def bound(self, event: Bound) -> None:
         """A gateway listens: register again, so that the cluster knows the address."""

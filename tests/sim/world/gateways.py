@@ -57,7 +57,10 @@ class GatewayProcess(ShellProcess):
     # Clients
 
     def accepted(self, port: Port) -> None:
-        """A client has connected."""
+        """A client has connected, or another Gateway of this host."""
+        if isinstance(port.other, GatewayProcess):
+            super().accepted(port)
+            return
         sock: Any = SimSocket(port)
         assert self.gateway is not None
         connected = Connection(self.gateway.clients, sock, (port.other.name, port.other.host), self._ended)

@@ -1,0 +1,203 @@
+"""Quotas and counts of the whole node. Each Gateway reports what its clients use to all others (decision 0078).
+
+A Gateway's counts end with its lanes, as its connections end with its process. Its clients' debts stay with the other
+Gateways, which pass them to its successor.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from ... import messages as m
+from ...lanes.kept_lane import KeptLane, raise_errors
+from ...lanes.lane import Lane, LaneError, LaneListener, socket_path
+from ...lanes.stream import Frame
+from ..core.cluster_view import ClusterView
+from .quotas import Buckets
+
+# The names of counts. The connections of one address are counted under that address.
+CONNECTIONS, SHARE_SESSIONS = "connections", "share sessions"
+
+# The use of quotas is collected for so long. Counts are reported in the loop's next turn.
+REPORT_S = 0.02
+# The longest wait for another Gateway, and the longest pause between two attempts to dial it.
+ANSWER_S, DIAL_S = 1.0, 0.05
+# So many connections of another Gateway may be unreported: what it accepts in a few turns of its loop.
+UNREPORTED = 256
+# The most claims that wait. Further ones are refused.
+CLAIMS_MAX = 1_024
+
+Limits = dict[str, int]
+"""The highest allowed value of some counts, by their names."""
+
+
+class NodeLimits:
+    """One Gateway's view of what all clients of the node use."""
+
+    def __init__(self, cluster: ClusterView) -> None:
+        self.buckets: Buckets = Buckets(self._note_taken)
+        self._cluster = cluster
+        self._own: dict[str, int] = {}
+        self._others: dict[Lane, dict[str, int]] = {}
+        # The Gateways that have sent something since their lane opened, or since their last timeout.
+        self._responsive: dict[Lane, None] = {}
+        self._all_responsive = asyncio.Event()
+        # What is not reported yet.
+        self._changed: dict[str, int] = {}
+        self._taken: dict[m.BucketId, float] = {}
+        self._claims: deque[tuple[Limits, Callable[[bool], object]]] = deque()
+        self._claiming: asyncio.Task[None] | None = None
+        self._ends: list[KeptLane | LaneListener] = []
+
+    async def join(self, number: int) -> None:
+        """Connect this Gateway, counted from 1, to the others. Waits a short time for their first reports."""
+        loop, system = self._cluster.loop, self._cluster.system
+        self._ends.append(system.listen(self._socket(number), self._opened))
+        for lower in range(1, number):
+            dial = partial(system.dial, self._socket(lower))
+            self._ends.append(
+                KeptLane(
+                    loop, dial, on_open=self._greet, on_message=self._heard, on_closed=self._lost, longest_s=DIAL_S
+                )
+            )
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._all_responsive.wait(), ANSWER_S)
+
+    def close(self) -> None:
+        """Close the lanes, and refuse the claims that wait."""
+        for end in self._ends:
+            end.close()
+        if self._claiming is not None:
+            self._claiming.cancel()
+        while self._claims:
+            self._claims.popleft()[1](False)
+
+    # Counts
+
+    def count(self, name: str) -> int:
+        """The node's count, as far as it is reported."""
+        # A lane may bring a report and close before ``KeptLane`` has taken it. Then ``_lost`` is not called.
+        others = (counts.get(name, 0) for lane, counts in self._others.items() if not lane.closed)
+        return self._own.get(name, 0) + sum(others)
+
+    def add(self, name: str, amount: int) -> None:
+        """Change this Gateway's part of a count."""
+        count = self._own.get(name, 0) + amount
+        _set(self._own, name, count)
+        if self._others:
+            if not self._changed:
+                self._cluster.loop.call_soon(self._report)
+            self._changed[name] = count
+
+    def claim(self, limits: Limits, done: Callable[[bool], object]) -> None:
+        """Add one to each of these counts, if all stay within their limits. ``done`` is told whether, now or later."""
+        room = self._room(limits)
+        if room > UNREPORTED * len(self._responsive):
+            self._add_each(limits, 1)
+            done(True)
+        elif room <= 0 or len(self._claims) >= CLAIMS_MAX:
+            done(False)
+        else:
+            self._claims.append((limits, done))
+            if self._claiming is None:
+                self._claiming = self._cluster.loop.create_task(self._decide_claims())
+                self._claiming.add_done_callback(raise_errors)
+
+    def _room(self, limits: Limits) -> int:
+        return min(most - self.count(name) for name, most in limits.items())
+
+    def _add_each(self, limits: Limits, amount: int) -> None:
+        for name in limits:
+            self.add(name, amount)
+
+    async def _decide_claims(self) -> None:
+        """Count first, then ask. Of two Gateways that claim the last place, at least one sees the other's count."""
+        while self._claims:
+            limits, done = self._claims[0]
+            if granted := self._room(limits) > 0:
+                self._add_each(limits, 1)
+                self._report()
+                await asyncio.gather(*map(self._ask, self._responsive))
+                if not (granted := self._room(limits) >= 0):
+                    self._add_each(limits, -1)
+            self._claims.popleft()
+            done(granted)
+        self._claiming = None
+
+    async def _ask(self, lane: Lane) -> None:
+        """Wait until all that the other Gateway has counted by now is known here."""
+        try:
+            await lane.request(m.LimitsUsed(), timeout_s=ANSWER_S)
+        except LaneError:
+            self._responsive.pop(lane, None)
+
+    # Reports
+
+    def _note_taken(self, bucket: m.BucketId, seconds: float) -> None:
+        if self._others:
+            if not self._taken:
+                self._cluster.loop.call_later(REPORT_S, self._report)
+            self._taken[bucket] = self._taken.get(bucket, 0.0) + seconds
+
+    def _report(self) -> None:
+        if not self._changed and not self._taken:
+            return
+        report = m.LimitsUsed(counts=self._changed, taken=list(self._taken.items()), at=self._cluster.loop.time())
+        self._changed, self._taken = {}, {}
+        for lane in list(self._others):
+            if lane.congested:
+                lane.close("the other gateway reads no reports")
+            else:
+                lane.tell(report)
+
+    def _heard(self, lane: Lane, request: int, report: m.AnyMessage, _frame: Frame) -> None:
+        if not isinstance(report, m.LimitsUsed):
+            lane.close(f"a gateway does not expect {type(report).__name__}")
+            return
+        counts = self._others.setdefault(lane, {})
+        for name, count in report.counts.items():
+            _set(counts, name, count)
+        for bucket_id, free_at in report.free_at:
+            bucket = self.buckets.by_id(bucket_id)
+            bucket.free_at = max(bucket.free_at, free_at)
+        for bucket_id, seconds in report.taken:
+            bucket = self.buckets.by_id(bucket_id)
+            bucket.take(seconds * bucket.rate, report.at)
+        self._responsive[lane] = None
+        if len(self._responsive) + 1 >= self._cluster.config.node.gateways:
+            self._all_responsive.set()
+        if request:
+            self._report()
+            lane.reply(request, m.Done())
+
+    # Lanes
+
+    def _socket(self, number: int) -> Path:
+        return socket_path(self._cluster.data_dir / "run", f"limits-{number}")
+
+    def _opened(self, lane: Lane) -> None:
+        lane.on_message, lane.on_closed = self._heard, self._lost
+        self._greet(lane)
+
+    def _greet(self, lane: Lane) -> None:
+        # What is unreported is part of the first message, and must not count again after it.
+        self._report()
+        if not lane.closed:
+            self._others.setdefault(lane, {})
+            lane.tell(m.LimitsUsed(counts=dict(self._own), free_at=self.buckets.in_use(self._cluster.loop.time())))
+
+    def _lost(self, lane: Lane, _reason: str) -> None:
+        self._others.pop(lane, None)
+        self._responsive.pop(lane, None)
+
+
+def _set(counts: dict[str, int], name: str, count: int) -> None:
+    if count:
+        counts[name] = count
+    else:
+        counts.pop(name, None)

@@ -1,0 +1,109 @@
+"""A node with several Gateways acts as one broker."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+from pathlib import Path
+
+import psutil
+import pytest
+
+from logeion.wire import apis, errors
+from tests.cluster.test_reads import TOPIC, at_each_gateway, serves
+from tests.harness.broker import Broker, running_broker
+from tests.harness.command import READY_S
+from tests.harness.polling import until
+from tests.harness.secured import PASSWORDS, Secrets, addresses_of, secured_broker
+from tests.harness.wire_client import WireClient
+
+HANDSHAKE, VERSIONS, AUTHENTICATE, SHARE_FETCH = 17, 18, 36, 78
+
+
+def two_gateways(folder: Path, more: str) -> contextlib.AbstractContextManager[Broker]:
+    (folder / "settings.toml").write_text(f"[node]\ngateways = 2\n{more}\n")
+    return running_broker(folder, "--config", str(folder / "settings.toml"))
+
+
+def answered(clients: list[WireClient]) -> list[WireClient]:
+    found = []
+    for client in clients:
+        with contextlib.suppress(ConnectionError):
+            client.ask(VERSIONS, 0, apis.ApiVersionsRequest())
+            found.append(client)
+    return found
+
+
+@pytest.mark.second_tier
+def test_limits_on_connections_count_for_the_node_also_after_a_kill(tmp_path: Path) -> None:
+    limits = "[limits]\nconnections = 40\nconnections_per_address = 30"
+    with two_gateways(tmp_path, limits) as broker, contextlib.ExitStack() as stack:
+        held: list[WireClient] = []
+
+        def offer(source: str, count: int) -> int:
+            new = []
+            for _ in range(count):
+                with contextlib.suppress(ConnectionError):
+                    new.append(stack.enter_context(WireClient(broker.bootstrap, source)))
+            held[:] = answered(held + new)
+            return len(held)
+
+        def fill(source: str, most: int) -> None:
+            assert offer(source, 50) <= most
+            until(lambda: offer(source, 1) >= most, READY_S)
+            assert offer(source, 20) == most
+
+        listeners = broker.details["nodes"][0]["listeners"]
+        assert len(listeners) == len(set(listeners))
+        fill("127.0.0.2", 30)
+        fill("127.0.0.3", 40)
+        victim = next(pid for pid in broker.pids("] gateway") if serves(psutil.Process(pid), held[0]))
+        os.kill(victim, signal.SIGKILL)
+        until(lambda: victim not in (broker.process_of("gateway/1"), broker.process_of("gateway/1.2")), READY_S)
+        assert len(answered(held)) < 40
+        offer("127.0.0.4", 10)
+        fill("127.0.0.5", 40)
+
+
+@pytest.mark.second_tier
+def test_share_sessions_count_for_the_node(tmp_path: Path) -> None:
+    def code(client: WireClient, member: str, epoch: int = 0) -> int:
+        request = apis.ShareFetchRequest(
+            group_id="jobs", member_id=member, share_session_epoch=epoch, max_records=1, batch_size=1, topics=[]
+        )
+        return int(client.ask(SHARE_FETCH, 1, request).error_code)
+
+    def refused(client: WireClient) -> bool:
+        opened = code(client, "bob")
+        code(client, "bob", -1)
+        return opened == errors.ShareSessionLimitReachedError.code
+
+    with two_gateways(tmp_path, "[groups]\nshare_max_sessions = 1") as broker, contextlib.ExitStack() as stack:
+        stack.enter_context(WireClient(broker.bootstrap)).create(TOPIC, 1)
+        first, second = at_each_gateway(broker, stack)
+        assert code(first, "ada") == 0
+        until(lambda: refused(second), READY_S)
+        first.socket.close()
+        until(lambda: code(second, "bob") == 0, READY_S)
+
+
+@pytest.mark.second_tier
+def test_logins_count_for_the_node_and_an_unknown_user_has_one_salt(tmp_path: Path) -> None:
+    more = "\n[node]\ngateways = 2\n[limits]\nconnections = 5\n"
+    with secured_broker(Secrets(tmp_path), more) as broker, contextlib.ExitStack() as stack:
+        clients: list[WireClient] = []
+
+        def log_in(mechanism: str, message: str) -> bytes:
+            clients.append(client := stack.enter_context(WireClient(addresses_of(broker)["SASL_PLAINTEXT"])))
+            client.ask(HANDSHAKE, 1, apis.SaslHandshakeRequest(mechanism=mechanism))
+            return bytes(
+                client.ask(AUTHENTICATE, 1, apis.SaslAuthenticateRequest(auth_bytes=message.encode())).auth_bytes
+            )
+
+        assert len({log_in("SCRAM-SHA-256", "n,,n=nobody,r=abc").split(b",")[1] for _ in range(20)}) == 1
+        clients.clear()
+        for number in range(1, 15):
+            with contextlib.suppress(ConnectionError):
+                log_in("PLAIN", f"\0alice\0{PASSWORDS['alice']}")
+            assert len(answered(clients)) == min(number, 5)
