@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from functools import partial
-from typing import Any
 
 from logeion.log.steps import aside
 from logeion.wire.errors import RequestTimedOutError
@@ -27,7 +26,10 @@ from ..messages.exit_codes import EXIT_IDLE
 from ..messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
 from ..metadata.features import GROUP_VERSION, MIGRATING, all_support
 from ..rules.offsets_topic import coordinator_socket, index_socket
+from ..runtime.companion import CompanionShell
 from ..runtime.pacer import Line
+from ..runtime.specs import GroupSpec
+from ..runtime.system import System
 from ..runtime.topics import Topics
 from ..settings.config import Config
 from ..storage.state_log import StateLogShell
@@ -68,12 +70,29 @@ def settings_of(config: Config, topics: Topics | None = None) -> Settings:
     )
 
 
-class CoordinatorShell(StateLogShell):
-    """Runs a ``GroupService``, or an ``IndexService`` if the spec names no group."""
+class IndexShell(CompanionShell):
+    """Runs an ``IndexService``. The index only reads, so it fences no writer."""
 
-    def __init__(self, *surroundings: Any) -> None:
-        super().__init__(*surroundings)
-        self.index: IndexService | None = None
+    async def start(self) -> None:
+        """Load the index, and listen."""
+        spec = self.spec
+        topics = Topics(self.system, spec.run_dir, lambda: self.index.topics_changed())
+        self.index: IndexService = IndexService(self, await self.dial_partition(), settings_of(self.config), topics)
+        await self.index.start()
+        path = socket_path(spec.run_dir, index_socket(spec.topic_id, spec.partition))
+        self.listener: LaneListener | None = self.system.listen(path, self.index.on_lane)
+
+    def on_node(self, request: int, message: AnyMessage) -> None:
+        """Ignore Node's word that a Coordinator runs: the index learns that when the Coordinator reads its group."""
+
+
+class CoordinatorShell(StateLogShell):
+    """Runs a ``GroupService``."""
+
+    spec: GroupSpec
+
+    def __init__(self, spec: GroupSpec, system: System) -> None:
+        super().__init__(spec, system)
         self.service: GroupService | None = None
         self.topics: Topics = Topics(self.system, self.spec.run_dir, self._topics_changed)
         # Requests that wait until the topics are known.
@@ -83,23 +102,12 @@ class CoordinatorShell(StateLogShell):
         self._kafka_format = KAFKA_FORMAT in self.spec.configs
 
     async def start(self) -> None:
-        """Load the group or the index, and listen. The index only reads, so it fences no writer."""
+        """Load the group, and listen."""
         spec = self.spec
-        assert spec.topic_id is not None and spec.partition is not None
-        index_name = index_socket(spec.topic_id, spec.partition)
-        if spec.group is None:
-            self.index = IndexService(self, await self.dial_partition(), settings_of(self.config), self.topics)
-            await self.index.start()
-            self.listener: LaneListener | None = self.system.listen(
-                socket_path(spec.run_dir, index_name), self.index.on_lane
-            )
-        else:
-            end = await self.fence(spec.group)
-            await self._load(spec.group, await self.dial(index_name, self._on_index_message), end)
-            self.listen(coordinator_socket(spec.group))
-
-    def on_node(self, request: int, message: AnyMessage) -> None:
-        """Ignore Node's word that a Coordinator runs: the index learns that when the Coordinator reads its group."""
+        end = await self.fence(spec.group)
+        index = await self.dial(index_socket(spec.topic_id, spec.partition), self._on_index_message)
+        await self._load(spec.group, index, end)
+        self.listen(coordinator_socket(spec.group))
 
     # The partition and its index
 
@@ -184,8 +192,6 @@ class CoordinatorShell(StateLogShell):
                 self.service.migrate()
 
     def _topics_changed(self) -> None:
-        if self.index is not None:
-            self.index.topics_changed()
         service = self.service
         if service is None:
             return
@@ -197,7 +203,7 @@ class CoordinatorShell(StateLogShell):
     # Idle
 
     def _tell_state(self, state: str) -> None:
-        if self.node_lane is not None and self.spec.group is not None:
+        if self.node_lane is not None:
             self.node_lane.tell(GroupChanged(group=self.spec.group, state=state))
 
     def _went_idle(self) -> None:

@@ -50,13 +50,12 @@ class IndexService:
 
     def __init__(self, shell: CompanionShell, partition: Lane, settings: Settings, topics: Topics) -> None:
         spec = shell.spec
-        assert spec.topic is not None and spec.partition is not None and spec.epoch is not None
         self.index: GroupIndex = GroupIndex(settings)
         self.index.kafka_format = KAFKA_FORMAT in spec.configs
         self._shell = shell
         self._loop: asyncio.AbstractEventLoop = shell.loop
         self._topics = topics
-        directory = Path(spec.data_dir) / f"{spec.topic}-{spec.partition}"
+        directory = Path(spec.directory)
         # All that reads or changes the index is a job of this line.
         self._line = Line(shell.system.pacer, shell.loop)
         self._tail = Tail(
@@ -209,7 +208,6 @@ class IndexService:
     async def _have_upkeep(self, group: str) -> None:
         """Ask Node for this group's Coordinator, once fewer than ``UPKEEPS`` are under way."""
         spec = self._shell.spec
-        assert spec.topic_id is not None and spec.partition is not None
         while len(self._asked) >= UPKEEPS:
             now = self._loop.time()
             for late in [asked for asked, since in self._asked.items() if now - since > UPKEEP_S]:

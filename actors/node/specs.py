@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import asdict, replace
 
+from ..kinds import BESIDE_LEADER, KINDS, WITH_REPLICA
 from ..messages import StartActor
-from ..runtime.shell import ActorSpec
+from ..runtime.specs import ActorSpec, CompanionSpec, FollowerSpec, GroupSpec, LeaderSpec
 from .machine.events import Start
+from .machine.local import LEADER
 from .machine.workers import KIND as WORKER
 from .machine.workers import StartWorker
 
@@ -17,9 +19,16 @@ def start_worker(node: ActorSpec, order: StartWorker) -> StartActor:
     return StartActor(actor=order.actor, kind=WORKER, incarnation=order.incarnation, spec=spec.encode())
 
 
+def _spec_class(kind: str) -> type[ActorSpec]:
+    placement = KINDS[kind].placement
+    if placement is WITH_REPLICA:
+        return LeaderSpec if kind == LEADER else FollowerSpec
+    return CompanionSpec if placement is BESIDE_LEADER else GroupSpec
+
+
 def start_actor(node: ActorSpec, what: Start) -> StartActor:
-    """The message for a worker."""
-    fields = asdict(what)
+    """The message for a worker, which has the configuration already."""
+    fields = {name: value for name, value in asdict(what).items() if value is not None}
     restarts = fields.pop("restarts")
-    spec = replace(node, config=b"", **fields).encode()  # the worker has the configuration
+    spec = _spec_class(what.kind)(node=node.node, data_dir=node.data_dir, config=b"", **fields).encode()
     return StartActor(actor=what.actor, kind=what.kind, incarnation=what.incarnation, spec=spec, restarts=restarts)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 from logeion.wire.errors import ConfigError
 
@@ -14,8 +13,10 @@ from ..lanes.lane import Lane, LaneError, RefusedError, socket_path
 from ..messages import AlterPartition, AnyMessage, DescribeLog, DiskFull, PartitionAltered, leader_socket
 from ..messages.exit_codes import EXIT_MOVED
 from ..rules.topic_names import INTERNAL_TOPICS
+from ..runtime.specs import LeaderSpec
+from ..runtime.system import System
 from ..storage.openings import Openings
-from ..storage.shell import LogShell
+from ..storage.shell import ALONE, LogShell, Shared
 from .early import EarlyMessages
 from .leader import LeaderService, OnAltered
 from .moving import settle
@@ -29,14 +30,17 @@ FULL_AGAIN_S = 0.25
 class PartitionShell(LogShell[LeaderService]):
     """The shell around a ``LeaderService``. In a worker the shell may listen before it opens the log (``openings``)."""
 
-    # When the worker opens the log; None: at the start.
-    openings: Openings | None = None
+    spec: LeaderSpec
     _early: EarlyMessages | None = None
     _opening: asyncio.Task[None] | None = None
     _full_at = float("-inf")
 
-    def __init__(self, *surroundings: Any) -> None:
-        super().__init__(*surroundings)
+    def __init__(
+        self, spec: LeaderSpec, system: System, shared: Shared = ALONE, openings: Openings | None = None
+    ) -> None:
+        super().__init__(spec, system, shared)
+        # When the worker opens the log; None: at the start.
+        self.openings: Openings | None = openings
         # Node's questions for the log's figures that wait until the log is open.
         self._asked: list[tuple[Lane, int]] = []
 
@@ -54,7 +58,7 @@ class PartitionShell(LogShell[LeaderService]):
     def _can_wait(self) -> bool:
         """Whether the log may stay closed for now: no follower, no coordinator, no recovery to report."""
         slice = self.spec.slice
-        alone = slice is None or (len(slice.replicas) == 1 and not slice.recovering)
+        alone = len(slice.replicas) == 1 and not slice.recovering
         return alone and self.spec.topic not in INTERNAL_TOPICS
 
     def _needed(self) -> None:
@@ -103,20 +107,16 @@ class PartitionShell(LogShell[LeaderService]):
     def _path(self) -> Path:
         if self._early is not None:
             return self._early.listener.path
-        assert self.spec.topic_id is not None and self.spec.partition is not None
         return socket_path(self.spec.run_dir, leader_socket(self.spec.topic_id, self.spec.partition))
 
     async def _lead(self, early: EarlyMessages | None = None) -> None:
         """Recover, begin the epoch, serve."""
         spec = self.spec
-        assert spec.topic is not None and spec.topic_id is not None
-        assert spec.partition is not None and spec.epoch is not None
-        hello, topic = spec.hello(), spec.topic
         await self.serve(
             lambda log: LeaderService(
                 self.system,
                 log=log,
-                hello=hello,
+                hello=spec.hello(),
                 path=self._path,
                 fatal=self.fatal,
                 slice=spec.slice,
@@ -125,7 +125,7 @@ class PartitionShell(LogShell[LeaderService]):
                 syncs=self.syncs,
                 early=early,
                 on_full=self._report_full,
-                topic=topic,
+                topic=spec.topic,
             )
         )
         assert self.serving is not None
@@ -150,7 +150,6 @@ class PartitionShell(LogShell[LeaderService]):
     def _report_full(self) -> None:
         """Ask for another leader. This one serves reads meanwhile: the other disks may be full too."""
         spec, now = self.spec, self.loop.time()
-        assert spec.topic_id is not None and spec.partition is not None and spec.epoch is not None
         if self.node_lane is not None and now >= self._full_at + FULL_AGAIN_S:
             self._full_at = now
             self.node_lane.tell(DiskFull(topic_id=spec.topic_id, partition=spec.partition, epoch=spec.epoch))

@@ -7,8 +7,7 @@ import logging
 import math
 from collections import deque
 from functools import partial
-from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from logeion.wire import errors
 
@@ -22,6 +21,8 @@ from ..messages.groups import IDLE
 from ..rules.queue_settings import EARLIEST, QueueSettings, duration_ms
 from ..rules.queues_topic import queue_socket
 from ..runtime.companion import START_S, CompanionShell
+from ..runtime.specs import GroupSpec
+from ..runtime.system import System
 from ..storage.tail import WATCH_S
 from .batches import Batches, joined
 from .dead_letters import DeadLetters
@@ -55,10 +56,10 @@ class QueueShell(CompanionShell):
     _batches: Batches
     _dead_letters: DeadLetters
 
-    def __init__(self, *surroundings: Any) -> None:
-        super().__init__(*surroundings)
-        spec = self.spec
-        assert spec.group is not None and spec.epoch is not None
+    spec: GroupSpec
+
+    def __init__(self, spec: GroupSpec, system: System) -> None:
+        super().__init__(spec, system)
         self.writer: ProgressWriter = ProgressWriter(self, spec.group, self._load)
         self._epoch = spec.epoch
         self._configs: dict[str, str] = {}
@@ -84,10 +85,9 @@ class QueueShell(CompanionShell):
     async def start(self) -> None:
         """Meet the partition's leader, and listen."""
         spec = self.spec
-        assert spec.group is not None and spec.topic_id is not None and spec.partition is not None
         self._partition = await self.dial_partition()
         state = await self.ask(self._partition, m.Watch(epoch=self._epoch, offset=-1), m.Advanced)
-        directory = str(Path(spec.data_dir) / f"{spec.topic}-{spec.partition}")
+        directory = spec.directory
         self._batches = Batches(self.system, directory, state, self._plan)
         path = socket_path(spec.run_dir, queue_socket(spec.group, spec.topic_id, spec.partition))
         self.listener: LaneListener | None = self.system.listen(path, self._on_lane)
@@ -116,7 +116,7 @@ class QueueShell(CompanionShell):
             if 0 <= ended.end_offset < progress.end:
                 progress = cut(progress, ended.end_offset)
         machine = QueueMachine(progress, self._settings, self._now_ms(), inherited_end)
-        self._dead_letters = DeadLetters(self, machine, self.writer, self._batches, self._plan)
+        self._dead_letters = DeadLetters(self, self.spec.group, machine, self.writer, self._batches, self._plan)
         self._plan()
         return machine
 
@@ -263,7 +263,6 @@ class QueueShell(CompanionShell):
         ranges, spans = machine.acquire(wish.message, wish.lane, batches.at, self._now_ms())
         if not ranges and batches.damage is not None:
             error, offset = batches.damage
-            assert self.spec.topic_id is not None and self.spec.partition is not None
             self._tell_node(m.ReadFailed(topic_id=self.spec.topic_id, partition=self.spec.partition, offset=offset))
             _refuse(wish.lane, wish.request, errors.KafkaStorageError(str(error)))
             # Retention may just have deleted the segment.

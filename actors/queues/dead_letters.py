@@ -49,12 +49,14 @@ class DeadLetters:
     def __init__(
         self,
         shell: CompanionShell,
+        group: str,
         machine: QueueMachine,
         writer: ProgressWriter,
         batches: Batches,
         on_archived: Callable[[], None],
     ) -> None:
         self._shell = shell
+        self._group = group
         self._machine = machine
         self._writer = writer
         self._batches = batches
@@ -97,7 +99,6 @@ class DeadLetters:
     async def _write(self, wanted: dict[int, Run]) -> int:
         """Append the letters of the first of these offsets. Returns how many offsets are done."""
         settings, spec = self._machine.settings, self._shell.spec
-        assert spec.group is not None and spec.topic is not None and spec.partition is not None
         name = settings.dead_letter_topic
         if not name:
             log.warning("%s names no topic any more, so %d records get no dead letter", spec.actor, len(wanted))
@@ -110,7 +111,7 @@ class DeadLetters:
         if config.subject_strategies:
             raise InvalidTopicError(f"{name} must not check schemas: it would refuse what no worker can read")
         max_bytes = min(config.max_message_bytes, config.segment_bytes, BYTES_MAX)
-        batch = Letters(spec.group, spec.topic, spec.partition, max_bytes)
+        batch = Letters(self._group, spec.topic, spec.partition, max_bytes)
         done = await self._fill(batch, wanted, config, copies=settings.copies_records)
         if batch.count:
             target = await self._reach(question, found)

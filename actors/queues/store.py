@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from functools import partial
-from typing import Any, cast
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -19,6 +19,8 @@ from ..rules.queue_settings import QueueSettings
 from ..rules.queues_topic import store_socket
 from ..runtime.companion import START_S
 from ..runtime.leader_lanes import LeaderLanes
+from ..runtime.specs import CompanionSpec
+from ..runtime.system import System
 from ..runtime.topics import Topics
 from ..storage.state_log import StateLogShell
 from . import records
@@ -43,9 +45,8 @@ class StoreShell(StateLogShell):
 
     ledger: Ledger
 
-    def __init__(self, *surroundings: Any) -> None:
-        super().__init__(*surroundings)
-        spec = self.spec
+    def __init__(self, spec: CompanionSpec, system: System) -> None:
+        super().__init__(spec, system)
         self._leaders = LeaderLanes(self.system, spec.node, spec.run_dir, m.leader_socket, self.suspicion)
         self._topics: Topics = Topics(self.system, spec.run_dir, self._topics_changed)
         self._tasks: set[asyncio.Task[None]] = set()
@@ -56,7 +57,6 @@ class StoreShell(StateLogShell):
     async def start(self) -> None:
         """Fence the earlier stores, read the log, listen."""
         spec = self.spec
-        assert spec.topic_id is not None and spec.partition is not None
         end = await self.fence(WRITER)
         self.ledger = Ledger(end)
         await self.replay(end, self._replayed)
@@ -131,7 +131,6 @@ class StoreShell(StateLogShell):
         await committed.wait()
 
     async def _checkpoint(self) -> None:
-        assert self.spec.epoch is not None
         before = await self._partition.request(m.Watch(epoch=self.spec.epoch, offset=-1), timeout_s=START_S)
         assert isinstance(before, m.Advanced)
         self._bytes, keys = 0, list(self.ledger.accounts)

@@ -7,8 +7,10 @@ from pathlib import Path
 from ..lanes.lane import Lane, OnClosed, OnMessage, socket_path
 from ..messages import LogReport, WantedLeader
 from ..rules.topic_names import INTERNAL_TOPICS
+from ..runtime.specs import FollowerSpec
+from ..runtime.system import System
 from ..storage import identity
-from ..storage.shell import LogShell
+from ..storage.shell import ALONE, LogShell, Shared
 from .finder import Finder, name_of
 from .follower import FollowerService
 
@@ -16,26 +18,28 @@ from .follower import FollowerService
 class ReplicaShell(LogShell[FollowerService]):
     """The shell around a ``FollowerService``."""
 
-    # What the followers of one worker share; None: each dial goes by the cluster port.
-    finder: Finder | None = None
+    spec: FollowerSpec
+
+    def __init__(
+        self, spec: FollowerSpec, system: System, shared: Shared = ALONE, finder: Finder | None = None
+    ) -> None:
+        super().__init__(spec, system, shared)
+        # What the followers of one worker share; None: each dial goes by the cluster port.
+        self.finder = finder
 
     async def start(self) -> None:
         """Recover, follow."""
         spec = self.spec
-        assert spec.topic is not None and spec.topic_id is not None
-        assert spec.partition is not None and spec.slice is not None
-        first = spec.slice
-        hello = spec.hello()
         name = f"{spec.topic_id}-{spec.partition}"
         mine = identity.load(Path(spec.data_dir), spec.node, "", self.system.files)
         await self.serve(
             lambda log: FollowerService(
                 self.system,
                 log=log,
-                hello=hello,
+                hello=spec.hello(),
                 path=socket_path(spec.run_dir, f"replica-{name}"),
                 directory_id=mine.directory_id,
-                slice=first,
+                slice=spec.slice,
                 settings=self.config.replica,
                 dial=self._dial,
                 fatal=self.fatal,

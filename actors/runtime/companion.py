@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from functools import cached_property, partial
-from typing import Any, NoReturn, TypeVar
+from typing import NoReturn, TypeVar
 
 from logeion.wire.errors import FencedLeaderEpochError, NotLeaderOrFollowerError, UnknownServerError
 
@@ -15,6 +15,8 @@ from ..lanes.suspicion import Suspicion
 from ..messages import Message, leader_socket
 from ..messages.exit_codes import EXIT_LOST
 from .shell import Shell
+from .specs import CompanionSpec
+from .system import System
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -30,8 +32,10 @@ _RESIGNED = (NotLeaderOrFollowerError.code, FencedLeaderEpochError.code)
 class CompanionShell(Shell):
     """Reaches the actors of its leader epoch, and ends when one of them is lost."""
 
-    def __init__(self, *surroundings: Any) -> None:
-        super().__init__(*surroundings)
+    spec: CompanionSpec
+
+    def __init__(self, spec: CompanionSpec, system: System) -> None:
+        super().__init__(spec, system)
         self.listener: LaneListener | None = None
         self.suspicion: Suspicion = Suspicion(self.loop, self._tell_node)
 
@@ -51,7 +55,6 @@ class CompanionShell(Shell):
 
     async def dial_partition(self) -> Lane:
         """A lane to the leader beside which this actor lives."""
-        assert self.spec.topic_id is not None and self.spec.partition is not None
         return await self.dial(leader_socket(self.spec.topic_id, self.spec.partition))
 
     async def dial(self, name: str, on_message: OnMessage | None = None) -> Lane:
@@ -73,7 +76,7 @@ class CompanionShell(Shell):
         assert peer is not None
         if peer.epoch == self.spec.epoch:
             return True
-        if (peer.epoch or -1) > (self.spec.epoch or -1):
+        if (peer.epoch or -1) > self.spec.epoch:
             self.lost(f"epoch {self.spec.epoch} is over, {peer.actor} has {peer.epoch}")
         lane.on_closed = None
         return False

@@ -14,7 +14,6 @@ from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import NoReturn
 
 from ..lanes.lane_table import LaneTable
-from ..messages import Message
 from ..messages.exit_codes import EXIT_CRASH
 from ..settings.config import Config
 from .actor_exit import ActorExit
@@ -22,7 +21,8 @@ from .actor_loop import ActorLoop
 from .own_files import OwnFiles
 from .pacer import Pacer
 from .shared_threads import SharedThreads
-from .shell import ActorSpec, Shell
+from .shell import Shell
+from .specs import ActorSpec
 from .system import System
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -84,7 +84,7 @@ class Resident:
     def __init__(
         self,
         spec: ActorSpec,
-        shell: Callable[..., Shell],
+        shell: Callable[[ActorSpec, System], Shell],
         *,
         process: asyncio.AbstractEventLoop,
         pool: ThreadPoolExecutor,
@@ -117,7 +117,7 @@ class Resident:
         return self._shell is not None and self._shell.serves
 
     def _begin(self) -> None:
-        self._shell = self._make(self.spec, self.loop, _nobody, self.system)
+        self._shell = self._make(self.spec, self.system)
         self.loop.create_task(self._shell.live())
 
     def stop(self) -> None:
@@ -159,7 +159,3 @@ class Resident:
 
 def _at_once(done: Callable[[], None]) -> None:
     done()
-
-
-def _nobody(message: Message) -> None:
-    raise AssertionError(f"a resident tells the Supervisor {type(message).__name__}")

@@ -25,14 +25,13 @@ from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import Any, NoReturn
 
-import msgspec
 from thespian.actors import ActorAddress, ThespianWatch, WatchMessage
 
 from logeion import host
 from logeion.wire.errors import ConfigError, StorageError
 
 from .. import messages as m
-from ..kinds import EACH_NODE, KINDS, ROOT
+from ..kinds import KINDS
 from ..lanes.cluster_tls import ClusterTls
 from ..lanes.kept_lane import KeptLane
 from ..lanes.lane import Lane, introduce, socket_path
@@ -44,9 +43,10 @@ from ..settings.config import Config
 from . import reserve
 from .debug_requests import Asked, DebugRequests, crash
 from .garbage import GarbageCollector
+from .specs import ActorSpec
 from .supervisor_lane import SupervisorEnd
 from .system import System
-from .thespian_traps import own_logging, printable, restore_fault_signals
+from .thespian_traps import own_logging, restore_fault_signals
 from .thespian_types import Actor
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -72,69 +72,15 @@ def _reserve_descriptors(any_open: int) -> None:
 
 
 @lru_cache(maxsize=8)
-def _run_dir(data_dir: str) -> Path:
-    return Path(data_dir) / "run"
+def _node_socket(run_dir: Path) -> Path:
+    return socket_path(run_dir, "node")
 
 
-@lru_cache(maxsize=8)
-def _node_socket(data_dir: str) -> Path:
-    return socket_path(_run_dir(data_dir), "node")
+TellSupervisor = Callable[[m.Message], None]
 
 
-class ActorSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """What an actor is started with; ``epoch`` is the one granted to this start."""
-
-    actor: str
-    kind: str
-    node: int
-    incarnation: int
-    data_dir: str
-    config: bytes
-    topic: str | None = None
-    topic_id: str | None = None
-    partition: int | None = None
-    epoch: int | None = None
-    configs: dict[str, str] = {}
-    group: str | None = None
-    # The slice that a Partition or Replica starts with. Newer slices come by Node's lane.
-    slice: m.Slice | None = None
-
-    @property
-    def run_dir(self) -> Path:
-        """Where this host's lane sockets are."""
-        return _run_dir(self.data_dir)
-
-    def encode(self) -> bytes:
-        return msgspec.msgpack.encode(self)
-
-    @classmethod
-    def decode(cls, data: bytes) -> ActorSpec:
-        return msgspec.msgpack.decode(data, type=cls)
-
-    @property
-    def process(self) -> str:
-        """The name of the lane socket of an actor that is a process. Each node has one Node and one Controller."""
-        return self.kind if self.kind in ("node", "controller") else self.actor.replace("/", "-")
-
-    def hello(self) -> m.Hello:
-        """How this actor introduces itself, as a part of the present process."""
-        return m.Hello(
-            actor=self.actor,
-            kind=self.kind,
-            node=self.node,
-            pid=os.getpid(),
-            incarnation=self.incarnation,
-            topic_id=self.topic_id,
-            partition=self.partition,
-            epoch=self.epoch,
-        )
-
-    @property
-    def title(self) -> str:
-        kind, what = KINDS.get(self.kind), self.kind
-        if kind is not None and kind.placement not in (ROOT, EACH_NODE):
-            what = f"{kind.label} {self.actor.partition('/')[2]}"
-        return printable(f"logeion[{self.node}] {what}") + ("" if self.epoch is None else f" epoch {self.epoch}")
+def _nobody(message: m.Message) -> None:
+    raise AssertionError(f"a resident tells the Supervisor {type(message).__name__}")
 
 
 class Shell:
@@ -152,21 +98,16 @@ class Shell:
     debug_requests: DebugRequests | None = None
     """Only an actor that is a process has one."""
 
-    def __init__(
-        self,
-        spec: ActorSpec,
-        loop: asyncio.AbstractEventLoop,
-        tell_supervisor: Callable[[m.Message], None],
-        system: System | None = None,
-    ) -> None:
+    def __init__(self, spec: ActorSpec, system: System, tell_supervisor: TellSupervisor = _nobody) -> None:
+        """Only an actor that is a process gets ``tell_supervisor``."""
         self.spec = spec
-        self.loop = loop
+        self.loop: asyncio.AbstractEventLoop = system.loop
         self.tell_supervisor = tell_supervisor
         self.config: Config = Config.decode(spec.config)
-        self.system: System = system or System(loop, self.config)
+        self.system: System = system
         self.node_lane: Lane | None = None
         self.serves: bool = False
-        self._state = m.StateChanged(state="starting", epoch=spec.epoch)
+        self._state = m.StateChanged(state="starting", epoch=spec.hello().epoch)
 
     async def live(self) -> None:
         """Start the actor, and report it to Node as running."""
@@ -215,7 +156,7 @@ class Shell:
 
     def report(self, state: str, cause: str = "") -> None:
         """Tell Node this actor's state. Each new Node is told the state again."""
-        self._state = m.StateChanged(state=state, cause=cause, epoch=self.spec.epoch)
+        self._state = m.StateChanged(state=state, cause=cause, epoch=self._state.epoch)
         if self.node_lane is not None:
             self.node_lane.tell(self._state)
 
@@ -260,7 +201,7 @@ class Shell:
 
     def meet_node(self) -> None:
         """Keep a lane to Node, and dial again each time Node restarts."""
-        dial = partial(self.system.dial, _node_socket(self.spec.data_dir))
+        dial = partial(self.system.dial, _node_socket(self.spec.run_dir))
         self._kept = KeptLane(
             self.loop, dial, on_open=self._met, on_message=self._on_node_message, on_closed=self._parted
         )
@@ -358,7 +299,7 @@ class ActorProcess(Actor):
             path, tls = socket_path(self._spec.run_dir, self._spec.process), ClusterTls.of(config)
             lane_table = reserve.retrying(config.node.data_dir, lambda: LaneTable(loop, path, tls))
             system = System(loop, config, lane_table)
-            self._shell = shell_class(self._spec.kind)(self._spec, loop, supervisor.tell, system)
+            self._shell = shell_class(self._spec.kind)(self._spec, system, supervisor.tell)
             self._shell.debug_requests = DebugRequests(self._shell)
             self._main = loop.create_task(self._shell.live())
             GarbageCollector(loop, serves_clients=self._shell.serves_clients)

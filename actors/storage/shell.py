@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
 from functools import lru_cache
-from typing import Generic, NoReturn, Protocol, TypeVar
+from typing import Generic, NamedTuple, NoReturn, Protocol, TypeVar
 
 from logeion.log import held, names
 from logeion.log.config import LogConfig
@@ -22,6 +22,8 @@ from ..lanes.errors import LaneError
 from ..messages import AnyMessage, AwaitSweep, Configure, Slice, StateChanged
 from ..messages.exit_codes import EXIT_CRASH, EXIT_DAMAGED, EXIT_STORAGE
 from ..runtime.shell import TRANSIENT, Shell
+from ..runtime.specs import FollowerSpec, LeaderSpec
+from ..runtime.system import System
 from .open_logs import OpenLogs
 from .rounds import Rounds
 from .shared_syncs import SharedSyncs
@@ -96,17 +98,32 @@ def is_large(directory: str) -> bool:
     return False
 
 
-class LogShell(Shell, Generic[S]):
-    """An actor that owns one log; ``serving`` is None until the log is open."""
+class Shared(NamedTuple):
+    """What the logs of one worker share."""
 
-    serving: S | None = None
-    # What the logs of one worker share; None: this log is alone in its process.
     syncs: SharedSyncs | None = None
     open_logs: OpenLogs | None = None
     rounds: Rounds | None = None
+
+
+# For a log that is alone in its process.
+ALONE = Shared()
+
+
+class LogShell(Shell, Generic[S]):
+    """An actor that owns one log; ``serving`` is None until the log is open."""
+
+    spec: LeaderSpec | FollowerSpec
+    serving: S | None = None
     # The newest messages of Node, which may come before the log is open.
     _configs: Configure | None = None
     _slice: Slice | None = None
+
+    def __init__(self, spec: LeaderSpec | FollowerSpec, system: System, shared: Shared = ALONE) -> None:
+        super().__init__(spec, system)
+        self.syncs: SharedSyncs | None = shared.syncs
+        self.open_logs: OpenLogs | None = shared.open_logs
+        self.rounds: Rounds | None = shared.rounds
 
     async def serve(self, make: Callable[[Log], S]) -> None:
         """Open the log as soon as its lock is free, and give the log its role. If that fails, the actor ends."""
@@ -141,7 +158,7 @@ class LogShell(Shell, Generic[S]):
     async def _await_rename(self) -> None:
         """A node that has missed a topic's deletion finds the old directory only while its actors start."""
         deadline, files = self.loop.time() + RENAME_S, self.system.files
-        while topic_id_in(files, self._directory) not in (None, self.spec.topic_id) and self.loop.time() < deadline:
+        while topic_id_in(files, self.spec.directory) not in (None, self.spec.topic_id) and self.loop.time() < deadline:
             if self.node_lane is not None:
                 with contextlib.suppress(LaneError):
                     await self.node_lane.request(AwaitSweep(), timeout_s=deadline - self.loop.time())
@@ -153,7 +170,7 @@ class LogShell(Shell, Generic[S]):
         deadline = self.loop.time() + LOCK_S
         thread: Executor | None = None
         if self.syncs is not None and (
-            has_to_be_checked(self.system.files, self._directory) or is_large(self._directory)
+            has_to_be_checked(self.system.files, self.spec.directory) or is_large(self.spec.directory)
         ):
             # The other actors of the worker go on. If they could not, Node would kill the worker again and again.
             thread = self.system.threads(1, "recovery")
@@ -167,29 +184,26 @@ class LogShell(Shell, Generic[S]):
                     raise
             await asyncio.sleep(LOCK_AGAIN_S)
 
-    @property
-    def _directory(self) -> str:
-        return f"{self.spec.data_dir}/{self.spec.topic}-{self.spec.partition}"
-
     def open_log(self) -> Log:
         """The log, recovered. Raises what ``Log.open`` raises."""
         spec = self.spec
         config = _log_config(tuple(spec.configs.items()))
-        if spec.slice is not None and len(spec.slice.replicas) > 1:
+        replicated = len(spec.slice.replicas) > 1
+        if replicated:
             self._refuse_gone(spec.slice, config)
         found = Log.open(
-            self._directory,
+            spec.directory,
             config,
             files=self.system.files,
             now_ms=self.system.now_ms(),
             topic_id=spec.topic_id,
-            replicated=spec.slice is not None and len(spec.slice.replicas) > 1,
+            replicated=replicated,
             journals=None if self.syncs is None else self.syncs.journals,
         )
-        if spec.slice is not None and len(spec.slice.replicas) > 1 and found.epochs.latest > spec.slice.leader_epoch:
+        if replicated and found.epochs.latest > spec.slice.leader_epoch:
             # No CRC covers the leader epoch of a batch. This log would win every comparison.
             found.close(clean=False)
-            raise DamageError(f"{self._directory}: there was no leader epoch {found.epochs.latest}", self._directory)
+            raise DamageError(f"{spec.directory}: there was no leader epoch {found.epochs.latest}", spec.directory)
         for warning in found.warnings:
             log.warning("%s: %s", spec.actor, warning)
         return found
@@ -197,10 +211,10 @@ class LogShell(Shell, Generic[S]):
     def _refuse_gone(self, slice: Slice, config: LogConfig) -> None:
         """A log that is gone must not begin as a new one (docs/internals/replication.md, D8)."""
         files, key = self.system.files, (slice.topic_id, slice.partition)
-        if not held.is_gone(Store(files, self._directory), key):
+        if not held.is_gone(Store(files, self.spec.directory), key):
             return
         if config.flush == "ack" or (self.spec.node in (*slice.isr, *slice.elr) and not slice.recovering):
-            raise DamageError(f"{self._directory}: {held.GONE}", self._directory)
+            raise DamageError(f"{self.spec.directory}: {held.GONE}", self.spec.directory)
         # A power cut may take a log that was never synced. The Controller no longer counts on this one.
         held.forget(Store(files, self.spec.data_dir), [key])
 
@@ -221,7 +235,7 @@ class LogShell(Shell, Generic[S]):
 
     def _tell_log_of_slice(self) -> None:
         slice = self._slice or self.spec.slice
-        if self.serving is not None and slice is not None:
+        if self.serving is not None:
             opened = self.serving.log
             self.serving.syncer.allow_journal(slice.journal)
             opened.keeps_markers = len(slice.isr) < len(slice.replicas)
@@ -292,5 +306,5 @@ class LogShell(Shell, Generic[S]):
         damaged = isinstance(error, DamageError)
         if self.node_lane is not None:
             code = CorruptMessageError.code if damaged else KafkaStorageError.code if lost else 0
-            self.node_lane.tell(StateChanged(state="failed", cause=str(error), epoch=self.spec.epoch, code=code))
+            self.node_lane.tell(StateChanged(state="failed", cause=str(error), epoch=self._state.epoch, code=code))
         self.system.exit(EXIT_DAMAGED if damaged else EXIT_STORAGE if lost else EXIT_CRASH)

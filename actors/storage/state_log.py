@@ -73,7 +73,6 @@ class StateLogShell(CompanionShell, ABC):
 
     async def fence(self, name: str) -> int:
         """Become the only writer of this name, and make ``writer``. Returns the end of the log at that moment."""
-        assert self.spec.epoch is not None
         self._partition = await self.dial_partition()
         session = OpenWriter(epoch=self.spec.epoch, writer=name, incarnation=self.spec.incarnation)
         opened = await self.ask(self._partition, session, WriterOpened)
@@ -83,10 +82,7 @@ class StateLogShell(CompanionShell, ABC):
     async def replay(self, end: int, on_record: Callable[[bytes, bytes | None], None]) -> None:
         """Call ``on_record(key, value)`` for each record, until the log is committed and read up to ``end``."""
         spec = self.spec
-        assert spec.epoch is not None
-        view = LogView(
-            Path(spec.data_dir) / f"{spec.topic}-{spec.partition}", descriptors=Descriptors(self.system.files)
-        )
+        view = LogView(Path(spec.directory), descriptors=Descriptors(self.system.files))
         line = Line(self.system.pacer, self.loop)
         tail = Tail(
             self._partition, epoch=spec.epoch, view=view, line=line, on_record=on_record, suspicion=self.suspicion

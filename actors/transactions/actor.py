@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from functools import partial
-from typing import Any, cast
+from typing import cast
 
 from logeion.log.steps import Steps
 from logeion.wire.errors import InvalidRequestError
@@ -16,6 +16,8 @@ from ..lanes.stream import Frame
 from ..rules.transactions_topic import transactions_socket
 from ..runtime.leader_lanes import LeaderLanes
 from ..runtime.pacer import Line
+from ..runtime.specs import CompanionSpec
+from ..runtime.system import System
 from ..runtime.topics import Topics
 from ..storage.state_log import StateLogShell
 from . import records
@@ -42,10 +44,8 @@ class TransactionShell(StateLogShell):
 
     machine: TransactionMachine
 
-    def __init__(self, *surroundings: Any) -> None:
-        super().__init__(*surroundings)
-        spec = self.spec
-        assert spec.epoch is not None
+    def __init__(self, spec: CompanionSpec, system: System) -> None:
+        super().__init__(spec, system)
         self._epoch = spec.epoch
         self._leaders = LeaderLanes(self.system, spec.node, spec.run_dir, m.leader_socket, self.suspicion)
         self._topics: Topics = Topics(self.system, spec.run_dir, lambda: self._leaders.follow(self._topics.image))
@@ -55,7 +55,6 @@ class TransactionShell(StateLogShell):
     async def start(self) -> None:
         """Fence the earlier coordinators, read the log, finish the prepared transactions, listen."""
         spec = self.spec
-        assert spec.topic_id is not None and spec.partition is not None
         self._topics.start()
         end = await self.fence(WRITER)
         newest: dict[bytes, bytes | None] = {}

@@ -31,7 +31,8 @@ from ..messages.exit_codes import EXIT_FAILED
 from ..node.http.access import console_address, shared_token, with_token
 from ..runtime import node_faults, reserve, signals, stdio
 from ..runtime.processes import reap
-from ..runtime.shell import FAILURE, ActorSpec, shell_class
+from ..runtime.shell import FAILURE, shell_class
+from ..runtime.specs import ActorSpec
 from ..runtime.thespian_traps import install as install_traps
 from ..runtime.thespian_traps import keep_open, own_logging
 from ..settings.config import Config, advertised

@@ -12,6 +12,7 @@ from logeion.log.steps import Steps
 from ..kinds import COMPANION_TOPICS
 from ..messages import WorkerBusy
 from ..runtime.resident import Resident
+from ..runtime.specs import LeaderSpec
 
 PERIOD_S = 2.0
 # A smaller share of a core is not reported.
@@ -55,7 +56,7 @@ class LoadMeter:
             resident.loop.scope.worked_before_s += worked
             total += worked
             # The move of a leader would start the actors beside it again.
-            if worked and resident.spec.kind == "partition" and resident.spec.topic not in COMPANION_TOPICS:
+            if worked and isinstance(resident.spec, LeaderSpec) and resident.spec.topic not in COMPANION_TOPICS:
                 (heapq.heappush if len(busiest) < BUSIEST else heapq.heappushpop)(
                     busiest, (worked, resident.spec.actor)
                 )

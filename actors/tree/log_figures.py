@@ -24,14 +24,14 @@ def described(residents: Collection[Resident], asked: DescribeLogs) -> LogsDescr
         _search(residents)
     logs, closed = [], []
     for resident in residents:
-        shell, spec = resident.shell, resident.spec
+        shell = resident.shell
         leads = isinstance(shell, PartitionShell)
         if not isinstance(shell, LogShell) or not shell.serves or not (leads or asked.own):
             continue
+        spec = shell.spec
         if shell.serving is None:
             closed.append(spec.actor)
             continue
-        assert spec.topic_id is not None and spec.partition is not None
         log = shell.serving.log
         end = log.high_watermark
         held_back = end - log.last_stable_offset if leads else 0
@@ -52,11 +52,10 @@ def _leaders(residents: Collection[Resident]) -> Iterator[tuple[Resident, Partit
 def _able(residents: Collection[Resident]) -> Iterator[tuple[str, int]]:
     """The partitions whose leaders could take records. All logs are on one disk, so the room is measured once."""
     for number, (resident, shell) in enumerate(_leaders(residents)):
-        spec = resident.spec
+        spec = shell.spec
         if not number and Room(resident.system, spec.data_dir).measure().is_short:
             return
         if not resident.loop.work().paused and not (shell.serving and shell.serving.syncer.overdue):
-            assert spec.topic_id is not None and spec.partition is not None
             yield spec.topic_id, spec.partition
 
 

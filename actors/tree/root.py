@@ -14,7 +14,7 @@ from logeion.wire.errors import ConfigError
 
 from ..lanes.lane import socket_path
 from ..runtime.processes import end_descendants, reap
-from ..runtime.shell import ActorSpec
+from ..runtime.specs import ActorSpec
 from ..runtime.supervisor_lane import LIFE
 from ..runtime.thespian_traps import forget_system
 from .ports import Ports

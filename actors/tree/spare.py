@@ -24,7 +24,8 @@ from logeion.wire.records import Record, build_batch
 from ..lanes.lane import socket_path
 from ..messages import Hello
 from ..partition.leader import LeaderService
-from ..runtime.shell import ActorProcess, ActorSpec
+from ..runtime.shell import ActorProcess
+from ..runtime.specs import ActorSpec
 from ..runtime.system import System
 
 KIND = "spare"

@@ -12,7 +12,6 @@ import os
 import resource
 from collections import OrderedDict
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
 
 import msgspec
 
@@ -24,12 +23,14 @@ from ..replica.finder import Finder
 from ..runtime.debug_requests import crash
 from ..runtime.pacer import Line
 from ..runtime.resident import KILLED, Resident
-from ..runtime.shell import ActorSpec, Shell, shell_class
+from ..runtime.shell import Shell, TellSupervisor, shell_class
+from ..runtime.specs import ActorSpec, FollowerSpec, LeaderSpec
+from ..runtime.system import System
 from ..storage.open_logs import OpenLogs
 from ..storage.openings import Openings
 from ..storage.rounds import Rounds
 from ..storage.shared_syncs import SharedSyncs
-from ..storage.shell import LogShell
+from ..storage.shell import Shared
 from . import log_figures
 from .load_meter import LoadMeter
 
@@ -52,8 +53,8 @@ class WorkerShell(Shell):
 
     serves_clients = True
 
-    def __init__(self, *surroundings: Any) -> None:
-        super().__init__(*surroundings)
+    def __init__(self, spec: ActorSpec, system: System, tell_supervisor: TellSupervisor) -> None:
+        super().__init__(spec, system, tell_supervisor)
         self.residents: dict[str, Resident] = {}
         self._restarts: dict[str, int] = {}
         # The highest incarnation that was ever to start here.
@@ -181,17 +182,16 @@ class WorkerShell(Shell):
             on_hung=self._hangs,
         )
 
-    def _make(self, spec: ActorSpec, *surroundings: Any) -> Shell:
-        shell = shell_class(spec.kind)(spec, *surroundings)
-        if isinstance(shell, LogShell):
-            shell.syncs, shell.open_logs = self._syncs, self._open_logs
-            shell.rounds = self._rounds
-        if isinstance(shell, PartitionShell) and not self._restarts.get(spec.actor):
-            # A restarted leader opens its log at once: the last start may have failed at just that.
-            shell.openings = self._openings
-        if isinstance(shell, ReplicaShell):
-            shell.finder = self._finder
-        return shell
+    def _make(self, spec: ActorSpec, system: System) -> Shell:
+        shared = Shared(self._syncs, self._open_logs, self._rounds)
+        match spec:
+            case LeaderSpec():
+                # A restarted leader opens its log at once: the last start may have failed at just that.
+                return PartitionShell(spec, system, shared, None if self._restarts.get(spec.actor) else self._openings)
+            case FollowerSpec():
+                return ReplicaShell(spec, system, shared, self._finder)
+            case _:
+                return shell_class(spec.kind)(spec, system)
 
     def _is_busy(self) -> bool:
         """Whether an actor has something to do in this turn of the loop."""

@@ -16,7 +16,7 @@ import time
 from logeion import host
 from logeion.actors.runtime import signals, stdio, thespian_traps
 from logeion.actors.runtime.processes import reap
-from logeion.actors.runtime.shell import ActorSpec
+from logeion.actors.runtime.specs import ActorSpec
 from logeion.actors.settings.config import LogSection
 from logeion.actors.tree.claim import StartError, claim, clear_run
 from logeion.actors.tree.command import TREES, outlives_terminal

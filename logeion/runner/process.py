@@ -11,7 +11,7 @@ from typing import Any
 
 from logeion import host
 from logeion.actors.messages.exit_codes import EXIT_CRASH
-from logeion.actors.runtime.shell import ActorSpec
+from logeion.actors.runtime.specs import ActorSpec
 from logeion.actors.runtime.thespian_traps import own_logging, restore_fault_signals
 from logeion.actors.runtime.thespian_types import Actor
 from logeion.actors.settings.config import LogSection

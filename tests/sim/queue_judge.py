@@ -272,7 +272,6 @@ class QueueJudge:
     def handed_out(self, hand_out: HandOut, member: str, ranges: list[tuple[int, int, int]]) -> None:
         """A Queue answers a gateway."""
         spec = hand_out.queue.spec
-        assert spec.group is not None and spec.partition is not None
         truth = self.world.partitions(TOPIC)[spec.partition]
         self.joined(spec.group, truth)
         for first, last, count in ranges:
@@ -290,7 +289,6 @@ class QueueJudge:
     def returned(self, hand_out: HandOut, offset: int) -> None:
         """A gateway gives this offset back unsent. The attempt does not count, unless its lock's time may be over."""
         spec = hand_out.queue.spec
-        assert spec.group is not None and spec.partition is not None
         if self.engine.time < hand_out.at + self.settings.lock_ms / 1000 - CLOCKS_S:
             self.job(spec.group, self.world.partitions(TOPIC)[spec.partition], offset).attempts -= 1
 
@@ -353,7 +351,6 @@ class QueueJudge:
     def applied(self, queue: QueueProcess, member: str, ranges: list[tuple[int, int, bytes]]) -> None:
         """A Queue confirms these acknowledgements to a gateway."""
         spec = queue.spec
-        assert spec.group is not None and spec.partition is not None
         truth = self.world.partitions(TOPIC)[spec.partition]
         for first, last, _ in ranges:
             for job in (self.job(spec.group, truth, offset) for offset in range(first, last + 1)):

@@ -35,7 +35,7 @@ from tests.sim.world.cleaned_judge import CleanedJudge
 from tests.sim.world.world import TOPIC, Settings
 
 if TYPE_CHECKING:
-    from logeion.actors.runtime.shell import ActorSpec
+    from logeion.actors.runtime.specs import ActorSpec
     from tests.sim.world.cluster_judge import Truth
     from tests.sim.world.hosts import Host
     from tests.sim.world.lanes import SimLane
@@ -218,7 +218,6 @@ class QueueWorld(TransactionWorld):
         self.queues.committed(truth)
 
     def hire(self, queue: QueueProcess) -> Worker:
-        assert queue.spec.group is not None and queue.spec.partition is not None
         worker = Worker(self, queue.spec.group, self.partitions(TOPIC)[queue.spec.partition])
         worker.begin(worker.work(self.settings.session_s))
         return worker

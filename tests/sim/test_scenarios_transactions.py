@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import Any
 
 from logeion.actors import messages as m
-from logeion.actors.rules.transactions_topic import TRANSACTIONS_TOPIC
 from tests.sim.faults.transactions import StepFaults
 from tests.sim.stage import FAR, Stage
 from tests.sim.transaction_clients import PRODUCE, Caller, Producer, Reader, Refused, _produce_code
@@ -33,10 +32,7 @@ class TransactionStage(Stage, TransactionWorld):
 
     def coordinator(self) -> Any:
         return next(
-            process
-            for process in self.made
-            if process.alive and process.on and process.spec.topic == TRANSACTIONS_TOPIC and not process.spec.group
-            if process.spec.kind not in ("partition", "replica")
+            process for process in self.made if process.alive and process.on and process.spec.kind == "transactions"
         )
 
     def do(self, caller: Caller, work: Coroutine[Any, Any, Any]) -> bool:

@@ -26,7 +26,7 @@ from tests.sim.world.shells import ShellProcess
 from tests.sim.world.world import Settings
 
 if TYPE_CHECKING:
-    from logeion.actors.runtime.shell import ActorSpec
+    from logeion.actors.runtime.specs import ActorSpec
     from tests.sim.world.cluster_judge import Truth
     from tests.sim.world.hosts import Host
     from tests.sim.world.lanes import SimLane

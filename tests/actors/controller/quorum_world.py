@@ -24,7 +24,8 @@ from logeion.actors.lanes.lane import Lane, LaneError, RefusedError, dial, socke
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import MetadataImage
-from logeion.actors.runtime.shell import ActorSpec
+from logeion.actors.runtime.specs import ActorSpec
+from logeion.actors.runtime.system import System
 from logeion.actors.settings.config import ClusterSection, Config, ControllerSection, StorageSection
 from logeion.wire.errors import DuplicateVoterError, VoterNotFoundError
 from tests.harness import async_polling, waiting_clock
@@ -144,7 +145,7 @@ class Host:
             loop = asyncio.get_running_loop()
             if self.port is None:
                 self.port = HostPort(loop, [self.socket.dup()], self.spec.run_dir, SECRET)
-            shell = ControllerShell(self.spec, loop, lambda _: None)
+            shell = ControllerShell(self.spec, System(loop, Config.decode(self.spec.config)))
             await shell.start()
             return shell
 

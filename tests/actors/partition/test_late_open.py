@@ -13,7 +13,7 @@ from logeion.actors import messages as m
 from logeion.actors.lanes.lane import Lane, dial, introduce, socket_path
 from logeion.actors.messages.exit_codes import EXIT_STORAGE
 from logeion.actors.partition.actor import PartitionShell
-from logeion.actors.runtime.shell import ActorSpec
+from logeion.actors.runtime.specs import LeaderSpec
 from logeion.actors.runtime.system import System
 from logeion.actors.settings.config import Config
 from logeion.actors.storage import openings
@@ -74,7 +74,7 @@ class World:
         return self.folder / "orders-0"
 
     async def leader(self, *, topic: str = "orders", replicas: tuple[int, ...] = (1,)) -> Leader:
-        spec = ActorSpec(
+        spec = LeaderSpec(
             actor=f"partition/{topic}-0",
             kind="partition",
             node=1,
@@ -90,8 +90,7 @@ class World:
         introduce(spec.hello())
         system = OwnSystem(self.loop, Config())
         system.statuses = []
-        leader = Leader(spec, self.loop, lambda message: None, system)
-        leader.openings = self.openings
+        leader = Leader(spec, system, openings=self.openings)
         await leader.start()
         return leader
 

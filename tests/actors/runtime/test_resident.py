@@ -29,16 +29,16 @@ from logeion.actors.runtime import resident as resident_module
 from logeion.actors.runtime.own_files import OwnFiles
 from logeion.actors.runtime.resident import KILLED, Resident
 from logeion.actors.runtime.shared_threads import SharedThreads
-from logeion.actors.runtime.shell import ActorProcess, ActorSpec, Shell
+from logeion.actors.runtime.shell import ActorProcess, Shell
 from logeion.actors.runtime.system import System
 from logeion.actors.runtime.thespian_traps import formatter
-from logeion.actors.settings.config import Config
 from logeion.actors.storage.shared_syncs import SharedSyncs
-from logeion.actors.storage.shell import LogShell
+from logeion.actors.storage.shell import LogShell, Shared
 from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.log import Log
 from logeion.log.names import RECOVERY_POINT
 from logeion.wire.errors import StorageError
+from tests.actors.specs import leader_spec
 from tests.harness import async_polling
 from tests.log.world import append, open_log
 
@@ -62,19 +62,8 @@ class House:
         self.changed = asyncio.Event()
 
     def start(self, name: str, shell: type[Shell], partition: int = 0, **more: Any) -> Resident:
-        spec = ActorSpec(
-            actor=f"partition/{name}",
-            kind="partition",
-            node=1,
-            incarnation=1,
-            data_dir=str(self.folder),
-            config=Config().encode(),
-            topic="orders",
-            partition=partition,
-            **more,
-        )
         return Resident(
-            spec,
+            leader_spec(self.folder, name, partition, **more),
             shell,
             process=asyncio.get_running_loop(),
             pool=self.pool,
@@ -321,7 +310,6 @@ async def test_the_check_of_a_large_log_does_not_hold_up_the_neighbours(house: H
 
     class Checking(LogShell[Any]):
         tells_node = False
-        syncs = SharedSyncs(System(house.loop))
 
         def open_log(self) -> Log:
             assert neighbour.wait(5), "the neighbour waits for the log"
@@ -332,7 +320,7 @@ async def test_the_check_of_a_large_log_does_not_hold_up_the_neighbours(house: H
             await self.serve(lambda log: found.append(log.end_offset))
             self.system.exit(0)
 
-    house.start("orders-0", Checking)
+    house.start("orders-0", partial(Checking, shared=Shared(SharedSyncs(System(house.loop)))))
     await house.until(lambda: house.ended)
     assert found == [1]
 

@@ -8,15 +8,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from logeion.actors.messages import Configure
-from logeion.actors.runtime.shell import ActorSpec
 from logeion.actors.runtime.system import System
-from logeion.actors.settings.config import Config
 from logeion.actors.storage.shared_syncs import SharedSyncs
-from logeion.actors.storage.shell import LogShell
+from logeion.actors.storage.shell import LogShell, Shared
 from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.files import Files
+from tests.actors.specs import leader_spec
 from tests.log.world import append, open_log
 
 
@@ -30,22 +30,10 @@ class Serving:
         self.configured.append(configs)
 
 
-def spec_in(folder: Path, configs: dict[str, str]) -> ActorSpec:
-    return ActorSpec(
-        actor="partition/orders-0",
-        kind="partition",
-        node=1,
-        incarnation=1,
-        data_dir=str(folder),
-        config=Config().encode(),
-        configs=configs,
-    )
-
-
 @pytest.mark.anyio
 async def test_a_configuration_that_is_known_wakes_no_log(tmp_path: Path) -> None:
     known, other = {"retention.ms": "1000"}, {"retention.ms": "2000"}
-    shell = LogShell[Any](spec_in(tmp_path, known), asyncio.get_running_loop(), lambda message: None)
+    shell = LogShell[Any](replace(leader_spec(tmp_path), configs=known), System(asyncio.get_running_loop()))
     shell.serving = Serving()
     for configs in (known, other, other, known):
         shell.on_node(0, Configure(configs=configs))
@@ -69,8 +57,7 @@ async def test_the_last_sync_of_a_log_does_not_hold_up_the_neighbours(tmp_path: 
 
     loop = asyncio.get_running_loop()
     system = System(loop)
-    shell = LogShell[Any](spec_in(tmp_path, {}), loop, lambda message: None, system)
-    shell.syncs = SharedSyncs(system)
+    shell = LogShell[Any](leader_spec(tmp_path), system, Shared(SharedSyncs(system)))
     shell.serving = Closing()
     shell.serving.log.become_leader(0)
     append(shell.serving.log, b"v")

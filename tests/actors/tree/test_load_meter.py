@@ -1,16 +1,21 @@
 """What a worker reports of its load."""
 
+from pathlib import Path
 from types import SimpleNamespace
+
+from msgspec.structs import replace
 
 from logeion.actors.messages import WorkerBusy
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.actors.tree import load_meter
 from logeion.log.steps import finish
+from tests.actors.specs import follower_spec, leader_spec
 
 
 class Resident:
     def __init__(self, kind, topic):
-        self.spec = SimpleNamespace(actor=f"{kind}/{topic}-0", kind=kind, topic=topic)
+        spec = leader_spec(Path()) if kind == "partition" else follower_spec(Path())
+        self.spec = replace(spec, actor=f"{kind}/{topic}-0", topic=topic)
         self.loop = SimpleNamespace(scope=SimpleNamespace(worked_s=0.0, worked_before_s=0.0))
 
 

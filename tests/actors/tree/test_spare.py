@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.runtime.shell import ActorSpec, shell_class
+from logeion.actors.runtime.shell import shell_class
+from logeion.actors.runtime.specs import ActorSpec
 from logeion.actors.tree.spare import KIND, Spare
 from logeion.actors.tree.worker import WorkerShell
 

@@ -15,10 +15,12 @@ from logeion.actors.messages import ActorExited, ActorsListed, Message, StartAct
 from logeion.actors.messages.exit_codes import EXIT_LOST
 from logeion.actors.runtime import resident as module
 from logeion.actors.runtime.companion import CompanionShell
-from logeion.actors.runtime.shell import ActorSpec, Shell, shell_class
+from logeion.actors.runtime.shell import Shell, shell_class
+from logeion.actors.runtime.specs import ActorSpec
 from logeion.actors.runtime.system import System
 from logeion.actors.settings.config import Config
 from logeion.actors.tree.worker import WorkerShell
+from tests.actors.specs import follower_spec
 
 
 class Alive(System):
@@ -36,7 +38,7 @@ def worker_in(folder: Path) -> WorkerShell:
     spec = ActorSpec(
         actor="worker/1.1", kind="worker", node=1, incarnation=1, data_dir=str(folder), config=Config().encode()
     )
-    return WorkerShell(spec, loop, lambda message: None, Alive(loop))
+    return WorkerShell(spec, Alive(loop), lambda message: None)
 
 
 def start(worker: WorkerShell, incarnation: int) -> str:
@@ -109,10 +111,10 @@ async def test_the_followers_of_a_worker_share_one_finder(tmp_path, monkeypatch)
         async def start(self):
             finders.put_nowait(self.finder)
 
-    monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Follower)
+    monkeypatch.setattr("logeion.actors.tree.worker.ReplicaShell", Follower)
     worker = worker_in(tmp_path)
-    for incarnation in (1, 2):
-        start(worker, incarnation)
+    for partition in (0, 1):
+        worker.house(follower_spec(tmp_path, partition))
     assert await finders.get() is await finders.get() is not None
 
 

@@ -310,7 +310,7 @@ class Groups:
             process
             for host in self.world.hosts.values()
             for process in host.processes.values()
-            if isinstance(process, CoordinatorProcess) and (index or process.spec.group is not None)
+            if isinstance(process, CoordinatorProcess) and (index or process.spec.kind == "coordinator")
         ]
         return self.world.engine.random.choice(found) if found else None
 

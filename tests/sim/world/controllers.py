@@ -108,7 +108,7 @@ class ControllerProcess(ShellProcess):
         super().__init__(world, on, spec_of(on, "controller", "controller"), on.number)
 
     def make_shell(self) -> Shell:
-        shell = _Controller(self.spec, self.loop, self.tell_supervisor, SimSystem(self))
+        shell = _Controller(self.spec, SimSystem(self))
         shell.process = self
         return shell
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from logeion.actors import messages as m
-from logeion.actors.coordinator.actor import CoordinatorShell
+from logeion.actors.coordinator.actor import CoordinatorShell, IndexShell
+from logeion.actors.runtime.companion import CompanionShell
 from tests.sim.world.replicas import PartitionProcess
 from tests.sim.world.shells import ShellProcess
 from tests.sim.world.system import SimSystem
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
     from tests.sim.world.network import Port
 
 
-class _Coordinator(CoordinatorShell):
+class _Observed(CompanionShell):
     process: CoordinatorProcess
 
     def lost(self, reason: str, *more: object) -> NoReturn:
@@ -24,11 +25,19 @@ class _Coordinator(CoordinatorShell):
         super().lost(reason, *more)
 
 
+class _Coordinator(_Observed, CoordinatorShell):
+    pass
+
+
+class _Index(_Observed, IndexShell):
+    pass
+
+
 class CoordinatorProcess(ShellProcess):
     """Of one group, or of the index of all groups."""
 
     def make_shell(self) -> Shell:
-        shell = _Coordinator(self.spec, self.loop, self.tell_supervisor, SimSystem(self))
+        shell = (_Index if self.spec.kind == "index" else _Coordinator)(self.spec, SimSystem(self))
         shell.process = self
         return shell
 

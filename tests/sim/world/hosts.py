@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from logeion.actors import messages as m
 from logeion.actors.messages.exit_codes import EXIT_STORAGE
-from logeion.actors.runtime.shell import ActorSpec
+from logeion.actors.runtime.specs import ActorSpec
 from logeion.actors.settings.config import Config
 from logeion.actors.storage import identity
 from tests.sim.world.configs import DATA, config_of

@@ -57,7 +57,7 @@ class NodeProcess(ShellProcess):
 
     def make_shell(self) -> Shell:
         assert self.on is not None
-        shell = _Node(self.spec, self.loop, self.tell_supervisor, SimSystem(self))
+        shell = _Node(self.spec, SimSystem(self), self.tell_supervisor)
         shell.host = self.on
         return shell
 

@@ -19,7 +19,8 @@ from tests.sim.world.shells import ShellProcess
 from tests.sim.world.system import SimSystem
 
 if TYPE_CHECKING:
-    from logeion.actors.runtime.shell import ActorSpec, Shell
+    from logeion.actors.runtime.shell import Shell
+    from logeion.actors.runtime.specs import ActorSpec
     from tests.sim.world.cluster_judge import Truth
     from tests.sim.world.hosts import Host
     from tests.sim.world.lanes import SimLane
@@ -33,7 +34,6 @@ class LogProcess(ShellProcess):
     start_s = (0.001, 0.01)
 
     def __init__(self, world: World, on: Host, spec: ActorSpec, pid: int) -> None:
-        assert spec.topic_id is not None and spec.partition is not None
         self.key = (spec.topic_id, spec.partition)
         self.log: Log | None = None
         self._looked: tuple[int, ...] = ()
@@ -83,7 +83,7 @@ class LogProcess(ShellProcess):
             judge = self.world.judge
             judge.started(self.host, truth, log.start_offset)
             leading = self.spec.kind == "partition"
-            judge.logged(self.host, truth, leader=self.identity if leading else "", epoch=self.spec.epoch or 0)
+            judge.logged(self.host, truth, leader=self.identity if leading else "", epoch=self.hello.epoch or 0)
             self.judge_watermark(truth, log)
 
     @property
@@ -142,7 +142,7 @@ class PartitionProcess(LogProcess):
 
     def make_shell(self) -> Shell:
         self.bodies: dict[Any, tuple[bytes, int]] = {}
-        shell = _Leader(self.spec, self.loop, self.tell_supervisor, SimSystem(self))
+        shell = _Leader(self.spec, SimSystem(self))
         shell.process = self
         return shell
 
@@ -203,7 +203,7 @@ class ReplicaProcess(LogProcess):
 
     def make_shell(self) -> Shell:
         self.late_s = self.world.settings.late_s
-        shell = _Follower(self.spec, self.loop, self.tell_supervisor, SimSystem(self))
+        shell = _Follower(self.spec, SimSystem(self))
         shell.process = self
         return shell
 

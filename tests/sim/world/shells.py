@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NoReturn
 
+from msgspec.structs import replace
+
 from logeion.actors.lanes.lane import LaneError
-from logeion.actors.messages import Hello
 from logeion.actors.messages.exit_codes import EXIT_CRASH
-from logeion.actors.runtime.shell import ActorSpec, Shell
+from logeion.actors.runtime.shell import Shell
+from logeion.actors.runtime.specs import ActorSpec
 from logeion.wire.errors import KafkaError, StorageError
 from tests.sim.world.configs import DATA
 from tests.sim.world.system import SimSystem
@@ -36,18 +38,9 @@ class ShellProcess(AsyncProcess):
     start_s = (0.0, 0.0)
 
     def __init__(self, world: World, on: Host, spec: ActorSpec, pid: int) -> None:
-        hello = Hello(
-            actor=spec.actor,
-            kind=spec.kind,
-            node=on.number,
-            pid=pid,
-            incarnation=spec.incarnation,
-            topic_id=spec.topic_id,
-            partition=spec.partition,
-            epoch=spec.epoch,
-        )
+        hello = replace(spec.hello(), node=on.number, pid=pid)
         super().__init__(world, f"{on.number}:{spec.actor}", on=on, hello=hello)
-        self.spec = spec
+        self.spec: Any = spec
         self.serves = False
         self.shell: Any = self.make_shell()
         self.shell.fail = self._fail
@@ -55,7 +48,7 @@ class ShellProcess(AsyncProcess):
 
     def make_shell(self) -> Shell:
         """The product's, on this process's system."""
-        return self.shell_class(self.spec, self.loop, self.tell_supervisor, SimSystem(self))
+        return self.shell_class(self.spec, SimSystem(self))
 
     def tell_supervisor(self, message: Any) -> None:
         """Only Node says anything."""

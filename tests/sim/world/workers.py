@@ -10,7 +10,8 @@ from tests.sim.world.shells import ShellProcess
 from tests.sim.world.system import SimSystem
 
 if TYPE_CHECKING:
-    from logeion.actors.runtime.shell import ActorSpec, Shell
+    from logeion.actors.runtime.shell import Shell
+    from logeion.actors.runtime.specs import ActorSpec
     from tests.sim.world.process import Process
 
 
@@ -51,7 +52,7 @@ class WorkerProcess(ShellProcess):
     """It takes its actors along: when it dies, and when it is stopped."""
 
     def make_shell(self) -> Shell:
-        shell = _Worker(self.spec, self.loop, self.tell_supervisor, SimSystem(self))
+        shell = _Worker(self.spec, SimSystem(self), self.tell_supervisor)
         shell.process = self
         return shell
 

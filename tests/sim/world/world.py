@@ -8,7 +8,7 @@ import msgspec
 
 from logeion.actors import messages as m
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
-from logeion.actors.runtime.shell import ActorSpec
+from logeion.actors.runtime.specs import ActorSpec
 from logeion.actors.settings.config import NodeSection
 from logeion.log.checkpoints import decode_topic_id
 from logeion.wire.errors import MalformedError

@@ -1,0 +1,112 @@
+"""What an actor is started with. Each shell names the class of its spec."""
+
+from __future__ import annotations
+
+import os
+from functools import lru_cache
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from ..kinds import EACH_NODE, KINDS, ROOT
+from ..messages import Hello, Slice
+from .thespian_traps import printable
+
+
+@lru_cache(maxsize=8)
+def _run_dir(data_dir: str) -> Path:
+    return Path(data_dir) / "run"
+
+
+class ActorSpec(msgspec.Struct, frozen=True, kw_only=True, tag=True):
+    """What every actor has. An actor that is a process needs no more."""
+
+    actor: str
+    kind: str
+    node: int
+    incarnation: int
+    data_dir: str
+    config: bytes
+
+    @property
+    def run_dir(self) -> Path:
+        """Where this host's lane sockets are."""
+        return _run_dir(self.data_dir)
+
+    def encode(self) -> bytes:
+        return msgspec.msgpack.encode(self)
+
+    @staticmethod
+    def decode(data: bytes) -> ActorSpec:
+        """The spec, of the class that was encoded."""
+        return _DECODER.decode(data)
+
+    @property
+    def process(self) -> str:
+        """The name of the lane socket of an actor that is a process. Each node has one Node and one Controller."""
+        return self.kind if self.kind in ("node", "controller") else self.actor.replace("/", "-")
+
+    def hello(self) -> Hello:
+        """How this actor introduces itself, as a part of the present process."""
+        return Hello(actor=self.actor, kind=self.kind, node=self.node, pid=os.getpid(), incarnation=self.incarnation)
+
+    @property
+    def title(self) -> str:
+        kind, what = KINDS.get(self.kind), self.kind
+        if kind is not None and kind.placement not in (ROOT, EACH_NODE):
+            what = f"{kind.label} {self.actor.partition('/')[2]}"
+        return printable(f"logeion[{self.node}] {what}")
+
+
+class _OfPartition(ActorSpec, frozen=True, kw_only=True):
+    topic: str
+    topic_id: str
+    partition: int
+    configs: dict[str, str] = {}
+
+    @property
+    def directory(self) -> str:
+        """Where the partition's log is."""
+        return f"{self.data_dir}/{self.topic}-{self.partition}"
+
+    def hello(self) -> Hello:
+        return replace(super().hello(), topic_id=self.topic_id, partition=self.partition)
+
+
+class _OfEpoch(_OfPartition, frozen=True, kw_only=True):
+    epoch: int
+
+    def hello(self) -> Hello:
+        return replace(super().hello(), epoch=self.epoch)
+
+    @property
+    def title(self) -> str:
+        return f"{super().title} epoch {self.epoch}"
+
+
+class LeaderSpec(_OfEpoch, frozen=True, kw_only=True):
+    """A Partition, in the leader epoch that was granted to this start. Newer slices come by Node's lane."""
+
+    slice: Slice
+
+
+class FollowerSpec(_OfPartition, frozen=True, kw_only=True):
+    """A Replica, which outlasts leader epochs. Newer slices come by Node's lane."""
+
+    slice: Slice
+
+
+class CompanionSpec(_OfEpoch, frozen=True, kw_only=True):
+    """An actor beside the partition's leader of this epoch."""
+
+
+class GroupSpec(CompanionSpec, frozen=True, kw_only=True):
+    """A companion for one group: its Coordinator, or one of its Queues."""
+
+    group: str
+
+
+_DECODER: msgspec.msgpack.Decoder[ActorSpec] = msgspec.msgpack.Decoder(
+    ActorSpec | LeaderSpec | FollowerSpec | CompanionSpec | GroupSpec
+)
