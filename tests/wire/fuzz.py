@@ -1,4 +1,4 @@
-"""Damaged frames into the decoders: whatever comes, only WireError may come out.
+"""Damaged frames into the decoders: whatever comes, only WireError may come out, and the decoders must agree.
 
     python -m tests.wire.fuzz --frames 1000000 --seed 1 [--resume FILE] [--results FILE]
 
@@ -10,6 +10,7 @@ remembers the finished blocks and goes on after the last one. A result is append
 from __future__ import annotations
 
 import argparse
+import contextlib
 import datetime
 import json
 import platform
@@ -18,15 +19,35 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterator
-from functools import cache
+from collections.abc import Callable, Iterator
+from functools import cache, partial
 from pathlib import Path
 from random import Random
+from typing import Any, NamedTuple
 
-from logeion.wire.batch import check_produced
-from logeion.wire.codec import decode_request, decode_response, parse_header
+from logeion.actors.gateway.core.pace import SMALL
+from logeion.log.steps import finish
+from logeion.wire.batch import (
+    HEADER_SIZE,
+    Bytes,
+    check_produced,
+    claims_transaction,
+    pack_batch,
+    read_header,
+    restamp_time,
+    stamped,
+)
+from logeion.wire.codec import (
+    decode_request,
+    decode_request_in_steps,
+    decode_response,
+    decode_small_request,
+    parse_header,
+)
+from logeion.wire.compression import decompress
 from logeion.wire.errors import KafkaError, WireError
 from logeion.wire.records import Record, build_batch, read_records
+from logeion.wire.spans import pages
 
 from .samples import SLOTS, frame, full_message, message_class
 
@@ -97,30 +118,74 @@ def frames(
     """The thousand damaged frames of one block."""
     rng = Random(f"{seed}:{block}")
     pool = [entry for entry in seeds() if entry[0][2] in kinds]
+    pool += [entry for entry in pool if entry[0] == BATCH] * 15  # else less than one frame in a hundred is a batch
     for _ in range(BLOCK):
         (kind, raw), (_, other) = rng.choice(pool), rng.choice(pool)
         yield kind, mutated(raw, other, rng)
 
 
 def feed(kind: Kind, raw: bytes) -> str:
-    """Decodes one frame; returns what became of it. Lets through whatever is neither WireError nor, for batches,
-    KafkaError."""
+    """Decodes one frame in every way; returns what became of it. Lets through whatever is neither WireError nor, for
+    batches, KafkaError."""
+    match kind:
+        case (_, _, "request"):
+            result = _request(raw)
+        case (key, version, "response"):
+            result = _of_each_buffer(partial(decode_response, key, version), raw)
+        case _:
+            result = _batch(raw)
+    return result.error if isinstance(result, Refused) else "decoded"
+
+
+class Refused(NamedTuple):
+    error: str
+    text: str
+
+
+def _tried(decode: Callable[..., Any], *arguments: Any, allowed: Any = WireError) -> Any:
     try:
-        match kind:
-            case (_, _, "request"):
-                decode_request(parse_header(raw), raw)
-            case (key, version, "response"):
-                decode_response(key, version, raw)
-            case _:
-                read_records(raw, max_bytes=BATCH_LIMIT, check_crc=False)
-                check_produced(raw, BATCH_LIMIT)
-    except WireError as error:
-        return type(error).__name__
-    except KafkaError as error:
-        if kind != BATCH:
-            raise
-        return type(error).__name__
-    return "decoded"
+        return decode(*arguments)
+    except allowed as error:
+        return Refused(type(error).__name__, str(error))
+
+
+def _agreed(first: Any, *others: Any) -> Any:
+    for other in others:
+        assert other == first or repr(other) == repr(first), f"{other} differs from {first}"  # NaN is not equal to NaN
+    return first
+
+
+def _of_each_buffer(decode: Callable[[Any], Any], raw: bytes, allowed: Any = WireError) -> Any:
+    """Compiled code checks the types of buffers, so each type has its own path."""
+    return _agreed(*(_tried(decode, buffer(raw), allowed=allowed) for buffer in (bytes, bytearray, memoryview)))
+
+
+def _request(raw: bytes) -> Any:
+    """The Gateway has three decoders: before a login, for small requests, and for large ones."""
+    header, view = _of_each_buffer(parse_header, raw), memoryview(raw)
+    if isinstance(header, Refused):
+        return header
+    # Few frames have more elements than the Gateway's limit, so a low limit is tried too.
+    small = [_tried(decode_small_request, header, view, most) for most in (SMALL, 2)]
+    stepped = _tried(finish, decode_request_in_steps(header, view))
+    return _agreed(_tried(decode_request, header, raw), stepped, *(body for body in small if body is not None))
+
+
+def _batch(raw: bytes) -> Any:
+    """A client can give damaged records a correct length and CRC, so the batch is also tried with those."""
+    batches = [raw]
+    with contextlib.suppress(KafkaError):
+        batches.append(pack_batch(read_header(raw), raw[HEADER_SIZE:]))
+    readers = (claims_transaction, partial(read_records, max_bytes=BATCH_LIMIT, check_crc=False), _admitted)
+    return [_of_each_buffer(read, batch, (WireError, KafkaError)) for batch in batches for read in readers][-1]
+
+
+def _admitted(batch: Bytes) -> Any:
+    """What a leader does with a batch whose records it must check."""
+    header, body = check_produced(batch, BATCH_LIMIT), memoryview(batch)[HEADER_SIZE:]
+    if header.codec:
+        body = decompress(header.codec, body, BATCH_LIMIT)
+    return list(pages(body, header)), stamped(restamp_time(batch, 1), 2**63 - 1, 0)
 
 
 def run_block(seed: int, block: int) -> tuple[Counter[str], float]:

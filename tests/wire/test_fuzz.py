@@ -21,6 +21,7 @@ def test_damaged_frames_raise_wire_errors_only() -> None:
     # Most damage is noticed, some makes another valid frame, and each kind of notice is met.
     assert outcomes["decoded"] < 10_000
     assert {"TruncatedError", "MalformedError", "UnknownApiError", "UnknownVersionError"} < set(outcomes)
+    assert {"CorruptMessageError", "InvalidRecordError", "DecompressionError"} < set(outcomes)
 
 
 def test_a_run_goes_on_where_it_stopped(tmp_path: Path) -> None:
