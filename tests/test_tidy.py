@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from logeion import builds
 from tests.mac.sitecustomize import MISSING
 
 pytestmark = pytest.mark.second_tier
@@ -86,6 +87,17 @@ def test_no_variable_is_named_one() -> None:
         if (isinstance(node, ast.Name) and node.id == "one") or (isinstance(node, ast.arg) and node.arg == "one")
     ]
     assert named == []
+
+
+def test_compiled_code_catches_no_type_error() -> None:
+    """A failed type check raises one. The wire codec guards its generated encoders, and names the error."""
+    catching = set()
+    for module in builds.modules():
+        found = nodes(Path(module.replace(".", "/") + ".py"))
+        raised = {node.func for node in found if isinstance(node, ast.Call)}
+        if any(isinstance(node, ast.Name) and node.id == "TypeError" and node not in raised for node in found):
+            catching.add(module)
+    assert catching == {"logeion.wire.codec"}
 
 
 def test_no_method_of_the_product_only_says_that_it_is_not_written() -> None:

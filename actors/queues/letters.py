@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Container
 
 from logeion.log.steps import Steps
-from logeion.wire.batch import HEADER_SIZE, MAGIC, BatchHeader, pack_batch
-from logeion.wire.records import get_varint, put_varint
+from logeion.wire.batch import HEADER_SIZE, BatchHeader, new_batch
 from logeion.wire.spans import begin_record, pages
+from logeion.wire.varints import get_varint, put_varint
 
 from .runs import Run
 
@@ -86,19 +86,10 @@ class Letters:
 
     def batch(self, now_ms: int) -> bytes:
         """The batch of all letters."""
-        header = BatchHeader(
-            base_offset=0,
-            length=0,
-            leader_epoch=-1,
-            magic=MAGIC,
-            crc=0,
-            attributes=0,
+        return new_batch(
+            self._body,
             last_offset_delta=self.count - 1,
             base_timestamp=now_ms,
             max_timestamp=now_ms,
-            producer_id=-1,
-            producer_epoch=-1,
-            base_sequence=-1,
             count=self.count,
         )
-        return pack_batch(header, self._body)

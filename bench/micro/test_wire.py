@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from logeion.actors.gateway.core.pace import SMALL
 from logeion.wire import apis, codec
 from logeion.wire.batch import check_produced, read_header, stamped, verify_crc
 from logeion.wire.buffers import FileRange
@@ -40,7 +41,7 @@ def test_produce_header_and_decode(benchmark: Any, version: int) -> None:
             0, version, 7, "bench", apis.ProduceRequest(acks=-1, timeout_ms=30_000, topic_data=[topic])
         )
     )
-    benchmark(lambda: codec.decode_request(codec.parse_header(frame), frame))
+    benchmark(lambda: codec.decode_small_request(codec.parse_header(frame), frame, SMALL))
 
 
 @pytest.mark.parametrize("version", [7, 11, 13])
@@ -60,7 +61,7 @@ def test_fetch_header_and_decode(benchmark: Any, version: int) -> None:
     frame = joined(
         codec.encode_request(1, version, 7, "bench", apis.FetchRequest(max_wait_ms=500, min_bytes=1, topics=[topic]))
     )
-    benchmark(lambda: codec.decode_request(codec.parse_header(frame), frame))
+    benchmark(lambda: codec.decode_small_request(codec.parse_header(frame), frame, SMALL))
 
 
 @pytest.mark.parametrize("version", [11, 12, 16])

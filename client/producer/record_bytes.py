@@ -10,7 +10,7 @@ import operator
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from logeion.wire.batch import BatchHeader, pack_batch
+from logeion.wire.batch import new_batch
 from logeion.wire.compression import compress
 
 Headers = Sequence[tuple[str, bytes | None]]
@@ -145,12 +145,8 @@ class Encoded:
 
     def batch(self, producer_id: int, producer_epoch: int, base_sequence: int) -> bytes:
         """The bytes of the whole batch. Pass -1, -1, -1 for a producer without an id."""
-        header = BatchHeader(
-            base_offset=0,
-            length=0,
-            leader_epoch=-1,
-            magic=2,
-            crc=0,
+        batch = new_batch(
+            self.body,
             attributes=self.attributes,
             last_offset_delta=self.count - 1,
             base_timestamp=self.base_timestamp,
@@ -160,6 +156,5 @@ class Encoded:
             base_sequence=base_sequence,
             count=self.count,
         )
-        batch = pack_batch(header, self.body)
         self.body = memoryview(batch)[BATCH_OVERHEAD:]  # frees a copy, whose memory the request can use
         return batch

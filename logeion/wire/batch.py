@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, final
 
 from fastcrc import crc32
@@ -76,6 +76,7 @@ class BatchHeader:
     producer_epoch: int
     base_sequence: int
     count: int
+    size: int = field(init=False)
 
     # The ``__init__`` that ``dataclass`` generates would not be compiled.
     def __init__(
@@ -107,11 +108,7 @@ class BatchHeader:
         self.producer_epoch = producer_epoch
         self.base_sequence = base_sequence
         self.count = count
-
-    @property
-    def size(self) -> int:
-        """Bytes of the whole batch, its first twelve included."""
-        return LENGTH_OVERHEAD + self.length
+        self.size = LENGTH_OVERHEAD + length
 
     @property
     def last_offset(self) -> int:
@@ -194,10 +191,11 @@ def iter_headers(view: Bytes, at: int = 0) -> Iterator[tuple[int, BatchHeader]]:
 
 def verify_crc(view: Bytes, header: BatchHeader, at: int = 0) -> None:
     """Check a batch's CRC. Raises CorruptMessageError if it is wrong or the batch is incomplete."""
-    size = LENGTH_OVERHEAD + header.length
+    size = header.size
     if len(view) - at < size:
         raise CorruptMessageError(f"batch cut short: {len(view) - at} of {size} bytes")
-    crc = _crc32c(memoryview(view)[at + CRC_FROM : at + size])
+    whole = view if isinstance(view, memoryview) else memoryview(view)
+    crc = _crc32c(whole[at + CRC_FROM : at + size])
     if crc != header.crc:
         raise CorruptMessageError(
             f"batch at offset {header.base_offset}: the CRC is {crc:#010x}, but the header says {header.crc:#010x}"
@@ -218,7 +216,7 @@ def check_produced(view: Bytes, max_size: int, *, sequenced: bool = True) -> Bat
     if size == 0:
         raise InvalidRecordError("no record batch: a Produce has exactly one batch for each partition")
     header = read_header(view)
-    claimed = LENGTH_OVERHEAD + header.length
+    claimed = header.size
     if claimed > max_size:
         raise MessageTooLargeError(f"batch of {claimed} bytes; the topic takes at most {max_size} (max.message.bytes)")
     if claimed > size:
@@ -250,9 +248,9 @@ def claims_transaction(view: Bytes) -> bool:
 
 def stamped(view: Bytes, base_offset: int, leader_epoch: int) -> list[Bytes]:
     """The batch as the leader writes it: 16 new bytes, then a view of the received rest. The CRC stays valid."""
-    rest = memoryview(view)
-    (length,) = _LENGTH.unpack_from(rest, 8)
-    return [_STAMP.pack(base_offset, length, leader_epoch), rest[MAGIC_AT:]]
+    rest = view if isinstance(view, memoryview) else memoryview(view)
+    (length,) = _unpack_length(rest, 8)
+    return [_pack_stamp(base_offset, length, leader_epoch), rest[MAGIC_AT:]]
 
 
 def restamp_time(view: Bytes, append_time_ms: int | None) -> bytearray:
@@ -273,28 +271,51 @@ def restamp_time(view: Bytes, append_time_ms: int | None) -> bytearray:
 
 
 def pack_batch(header: BatchHeader, body: Bytes) -> bytes:
+    """``new_batch`` with the fields of this header."""
+    return new_batch(
+        body,
+        base_offset=header.base_offset,
+        leader_epoch=header.leader_epoch,
+        attributes=header.attributes,
+        last_offset_delta=header.last_offset_delta,
+        base_timestamp=header.base_timestamp,
+        max_timestamp=header.max_timestamp,
+        producer_id=header.producer_id,
+        producer_epoch=header.producer_epoch,
+        base_sequence=header.base_sequence,
+        count=header.count,
+    )
+
+
+def new_batch(
+    body: Bytes,
+    *,
+    base_offset: int = 0,
+    leader_epoch: int = -1,
+    attributes: int = 0,
+    last_offset_delta: int,
+    base_timestamp: int,
+    max_timestamp: int,
+    producer_id: int = -1,
+    producer_epoch: int = -1,
+    base_sequence: int = -1,
+    count: int,
+) -> bytes:
     """A whole batch from these header fields and encoded records; length and CRC are computed here."""
     checked = _CHECKED.pack(
-        header.attributes,
-        header.last_offset_delta,
-        header.base_timestamp,
-        header.max_timestamp,
-        header.producer_id,
-        header.producer_epoch,
-        header.base_sequence,
-        header.count,
+        attributes, last_offset_delta, base_timestamp, max_timestamp, producer_id, producer_epoch, base_sequence, count
     )
     crc = _crc32c(body, _crc32c(checked))
     length = HEADER_SIZE - LENGTH_OVERHEAD + len(body)
-    return b"".join((_PREFIX.pack(header.base_offset, length, header.leader_epoch, MAGIC, crc), checked, body))
+    return b"".join((_PREFIX.pack(base_offset, length, leader_epoch, MAGIC, crc), checked, body))
 
 
 _crc32c: Final = crc32.iscsi
 _unpack: Final = struct.Struct(">qiibIhiqqqhii").unpack_from
+_unpack_length: Final = struct.Struct(">i").unpack_from
+_pack_stamp: Final = struct.Struct(">qii").pack
 _PREFIX: Final = struct.Struct(">qiibI")
 _CHECKED: Final = struct.Struct(">hiqqqhii")
-_STAMP: Final = struct.Struct(">qii")
-_LENGTH: Final = struct.Struct(">i")
 _ATTRIBUTES: Final = struct.Struct(">h")
 _TIMESTAMP: Final = struct.Struct(">q")
 _CRC: Final = struct.Struct(">I")

@@ -5,19 +5,19 @@
     response  = correlation id i32 | [tags] | body
 
 Flexible versions have the tags. Only the header of an ApiVersions response never has them, because a client must be
-able to read it before it knows the broker's versions. Codecs are compiled when a (message, version) is first used.
+able to read it before it knows the broker's versions. Codecs are generated when a (message, version) is first used.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Generator
+from collections.abc import Callable, Generator
+from dataclasses import dataclass
 from functools import cache
-from typing import Any
+from typing import Final, final
 
-import msgspec
-
-from .apis import APIS, ApiVersion, ApiVersionsResponse
+from .apis import APIS, Api, ApiVersion, ApiVersionsResponse
+from .batch import Bytes
 from .buffers import Buffer
 from .decoding import Decoder, TooManyError, compile_decoder, compile_stepping_decoder
 from .encoding import Encoder, compile_encoder, compile_stepping_encoder
@@ -32,20 +32,23 @@ from .errors import (
 from .fields import Struct
 from .varints import skip_tags
 
-API_VERSIONS = 18
+API_VERSIONS: Final = 18
 
 # How many array elements one message may have in all. Any client can send a request, and the largest useful one names
 # every partition once. A response comes from a broker that the client chose, and Metadata of a large cluster must fit.
-ELEMENTS_MAX = {"request": 250_000, "response": 4_000_000}
+ELEMENTS_MAX: Final = {"request": 250_000, "response": 4_000_000}
 # The most bytes of a response apart from its records. A small request can name one large thing many times.
 RESPONSE_MAX = 268_435_456
 
-_UNREADABLE = (struct.error, IndexError, UnicodeDecodeError)
-_UNWRITABLE = (struct.error, UnicodeEncodeError, AttributeError, TypeError, ValueError)
+_UNREADABLE: Final = (struct.error, IndexError, UnicodeDecodeError)
+# What a generated encoder raises for a field with a wrong value or type. Only its call may be guarded with these.
+_UNWRITABLE: Final = (struct.error, AttributeError, TypeError, ValueError)
 _stepping_decoder, _stepping_encoder = cache(compile_stepping_decoder), cache(compile_stepping_encoder)
 
 
-class RequestHeader(msgspec.Struct, gc=False):
+@final
+@dataclass(init=False, slots=True)
+class RequestHeader:
     """The header of a request, and the position in the frame at which its body begins."""
 
     api_key: int
@@ -54,8 +57,32 @@ class RequestHeader(msgspec.Struct, gc=False):
     client_id: str | None
     body_at: int
 
+    def __init__(
+        self, api_key: int, api_version: int, correlation_id: int, client_id: str | None, body_at: int
+    ) -> None:
+        self.api_key = api_key
+        self.api_version = api_version
+        self.correlation_id = correlation_id
+        self.client_id = client_id
+        self.body_at = body_at
 
-def parse_header(frame: bytes | bytearray | memoryview) -> RequestHeader:
+
+@final
+class _Codecs:
+    """The codecs of one version of one API. Each is generated at its first use."""
+
+    def __init__(self, api: Api, version: int) -> None:
+        self.api = api
+        self.flexible = api.flexible(version)
+        self.response_tags = self.flexible and api.key != API_VERSIONS
+        self.request_encoder: Encoder | None = None
+        self.response_encoder: Encoder | None = None
+        self.request_decoder: Decoder | None = None
+        self.response_decoder: Decoder | None = None
+        self.small_decoders: dict[int, Decoder] = {}  # by their limit on elements
+
+
+def parse_header(frame: Bytes) -> RequestHeader:
     """The header of a request frame (without its length).
 
     Raises UnknownApiError, UnknownVersionError, TruncatedError or MalformedError; the caller then closes the
@@ -63,18 +90,22 @@ def parse_header(frame: bytes | bytearray | memoryview) -> RequestHeader:
     answered (see ``unsupported_api_versions``).
     """
     try:
-        key, version, correlation_id, size = _REQUEST_HEADER.unpack_from(frame)
-        header_tags = _HEADER_TAGS.get((key, version))
-        if header_tags is None:
-            return _unknown(key, version, correlation_id, len(frame))
+        key, version, correlation_id, size = _unpack_request_header(frame)
+        try:
+            flexible = _codecs(key, version).flexible
+        except UnknownVersionError:
+            if key != API_VERSIONS:
+                raise
+            return RequestHeader(key, version, correlation_id, None, len(frame))
         at = 10
         client_id = None
         if size >= 0:
             at += size
             if at > len(frame):
                 raise TruncatedError(f"client id of {size} bytes in a frame of {len(frame)}")
-            client_id = str(memoryview(frame)[10:at], "utf-8")
-        if header_tags:
+            name = frame[10:at]
+            client_id = name.tobytes().decode() if isinstance(name, memoryview) else name.decode()
+        if flexible:
             count = frame[at]
             at += 1
             if count:
@@ -86,18 +117,17 @@ def parse_header(frame: bytes | bytearray | memoryview) -> RequestHeader:
         raise MalformedError("client id is not UTF-8") from cause
 
 
-def decode_request(header: RequestHeader, frame: bytes | bytearray | memoryview) -> Struct:
+def decode_request(header: RequestHeader, frame: Bytes) -> Struct:
     """The request in a frame whose header was parsed; records in it are views of the frame.
 
     Bytes after the request are ignored, as in Kafka: librdkafka (seen up to 2.16) sends three extra bytes after a
     Metadata request for all topics. Raises only WireError.
     """
-    decoder = _REQUEST_DECODERS.get((header.api_key, header.api_version))
-    if decoder is None:
-        decoder = _REQUEST_DECODERS[header.api_key, header.api_version] = _decoder(
-            header.api_key, header.api_version, "request"
-        )
-    return _decode(decoder, frame, header.body_at)[0]
+    codecs = _codecs(header.api_key, header.api_version)
+    if codecs.request_decoder is None:
+        most = ELEMENTS_MAX["request"]
+        codecs.request_decoder = compile_decoder(codecs.api.request, header.api_version, codecs.flexible, most)
+    return _decode(codecs.request_decoder, memoryview(frame), header.body_at)[0]
 
 
 def encode_response(header: RequestHeader, body: Struct) -> list[Buffer]:
@@ -105,30 +135,31 @@ def encode_response(header: RequestHeader, body: Struct) -> list[Buffer]:
 
     Fields that the version does not have are left out. Raises EncodeError.
     """
-    slot = (header.api_key, header.api_version)
-    entry = _RESPONSE_ENCODERS.get(slot)
-    if entry is None:
-        entry = _RESPONSE_ENCODERS[slot] = (
-            _encoder(*slot, "response"),
-            _flexible(*slot) and header.api_key != API_VERSIONS,
-        )
-    encoder, tags = entry
-    buffer = bytearray((_RESPONSE_HEADER_TAGS if tags else _RESPONSE_HEADER).pack(0, header.correlation_id))
-    return _encode(encoder, body, buffer)
+    codecs = _codecs(header.api_key, header.api_version)
+    if codecs.response_encoder is None:
+        codecs.response_encoder = compile_encoder(codecs.api.response, header.api_version, codecs.flexible)
+    head = _pack_response_header_with_tags if codecs.response_tags else _pack_response_header
+    return _encode(codecs.response_encoder, body, bytearray(head(header.correlation_id)))
 
 
 def decode_small_request(header: RequestHeader, frame: memoryview, elements_max: int) -> Struct | None:
     """``decode_request`` with Kafka's limit on strings; None if the request has more array elements than these."""
+    codecs = _codecs(header.api_key, header.api_version)
+    decoder = codecs.small_decoders.get(elements_max)
+    if decoder is None:
+        decoder = codecs.small_decoders[elements_max] = compile_decoder(
+            codecs.api.request, header.api_version, codecs.flexible, elements_max, short_strings=True
+        )
     try:
-        return _decode(_small_decoder(header.api_key, header.api_version, elements_max), frame, header.body_at)[0]
+        return _decode(decoder, frame, header.body_at)[0]
     except TooManyError:
         return None
 
 
 def decode_request_in_steps(header: RequestHeader, frame: memoryview) -> Generator[None, None, Struct]:
     """``decode_request`` with Kafka's limit on strings, as a generator that does little between two yields."""
-    slot = (header.api_key, header.api_version)
-    decoder = _stepping_decoder(_message(*slot, "request"), slot[1], _flexible(*slot), ELEMENTS_MAX["request"])
+    codecs = _codecs(header.api_key, header.api_version)
+    decoder = _stepping_decoder(codecs.api.request, header.api_version, codecs.flexible, ELEMENTS_MAX["request"])
     try:
         body: Struct = (yield from decoder(frame, header.body_at, len(frame)))[0]
     except _UNREADABLE as cause:
@@ -138,57 +169,58 @@ def decode_request_in_steps(header: RequestHeader, frame: memoryview) -> Generat
 
 def encode_response_in_steps(header: RequestHeader, body: Struct) -> Generator[None, None, list[Buffer]]:
     """``encode_response`` as such a generator. Raises EncodeError also beyond ``RESPONSE_MAX``."""
-    slot = (header.api_key, header.api_version)
-    flexible = _flexible(*slot)
-    head = _RESPONSE_HEADER_TAGS if flexible and header.api_key != API_VERSIONS else _RESPONSE_HEADER
-    encoder = _stepping_encoder(_message(*slot, "response"), slot[1], flexible)
+    codecs = _codecs(header.api_key, header.api_version)
+    head = _pack_response_header_with_tags if codecs.response_tags else _pack_response_header
+    encoder = _stepping_encoder(codecs.api.response, header.api_version, codecs.flexible)
     out: list[Buffer] = []
-    steps = encoder(body, bytearray(head.pack(0, header.correlation_id)), out)
-    try:
-        while next(steps) <= RESPONSE_MAX:
-            yield
-    except StopIteration as end:
-        return _framed(body, end.value, out)
-    except _UNWRITABLE as cause:
-        raise EncodeError(f"{type(body).__name__}: {cause}") from cause
-    raise EncodeError(f"{type(body).__name__} has more than {RESPONSE_MAX} bytes: ask for less in one request")
+    steps = encoder(body, bytearray(head(header.correlation_id)), out)
+    while True:
+        try:
+            size = next(steps)
+        except StopIteration as end:
+            return _framed(body, end.value, out)
+        except _UNWRITABLE as cause:
+            raise _unwritable(cause, body) from cause
+        if size > RESPONSE_MAX:
+            raise EncodeError(f"{type(body).__name__} has more than {RESPONSE_MAX} bytes: ask for less in one request")
+        yield
 
 
 def encode_request(
     api_key: int, version: int, correlation_id: int, client_id: str | None, body: Struct
 ) -> list[Buffer]:
     """The whole frame of a request, length included, as an iovec. Raises EncodeError, UnknownVersionError."""
-    encoder = _REQUEST_ENCODERS.get((api_key, version))
-    if encoder is None:
-        encoder = _REQUEST_ENCODERS[api_key, version] = _encoder(api_key, version, "request")
+    codecs = _codecs(api_key, version)
+    if codecs.request_encoder is None:
+        codecs.request_encoder = compile_encoder(codecs.api.request, version, codecs.flexible)
     name = b"" if client_id is None else client_id.encode()
     try:
         size = -1 if client_id is None else len(name)
-        buffer = bytearray(_LENGTH_AND_REQUEST_HEADER.pack(0, api_key, version, correlation_id, size))
+        buffer = bytearray(_pack_request_header(api_key, version, correlation_id, size))
     except struct.error as cause:
         raise EncodeError(f"request header: {cause}") from cause
     buffer += name
-    if _flexible(api_key, version):
+    if codecs.flexible:
         buffer.append(0)
-    return _encode(encoder, body, buffer)
+    return _encode(codecs.request_encoder, body, buffer)
 
 
-def decode_response(api_key: int, version: int, frame: bytes | bytearray | memoryview) -> tuple[int, Struct]:
+def decode_response(api_key: int, version: int, frame: Bytes) -> tuple[int, Struct]:
     """(correlation id, response) of a frame without its length; records are views of the frame. Raises WireError."""
-    slot = (api_key, version)
-    decoder = _RESPONSE_DECODERS.get(slot)
-    if decoder is None:
-        decoder = _RESPONSE_DECODERS[slot] = _decoder(api_key, version, "response")
+    codecs = _codecs(api_key, version)
+    if codecs.response_decoder is None:
+        most = ELEMENTS_MAX["response"]
+        codecs.response_decoder = compile_decoder(codecs.api.response, version, codecs.flexible, most)
     try:
-        (correlation_id,) = _CORRELATION_ID.unpack_from(frame)
+        (correlation_id,) = _unpack_correlation_id(frame)
         at = 4
-        if api_key != API_VERSIONS and _flexible(api_key, version):
+        if codecs.response_tags:
             at = 5
             if frame[4]:
                 at = skip_tags(memoryview(frame), frame[4], 5, len(frame))
     except (struct.error, IndexError) as cause:
         raise TruncatedError(f"response header cut short in a frame of {len(frame)} bytes") from cause
-    body, end = _decode(decoder, frame, at)
+    body, end = _decode(codecs.response_decoder, memoryview(frame), at)
     if end != len(frame):
         raise MalformedError(f"{len(frame) - end} bytes left over after the message in a frame of {len(frame)}")
     return correlation_id, body
@@ -207,14 +239,12 @@ def unsupported_api_versions(correlation_id: int) -> list[Buffer]:
     return encode_response(RequestHeader(API_VERSIONS, 0, correlation_id, None, 0), body)
 
 
-def _decode(decoder: Decoder, frame: bytes | bytearray | memoryview, at: int) -> tuple[Struct, int]:
+def _decode(decoder: Decoder, frame: memoryview, at: int) -> tuple[Struct, int]:
     """The message, and the position in the frame at which it ends."""
-    end = len(frame)
     try:
-        decoded: tuple[Struct, int] = decoder(memoryview(frame), at, end)
+        return decoder(frame, at, len(frame))
     except _UNREADABLE as cause:
-        raise _unreadable(cause, end) from cause
-    return decoded
+        raise _unreadable(cause, len(frame)) from cause
 
 
 def _unreadable(cause: Exception, size: int) -> MalformedError | TruncatedError:
@@ -228,13 +258,19 @@ def _encode(encoder: Encoder, body: Struct, buffer: bytearray) -> list[Buffer]:
     try:
         buffer = encoder(body, buffer, out)
     except _UNWRITABLE as cause:
-        raise EncodeError(f"{type(body).__name__}: {cause}") from cause
+        raise _unwritable(cause, body) from cause
     return _framed(body, buffer, out)
+
+
+def _unwritable(cause: Exception, body: Struct) -> EncodeError:
+    # A wrong type is a bug, perhaps a failed check of compiled code. A search of the logs for TypeError must find it.
+    kind = "TypeError: " if isinstance(cause, TypeError) else ""
+    return EncodeError(f"{type(body).__name__}: {kind}{cause}")
 
 
 def _framed(body: Struct, buffer: bytearray, out: list[Buffer]) -> list[Buffer]:
     if not out:
-        _LENGTH.pack_into(buffer, 0, len(buffer) - 4)
+        _put_length(buffer, 0, len(buffer) - 4)
         return [buffer]
     if buffer:
         out.append(buffer)
@@ -242,62 +278,33 @@ def _framed(body: Struct, buffer: bytearray, out: list[Buffer]) -> list[Buffer]:
     for piece in out:
         size += len(piece)
     try:
-        _LENGTH.pack_into(out[0], 0, size - 4)  # type: ignore[arg-type]  # the first is always our bytearray
+        _put_length(out[0], 0, size - 4)  # type: ignore[arg-type]  # the first is always our bytearray
     except struct.error as cause:
         raise EncodeError(f"{type(body).__name__}: a frame of {size} bytes is too long") from cause
     return out
 
 
-def _flexible(key: int, version: int) -> bool:
-    return APIS[key].flexible(version)
-
-
-def _decoder(key: int, version: int, kind: str) -> Decoder:
-    return compile_decoder(_message(key, version, kind), version, _flexible(key, version), ELEMENTS_MAX[kind])
-
-
-@cache
-def _small_decoder(key: int, version: int, most: int) -> Decoder:
-    message = _message(key, version, "request")
-    return compile_decoder(message, version, _flexible(key, version), most, short_strings=True)
-
-
-def _encoder(key: int, version: int, kind: str) -> Encoder:
-    return compile_encoder(_message(key, version, kind), version, _flexible(key, version))
-
-
-def _message(key: int, version: int, kind: str) -> type[Struct]:
-    api = APIS.get(key)
-    if api is None:
+def _codecs(key: int, version: int) -> _Codecs:
+    versions = _CODECS.get(key)
+    if versions is None:
         raise UnknownApiError(f"no API has the key {key}")
-    if not api.min_version <= version <= api.max_version:
-        raise UnknownVersionError(
-            f"{api.name} version {version} is not supported, only {api.min_version} to {api.max_version}"
-        )
-    return api.request if kind == "request" else api.response
+    codecs = versions.get(version)
+    if codecs is None:
+        api = APIS[key]
+        if not api.min_version <= version <= api.max_version:
+            raise UnknownVersionError(
+                f"{api.name} version {version} is not supported, only {api.min_version} to {api.max_version}"
+            )
+        codecs = versions[version] = _Codecs(api, version)
+    return codecs
 
 
-def _unknown(key: int, version: int, correlation_id: int, size: int) -> RequestHeader:
-    if key == API_VERSIONS:
-        return RequestHeader(key, version, correlation_id, None, size)
-    _message(key, version, "request")
-    raise AssertionError("the header table lacks a version that the API table has")
+_CODECS: Final[dict[int, dict[int, _Codecs]]] = {key: {} for key in APIS}
 
-
-_LENGTH = struct.Struct(">i")
-_CORRELATION_ID = struct.Struct(">i")
-_REQUEST_HEADER = struct.Struct(">hhih")
-_LENGTH_AND_REQUEST_HEADER = struct.Struct(">ihhih")
-_RESPONSE_HEADER = struct.Struct(">ii")
-_RESPONSE_HEADER_TAGS = struct.Struct(">iix")
-
-# (key, version) -> whether the request's header ends with tags; pairs that are missing are not supported.
-_HEADER_TAGS: dict[tuple[Any, ...], bool] = {
-    (api.key, version): api.flexible(version)
-    for api in APIS.values()
-    for version in range(api.min_version, api.max_version + 1)
-}
-_REQUEST_DECODERS: dict[tuple[int, int], Decoder] = {}
-_RESPONSE_DECODERS: dict[tuple[int, int], Decoder] = {}
-_REQUEST_ENCODERS: dict[tuple[int, int], Encoder] = {}
-_RESPONSE_ENCODERS: dict[tuple[int, int], tuple[Encoder, bool]] = {}
+_unpack_request_header: Final[Callable[[Bytes], tuple[int, int, int, int]]] = struct.Struct(">hhih").unpack_from
+_unpack_correlation_id: Final = struct.Struct(">i").unpack_from
+# A packed header begins with room for the frame's length.
+_pack_request_header: Final = struct.Struct(">4xhhih").pack
+_pack_response_header: Final = struct.Struct(">4xi").pack
+_pack_response_header_with_tags: Final = struct.Struct(">4xix").pack
+_put_length: Final = struct.Struct(">i").pack_into

@@ -199,7 +199,7 @@ class _Writer:
         if kind == "string" and self.flexible and self.short_strings:
             line(f"if {size} > {STRING_MAX}: long({label}, {size})")
         piece = f"d[p:{stop}]"
-        made = {"string": f"str({piece}, 'utf-8')", "bytes": f"bytes({piece})", "records": piece}[kind]
+        made = {"string": f"{piece}.tobytes().decode()", "bytes": f"{piece}.tobytes()", "records": piece}[kind]
         line(f"{name} = {made}; p = {stop}")
         self.source.dedent()
         return name
@@ -238,8 +238,9 @@ class _Writer:
             line(f"{name} = list(unpack_from(f'>{{{count}}}{FIXED[field.kind]}', d, p)); p += {count} * {smallest}")
         else:
             line(f"{name} = []")
-            line(f"for _ in range({count}):")
+            line(f"while {count}:")  # most arrays are short, and a range costs more than counting down
             self.source.indent()
+            line(f"{count} -= 1")
             self.step()
             value = self.value(field, label, nullable=False)
             self.flush()

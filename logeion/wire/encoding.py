@@ -108,11 +108,15 @@ class _Writer:
     def flush(self) -> None:
         if not self.pending:
             return
-        layout = self.source.layout("".join(layout for layout, _ in self.pending))
-        name = self.source.constant(layout, "L")
-        self.source.constants[f"{name}_p"] = layout.pack
+        formats = "".join(layout for layout, _ in self.pending)
         arguments = ", ".join(expression for _, expression in self.pending if expression)
-        self.source.line(f"{self.buffer} += {name}_p({arguments})")
+        if formats in ("B", "x"):
+            self.source.line(f"{self.buffer}.append({arguments or 0})")
+        else:
+            layout = self.source.layout(formats)
+            name = self.source.constant(layout, "L")
+            self.source.constants[f"{name}_p"] = layout.pack
+            self.source.line(f"{self.buffer} += {name}_p({arguments})")
         self.pending.clear()
 
     def struct(self, message: type[Struct], value: str) -> None:

@@ -14,20 +14,21 @@ from collections.abc import Sequence
 import msgspec
 
 from .batch import (
+    CODEC_MASK,
     CONTROL,
     DELETE_HORIZON,
     HEADER_SIZE,
     LOG_APPEND_TIME,
-    MAGIC,
     TRANSACTIONAL,
     BatchHeader,
     Bytes,
     iter_headers,
-    pack_batch,
+    new_batch,
     verify_crc,
 )
 from .compression import compress, decompress
 from .errors import CorruptMessageError, DecompressionError, OversizedError
+from .varints import get_varint, put_varint
 
 
 class Record(msgspec.Struct, gc=False):
@@ -75,7 +76,7 @@ def batch_records(
     if max_records is not None and header.count > max_records:
         raise OversizedError(f"a batch of {header.count} records; at most {max_records} can be read")
     body = batch[HEADER_SIZE : header.size]
-    if header.codec:
+    if header.attributes & CODEC_MASK:
         try:
             body = decompress(header.codec, body, max_bytes)
         except DecompressionError as cause:
@@ -136,12 +137,10 @@ def build_batch(
     body: Bytes = _encode(records, base, base_timestamp)
     if codec:
         body = compress(codec, body, level)
-    header = BatchHeader(
+    return new_batch(
+        body,
         base_offset=base,
-        length=0,
         leader_epoch=leader_epoch,
-        magic=MAGIC,
-        crc=0,
         attributes=attributes,
         last_offset_delta=last - base,
         base_timestamp=base_timestamp,
@@ -151,7 +150,6 @@ def build_batch(
         base_sequence=base_sequence,
         count=len(records),
     )
-    return pack_batch(header, body)
 
 
 def _encode(records: Sequence[Record], base_offset: int, base_timestamp: int) -> bytearray:
@@ -189,31 +187,6 @@ def _put_sized(out: bytearray, value: bytes | None) -> None:
     out += value
 
 
-def put_varint(out: bytearray, value: int) -> None:
-    """Append a zigzag varint: 0, -1, 1, -2 … become 0, 1, 2, 3 …"""
-    value = value << 1 if value >= 0 else (-value << 1) - 1
-    while value > 127:
-        out.append(value & 127 | 128)
-        value >>= 7
-    out.append(value)
-
-
-def get_varint(data: Bytes, at: int) -> tuple[int, int]:
-    """The zigzag varint at this position and the position after it; at most ten bytes."""
-    byte = data[at]
-    at += 1
-    value = byte & 127
-    shift = 7
-    while byte > 127:
-        if shift > 63:
-            raise CorruptMessageError("varint longer than 10 bytes in a record")
-        byte = data[at]
-        at += 1
-        value |= (byte & 127) << shift
-        shift += 7
-    return (value >> 1) ^ -(value & 1), at
-
-
 # The zigzag integers of one byte. ``_parse`` decodes these without a call, and also those of two bytes that are not
 # negative. Nearly all integers of a record are that small, and a call for each would double the cost of parsing.
 _SMALL = tuple((byte >> 1) ^ -(byte & 1) for byte in range(128))
@@ -227,7 +200,7 @@ def _parse(body: memoryview, header: BatchHeader, headers_left: int) -> list[Rec
     put, make = records.append, Record
     small = _SMALL
     base_offset, base_timestamp = header.base_offset, header.base_timestamp
-    append_time = header.max_timestamp if header.log_append_time else None
+    append_time = header.max_timestamp if header.attributes & LOG_APPEND_TIME else None
     for _ in range(header.count):
         if (byte := data[at]) < 128:
             size = small[byte]

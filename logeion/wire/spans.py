@@ -7,13 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import Final
 
 from .batch import HEADER_SIZE, BatchHeader, pack_batch, read_header
 from .errors import CorruptMessageError
-from .records import get_varint, put_varint
+from .varints import get_varint, put_varint
 
 # A page ends after so many records and headers, or with the record that passes so many bytes.
-PAGE_ITEMS, PAGE_BYTES = 256, 256 * 1024
+PAGE_ITEMS: Final = 256
+PAGE_BYTES: Final = 256 * 1024
 
 Span = tuple[int, int, memoryview | None, bool, int, int]
 """One record: offset delta, timestamp, key, whether the value is null, where the key's length stands, the end."""
@@ -53,7 +55,10 @@ def _pages(data: memoryview, header: BatchHeader) -> Iterator[list[Span]]:
         else:
             delta, rest = get_varint(data, at)
         size, at = get_varint(data, rest) if (byte := data[rest]) & 0x81 else (byte >> 1, rest + 1)
-        key = None if size < 0 else data[at : (at := at + size)]
+        key = None
+        if size >= 0:
+            key = data[at : at + size]
+            at += size
         size, at = get_varint(data, at) if (byte := data[at]) & 0x81 else (byte >> 1, at + 1)
         if size > 0:
             at += size
@@ -104,5 +109,7 @@ def parts(batch: memoryview, header: BatchHeader) -> Iterator[tuple[memoryview, 
         return
     body, begin = batch[HEADER_SIZE : header.size], 0
     for page in filter(None, pages(body, header)):
-        part = pack_batch(replace(header, count=len(page)), body[begin : (begin := page[-1][-1])])
+        end = page[-1][-1]
+        part = pack_batch(replace(header, count=len(page)), body[begin:end])
+        begin = end
         yield memoryview(part), read_header(part)

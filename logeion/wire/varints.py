@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-from .error_base import MalformedError, TruncatedError
+from .errors import CorruptMessageError, MalformedError, TruncatedError
 
 # The most tagged fields of one struct. Kafka's own structs have fewer than ten.
 TAGS_MAX: Final = 1_024
@@ -70,3 +70,28 @@ def skip_tags(data: memoryview, count: int, at: int, end: int) -> int:
             raise TruncatedError(f"tagged field {tag} of {size} bytes at byte {at}, {end - at} bytes left")
         at += size
     return at
+
+
+def put_varint(out: bytearray, value: int) -> None:
+    """Append a zigzag varint: 0, -1, 1, -2 … become 0, 1, 2, 3 …"""
+    value = value << 1 if value >= 0 else (-value << 1) - 1
+    while value > 127:
+        out.append(value & 127 | 128)
+        value >>= 7
+    out.append(value)
+
+
+def get_varint(data: bytes | bytearray | memoryview, at: int) -> tuple[int, int]:
+    """The zigzag varint at this position and the position after it; at most ten bytes."""
+    byte = data[at]
+    at += 1
+    value = byte & 127
+    shift = 7
+    while byte > 127:
+        if shift > 63:
+            raise CorruptMessageError("varint longer than 10 bytes in a record")
+        byte = data[at]
+        at += 1
+        value |= (byte & 127) << shift
+        shift += 7
+    return (value >> 1) ^ -(value & 1), at

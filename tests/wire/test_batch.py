@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import struct
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -27,6 +28,7 @@ from logeion.wire.batch import (
     BatchHeader,
     check_produced,
     iter_headers,
+    pack_batch,
     read_header,
     restamp_time,
     stamped,
@@ -256,3 +258,13 @@ def test_damaged_records_raise_typed_errors_only() -> None:
                 read_records(restamped(bad), max_bytes=LIMIT)
             except errors.LogeionError as error:
                 assert not isinstance(error, errors.KafkaError) or isinstance(error, errors.CorruptMessageError)
+
+
+@pytest.mark.parametrize("number", [-(2**63), -(2**62) - 1, 2**62 - 1, 2**62, 2**63 - 1])
+def test_a_header_keeps_all_64_bits(number: int) -> None:
+    """Compiled code stores an integer of more than 62 bits in another way."""
+    wide = dict.fromkeys(("base_offset", "base_timestamp", "max_timestamp", "producer_id"), number)
+    header = replace(read_header(build_batch([Record()])), length=52, **wide)
+    read = read_header(pack_batch(header, b"abc"))
+    assert read == replace(header, crc=read.crc) != header
+    assert (read.size, read.next_offset, read.producer_id) == (64, number + 1, number)

@@ -68,6 +68,14 @@ def test_a_response_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
         run(codec.encode_response_in_steps(codec.RequestHeader(15, 5, 1, None, 0), response))
 
 
+def test_both_encoders_name_the_type_error_of_a_field() -> None:
+    header, response = codec.RequestHeader(1, 12, 1, None, 0), apis.FetchResponse(responses=7)
+    with pytest.raises(EncodeError, match="FetchResponse: TypeError: "):
+        codec.encode_response(header, response)
+    with pytest.raises(EncodeError, match="FetchResponse: TypeError: "):
+        run(codec.encode_response_in_steps(header, response))
+
+
 def test_unknown_tagged_fields_count_as_elements_and_have_a_limit() -> None:
     header, frame = received(apis.APIS[12], apis.HeartbeatRequest())
     few, many = (memoryview(bytes(frame[:-1]) + uvarint(count) + bytes(2 * count)) for count in (10, 2_000))
