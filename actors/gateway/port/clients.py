@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from ...runtime.pacer import Line
 from ..core.cluster_view import ClusterView
@@ -20,12 +20,13 @@ if TYPE_CHECKING:
 AsyncHandler = Callable[["Exchange", Any], Awaitable[Any]]
 
 
-class Direct(NamedTuple):
+class Direct:
     """A handler without a task: ``call(exchange, request)`` ends in ``answer(body)`` or ``drop()``, now or later."""
 
-    call: Callable[[Exchange, Any], None]
-    # The same for a large request. The connection starts its next request when this has returned.
-    in_steps: Callable[[Exchange, Any], Awaitable[None]]
+    def __init__(self, call: Callable[[Exchange, Any], object], in_steps: AsyncHandler) -> None:
+        self.call = call
+        # The same for a large request. The connection starts its next request when this has returned.
+        self.in_steps = in_steps
 
 
 class Clients:
@@ -36,7 +37,7 @@ class Clients:
         # By API key; ``dispatch`` makes them.
         self.handlers: dict[int, AsyncHandler | Direct] = {}
         # Is called with each connection that has closed.
-        self.on_lost: Callable[[Connection], None] = lambda connection: None
+        self.on_lost: Callable[[Connection], object] = lambda connection: None
         self.turn_end: TurnEnd = TurnEnd(cluster.loop)
         self.load: Load = Load()
         # Frees large requests and their responses.

@@ -19,7 +19,7 @@ import struct
 from collections import deque
 from collections.abc import Awaitable, Callable, Generator
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from logeion.wire.apis import APIS
 from logeion.wire.buffers import Buffer
@@ -43,7 +43,7 @@ from ..core.cluster_view import ClusterView
 from ..core.pace import SMALL, begin_pace, finished, freed
 from ..core.rights import EVERYTHING, Rights
 from .client_trace import trace_client
-from .clients import Clients, Direct
+from .clients import AsyncHandler, Clients, Direct
 from .throttle import PRODUCE, Throttle
 from .wrong_protocol import recognise
 
@@ -52,19 +52,19 @@ if TYPE_CHECKING:
 
 log: logging.Logger = logging.getLogger(__name__)
 
-_LENGTH = struct.Struct(">i").unpack_from
-PREFIX = 4
+_LENGTH: Final = struct.Struct(">i").unpack_from
+PREFIX: Final = 4
 
 # The shortest request header in bytes: API key, version and correlation id.
-SHORTEST = 8
+SHORTEST: Final = 8
 # The most bytes of a request other than Produce. Its strings and bytes are copied, but records are not.
-COPIED_MAX = 16_777_216
+COPIED_MAX: Final = 16_777_216
 # Such a request of more bytes than these is freed in steps, and so is its response.
 FREED_AT_ONCE = 250_000
 # The most messages that wait to be freed. Further ones are freed at once.
 FREEING_MAX = 4
 
-_RELEASED = Frame(memoryview(b""), None)
+_RELEASED: Final = Frame(memoryview(b""), None)
 
 
 class Exchange:
@@ -93,13 +93,13 @@ class Exchange:
         # Whether the response is known to be so small that one step encodes it.
         self.small: bool = False
         # Called when the connection closes before the answer.
-        self.on_closed: Callable[[], None] | None = None
+        self.on_closed: Callable[[], object] | None = None
         # Whether an answer is no longer needed: one was given, or the connection is closed.
         self.closed: bool = False
         self._body: Any = None
-        self._on_sent: Callable[[], None] | None = None
+        self._on_sent: Callable[[], object] | None = None
 
-    def answer(self, body: Any, on_sent: Callable[[], None] | None = None) -> None:
+    def answer(self, body: Any, on_sent: Callable[[], object] | None = None) -> None:
         """Send this response after all earlier ones; nothing is sent if the connection is closed.
 
         ``on_sent`` is always called, once the file ranges in ``body`` are no longer needed.
@@ -129,7 +129,7 @@ class Exchange:
         if self.size > FREED_AT_ONCE and line.jobs < FREEING_MAX and type(handlers[self.header.api_key]) is not Direct:
             line.add(freed(message))
 
-    def take(self) -> tuple[list[Buffer], Callable[[], None] | None]:
+    def take(self) -> tuple[list[Buffer], Callable[[], object] | None]:
         """The response's frame (empty if there is none), and the function to call when it was sent.
 
         A body that is a list is an encoded frame already. Raises EncodeError, and then changes nothing.
@@ -161,7 +161,7 @@ class Connection:
         clients: Clients,
         sock: socket.socket,
         peer: tuple[str, int],
-        on_closed: Callable[[Connection], None],
+        on_closed: Callable[[Connection], object],
         principal: str = ANONYMOUS,
         sasl: SaslSession | None = None,
         local: tuple[str, int] | None = None,
@@ -187,9 +187,9 @@ class Connection:
         self.holds_locks_until: float = 0.0
         self._opened = cluster.loop.time()
         self._on_closed = on_closed
-        # Requests in their order: those whose response is not sent yet, and among them those that have not started.
+        # The requests whose response is not sent yet, in their order, and how many at the end have not started.
         self._exchanges: deque[Exchange] = deque()
-        self._unstarted: deque[Exchange] = deque()
+        self._unstarted = 0
         self._in_flight = 0
         self._frame_max = limits.frame_bytes
         self._bytes_max = limits.in_flight_bytes
@@ -254,7 +254,7 @@ class Connection:
         log.debug("connection %s of %s closed: %s", self.peer, self.client_id, reason)
         exchanges = list(self._exchanges)
         self._exchanges.clear()
-        self._unstarted.clear()
+        self._unstarted = 0
         for exchange in exchanges:
             exchange.closed = True
         for exchange in exchanges:
@@ -298,7 +298,7 @@ class Connection:
             trace_client("in", self.peer, header, size)
         exchange = Exchange(self, header, frame, size)
         self._exchanges.append(exchange)
-        self._unstarted.append(exchange)
+        self._unstarted += 1
         self._in_flight += size
         self._proceed()
 
@@ -321,21 +321,22 @@ class Connection:
             self._stream.resume_reading()
 
     def _start_next(self) -> bool:
-        exchange = self._unstarted[0]
+        exchange = self._exchanges[-self._unstarted]
         handler = self._handlers.get(exchange.header.api_key)
-        if type(handler) is not Direct and exchange is not self._exchanges[0]:
+        if not isinstance(handler, Direct) and exchange is not self._exchanges[0]:
             return False
         if not self.cluster.image.security.quotas:
             self._throttle = None
-            self._start(self._unstarted.popleft(), handler)
+            self._start(exchange, handler)
             return True
         throttle = self._throttle = self._throttle or Throttle(self, self._proceed)
         if not throttle.admits(exchange.header):
             return False
-        throttle.timed(self._start, self._unstarted.popleft(), handler)
+        throttle.timed(self._start, exchange, handler)
         return True
 
-    def _start(self, exchange: Exchange, handler: Any) -> None:
+    def _start(self, exchange: Exchange, handler: AsyncHandler | Direct | None) -> None:
+        self._unstarted -= 1
         header = exchange.header
         if self.sasl is not None and (objection := self.sasl.objection(header.api_key)):
             self.refuse(objection)
@@ -355,14 +356,13 @@ class Connection:
         except WireError as error:
             self._refuse_request(header, error)
             return
-        direct = type(handler) is Direct
-        if direct and request is not None:
+        if isinstance(handler, Direct) and request is not None:
             if self._throttle is not None:
                 self._throttle.started(header, request, exchange.size)
             exchange.small = True
             handler.call(exchange, request)
             return
-        self._starting = direct
+        self._starting = isinstance(handler, Direct)
         self._task = self.cluster.loop.create_task(self._run(exchange, handler))
 
     def _refuse_request(self, header: RequestHeader, cause: object) -> None:
@@ -372,7 +372,7 @@ class Connection:
         """The same work, with its CPU time counted against the client's quota."""
         return work if self._throttle is None else self._throttle.timing(work)
 
-    async def _run(self, exchange: Exchange, handler: Any) -> None:
+    async def _run(self, exchange: Exchange, handler: AsyncHandler | Direct) -> None:
         begin_pace()
         if exchange.request is None:
             steps = decode_request_in_steps(exchange.header, exchange.frame.view[PREFIX:])
@@ -382,7 +382,7 @@ class Connection:
                 self._refuse_request(exchange.header, error)
                 return
         header = exchange.header
-        if type(handler) is Direct:
+        if isinstance(handler, Direct):
             if self._throttle is not None:
                 self._throttle.started(header, exchange.request, exchange.size)
             await self.timing(handler.in_steps(exchange, exchange.request))

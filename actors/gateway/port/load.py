@@ -17,7 +17,7 @@ class Load:
         # Whether connections must stop reading; ``wait`` tells them when they may read on.
         self.full: bool = False
         self._limit = limit
-        self._waiting: dict[Callable[[], None], None] = {}
+        self._waiting: dict[Callable[[], object], None] = {}
 
     def add(self, size: int) -> None:
         """Count the bytes of a new request."""
@@ -33,10 +33,10 @@ class Load:
             for resume in waiting:
                 resume()
 
-    def wait(self, resume: Callable[[], None]) -> None:
+    def wait(self, resume: Callable[[], object]) -> None:
         """Call ``resume`` once, as soon as there is room."""
         self._waiting[resume] = None
 
-    def forget(self, resume: Callable[[], None]) -> None:
+    def forget(self, resume: Callable[[], object]) -> None:
         """Do not call ``resume`` any more."""
         self._waiting.pop(resume, None)

@@ -96,7 +96,7 @@ class Session(Waiter):
         self.ended: bool = False
         # The newest fetch, and what tells it of a partition that has woken.
         self.visit: Visit | None = None
-        self.on_due: Callable[[None], None] | None = None
+        self.on_due: Callable[[None], object] | None = None
 
     def wake(self, place: Place, /) -> None:
         """Read this sleeping partition again."""
@@ -144,7 +144,7 @@ class Visit:
         """A newer request continues the session, so the client has given up the connection of this one."""
         self._session = None
 
-    def attend(self, on_due: Callable[[None], None] | None) -> None:
+    def attend(self, on_due: Callable[[None], object] | None) -> None:
         """Call ``on_due`` whenever a partition of the session wakes; None ends that."""
         if self._session is not None:
             self._session.on_due = on_due

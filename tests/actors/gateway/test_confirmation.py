@@ -21,15 +21,13 @@ NOT_AVAILABLE, NOT_LEADER = 78, 6
 
 
 class Controller:
-    """The lane to the Controller. It answers with the quorum as it is told to see it; None: there is none."""
-
-    closed = False
+    """The Controller. It answers with the quorum as it is told to see it; None: there is none."""
 
     def __init__(self) -> None:
         self.asked = 0
         self.quorum: m.QuorumDescribed | None = None
 
-    async def request(self, message: m.Message, payload: object = (), *, timeout_s: float) -> m.Message:
+    async def request(self, message: m.Message, timeout_s: float) -> m.Message:
         self.asked += 1
         if self.quorum is None:
             await asyncio.sleep(min(timeout_s, 0.05))  # nothing may happen
@@ -54,7 +52,7 @@ def in_cluster(tmp_path: Path, body: Body, *, voters: bool = True) -> None:
         gateway = GatewayState(node=1, config=config, data_dir=tmp_path, loop=asyncio.get_running_loop())
         gateway.apply(0, len(RECORDS), RECORDS, False)
         controller = Controller()
-        gateway.cluster.controller_connected(controller)  # type: ignore[arg-type]
+        gateway.cluster.ask_controller = controller.request
         await asyncio.wait_for(body(gateway, controller), 10)
         gateway.close()
 

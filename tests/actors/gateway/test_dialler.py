@@ -133,6 +133,7 @@ class Silent:
         return m.Refused(code=0, reason="reached")
 
 
+@pytest.mark.plain_build
 def test_a_controller_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: Path) -> None:
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
@@ -150,6 +151,7 @@ def test_a_controller_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: 
     asyncio.run(run())
 
 
+@pytest.mark.plain_build
 def test_a_leader_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: Path) -> None:
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
@@ -173,6 +175,7 @@ def test_a_leader_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: Path
     asyncio.run(run())
 
 
+@pytest.mark.plain_build
 def test_a_group_index_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: Path) -> None:
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
