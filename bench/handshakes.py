@@ -64,7 +64,8 @@ def measure(
     began = time.monotonic()
     with logged_in(broker, files):
         login = (time.monotonic() - began) * 1000
-    figures = quantile(took, 0.5), quantile(took, 0.99), max(took), login, pss_bytes(broker.pid_of("gateway")) / 2**20
+    memory = sum(map(pss_bytes, broker.pids("gateway")))
+    figures = quantile(took, 0.5), quantile(took, 0.99), max(took), login, memory / 2**20
     return dict(zip(FIGURES, figures, strict=True))
 
 

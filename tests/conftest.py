@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import random
 import signal
 import sys
 from collections.abc import Iterator
@@ -75,6 +76,13 @@ def build_of_nodes(request: pytest.FixtureRequest, logs_of_nodes: type_errors.Lo
         request.getfixturevalue("monkeypatch").setenv(builds.VARIABLE, "plain")
     yield
     logs_of_nodes.check()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _four_cores() -> None:
+    """Nodes keep their default settings, and so have one Gateway on every machine. Many tests kill or watch it."""
+    if hasattr(os, "sched_getaffinity") and len(cores := sorted(os.sched_getaffinity(0))) > 4:
+        os.sched_setaffinity(0, random.sample(cores, 4))
 
 
 def own_session() -> None:

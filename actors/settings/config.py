@@ -22,6 +22,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import Meta
 
+from logeion import host as this_host
 from logeion.addresses import canonical
 from logeion.log.config import validate
 from logeion.wire.errors import ConfigError
@@ -35,6 +36,8 @@ PREFIX = "LOGEION_"
 VOTERS_MAX = 9
 # Under a limit on memory, a node starts one worker for so many bytes.
 WORKER_BYTES = 256 * 1024 * 1024
+# The same for a Gateway, and the most Gateways by default: each one adds messages for every worker.
+GATEWAY_BYTES, GATEWAYS_MAX = 1024 * 1024 * 1024, 8
 
 
 class NodeSection(Section, frozen=True, kw_only=True):
@@ -46,8 +49,8 @@ class NodeSection(Section, frozen=True, kw_only=True):
     # How many Partitions, Replicas and Coordinators may be starting at the same time; 0: 32 for each core, or two where
     # each of them may need a process of its own.
     starts: Annotated[int, Meta(ge=0, le=1000)] = 0
-    # How many Gateways share the Kafka port (with SO_REUSEPORT if more than one).
-    gateways: Annotated[int, Meta(ge=1, le=64)] = 1
+    # How many Gateways share the Kafka port (with SO_REUSEPORT if more than one); 0: see ``Config.with_gateways``.
+    gateways: Annotated[int, Meta(ge=0, le=64)] = 0
     # How many processes the Partitions, Replicas and Coordinators of this node share; 0: one for each core. With 1000
     # each of them has most likely a process of its own.
     workers: Annotated[int, Meta(ge=0, le=1000)] = 0
@@ -321,6 +324,17 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     def workers(self, cores: int, memory: int | None = None) -> int:
         """The limit of workers for a node that may use so many cores and bytes."""
         return self.node.workers or (cores if memory is None else max(1, min(cores, memory // WORKER_BYTES)))
+
+    def with_gateways(self, nodes: int = 1) -> Config:
+        """The same settings with a number of Gateways, for one of so many nodes on this host.
+
+        Gateways take a good third of a node's CPU time. macOS would give all connections to one of them.
+        """
+        cores, memory = this_host.allowance()
+        most = GATEWAYS_MAX if memory is None else min(GATEWAYS_MAX, memory // nodes // GATEWAY_BYTES)
+        default = 1 if this_host.PORTABLE else max(1, min(most, (cores // nodes + 1) // 3))
+        node = msgspec.structs.replace(self.node, gateways=self.node.gateways or default)
+        return msgspec.structs.replace(self, node=node)
 
     def starts(self, cores: int) -> int:
         """How many actors may be starting at the same time."""

@@ -288,7 +288,7 @@ class Command:
             node=node,
             incarnation=time.time_ns(),
             data_dir=str(self.directory),
-            config=self.config.encode(),
+            config=self.config.with_gateways().encode(),
         )
         return self._root.start(Supervisor, spec)
 

@@ -27,6 +27,8 @@ LOG_SHOWN = 20_000
 # Test data need not survive a crash of the machine, so no write waits for the disk. Groups need no setting: they have
 # no rebalance delay by default.
 PROFILE = {"LOGEION_STORAGE__FLUSH": "os"}
+# With one Gateway, a test that kills it has the same effect on every machine. The environment may ask for more.
+DEFAULTS = {"LOGEION_NODE__GATEWAYS": "1"}
 
 
 class BrokerError(LogeionError):
@@ -104,7 +106,7 @@ class Running(Kafka, abc.ABC):
         """How a child process is started that inherits these descriptors."""
         settings = {"LOGEION_" + name.upper().replace(".", "__"): value for name, value in self._settings.items()}
         # A session of its own keeps Ctrl-C from the broker: the tests receive it and shut the broker down.
-        return {"env": os.environ | PROFILE | settings, "pass_fds": inherited, "start_new_session": True}
+        return {"env": DEFAULTS | os.environ | PROFILE | settings, "pass_fds": inherited, "start_new_session": True}
 
     def _await_ready(self, seconds: float = READY_S) -> None:
         if not self._launcher.await_ready(seconds):

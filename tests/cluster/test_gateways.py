@@ -5,11 +5,14 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import sys
 from pathlib import Path
 
 import psutil
 import pytest
 
+from logeion import host
+from logeion.actors.settings.config import Config, NodeSection
 from logeion.wire import apis, errors
 from tests.cluster.test_reads import TOPIC, at_each_gateway, serves
 from tests.harness.broker import Broker, running_broker
@@ -107,3 +110,41 @@ def test_logins_count_for_the_node_and_an_unknown_user_has_one_salt(tmp_path: Pa
             with contextlib.suppress(ConnectionError):
                 log_in("PLAIN", f"\0alice\0{PASSWORDS['alice']}")
             assert len(answered(clients)) == min(number, 5)
+
+
+@pytest.mark.parametrize(
+    ("cores", "gib", "nodes", "gateways"),
+    [
+        (1, 0, 1, 1),
+        (4, 0, 1, 1),
+        (5, 0, 1, 2),
+        (8, 0, 1, 3),
+        (22, 0, 1, 7),
+        (96, 0, 1, 8),
+        (96, 2, 1, 2),
+        (96, 2, 3, 1),
+    ],
+)
+def test_the_default_follows_cores_and_memory(
+    monkeypatch: pytest.MonkeyPatch, cores: int, gib: int, nodes: int, gateways: int
+) -> None:
+    monkeypatch.setattr(host, "allowance", lambda: (cores, gib << 30 or None))
+    for portable in (False, True):
+        monkeypatch.setattr(host, "PORTABLE", portable)
+        assert Config().with_gateways(nodes).node.gateways == (1 if portable else gateways)
+        assert Config(node=NodeSection(gateways=11)).with_gateways(nodes).node.gateways == 11
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize(("nodes", "gateways"), [(1, 3), (2, 2)])
+def test_nodes_share_a_host_with_ten_cores(tmp_path: Path, nodes: int, gateways: int) -> None:
+    ten_cores = "import logeion.host, runpy; logeion.host.allowance = lambda: (10, None)"
+    broker = Broker(tmp_path, "-n", str(nodes))
+    broker.program = (sys.executable, "-c", f"{ten_cores}; runpy.run_module('logeion', run_name='__main__')")
+    try:
+        broker.start()
+        until(lambda: len(broker.pids("[1] gateway")) == (1 if host.PORTABLE else gateways), READY_S)
+        assert broker.serves()
+        broker.stop()
+    finally:
+        broker.destroy()
