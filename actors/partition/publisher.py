@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import logging
 from pathlib import Path
+from typing import final
 
 from ..lanes.lane import Lane
 from ..messages import Advanced, Hello, WatchEnded
 from ..runtime.system import System
-from ..storage.bell import Ringer, slot_of
+from ..storage.bell import Ringer, salt_of, slot_of, stamp_of
 from ..storage.leader_state import StateFile
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -17,6 +18,7 @@ log: logging.Logger = logging.getLogger(__name__)
 NOTICES = 256
 
 
+@final
 class Publisher:
     """The state of one leader, for the gateways. ``publish`` comes before any answer that follows from the state."""
 
@@ -25,6 +27,7 @@ class Publisher:
         self._directory = directory
         self._file = StateFile(system.files, directory)
         self._bell = Ringer(system.files, run_dir, slot_of(hello.topic_id or "", hello.partition or 0), system.chance)
+        self._salt = salt_of(hello.topic_id or "", hello.partition or 0)
         self._unwritten = False
         # The lanes of all who may pass the leader's answers on to clients: all but followers.
         self._askers: dict[Lane, None] = {}
@@ -77,12 +80,12 @@ class Publisher:
         else:
             self._unwritten = False
         watchers = self._watchers
-        for lane, notices in tuple(watchers.items()):
-            if notices:
+        for lane in list(watchers):
+            if notices := watchers.get(lane, 0):
                 watchers[lane] = notices - 1
                 lane.tell(state)
             else:
-                del watchers[lane]
+                watchers.pop(lane, None)
                 self._left = True
                 lane.tell(WatchEnded())
         # If one lane carries all answers and all notices, no answer can overtake a notice.
@@ -91,7 +94,7 @@ class Publisher:
             # One ring is enough: a gateway goes on reading the file as long as that is ahead of its notices.
             self._left = False
             self._ring_once()
-        elif watchers and not one_lane and not self._bell.ring():
+        elif watchers and not one_lane and not self._bell.ring(stamp_of(self._salt, state)):
             self._ring_once()
         if to_all:
             for lane in self.gateways:

@@ -6,23 +6,33 @@ answer, and the Gateway listens before it answers a fetch (decision 0018).
 
 The file has slots of 8 bytes. A ring writes a new number into the slot of its partition; partitions share slots. Slot 0
 is not zero while the file can be believed. The file is never synced.
+
+The number of a ring for a new state is that state's *stamp*. A Gateway that has this state need not read the file.
 """
 
 from __future__ import annotations
 
 import contextlib
 import errno
+import hashlib
 import os
+import struct
 import zlib
 from collections.abc import Iterable
 from pathlib import Path
 from random import Random
+from typing import Final, final
 
 from logeion.log.files import Files
 
-NAME = "bell"
-SLOTS, SLOT = 256, 8
-SIZE = SLOTS * SLOT
+from ..messages import Advanced
+
+NAME: Final = "bell"
+SLOTS: Final = 256
+SLOT: Final = 8
+SIZE: Final = SLOTS * SLOT
+_NUMBER: Final = struct.Struct("=q")
+_ZERO: Final = bytes(SLOT)
 
 
 def slot_of(topic_id: str, partition: int) -> int:
@@ -30,28 +40,45 @@ def slot_of(topic_id: str, partition: int) -> int:
     return 1 + (zlib.crc32(topic_id.encode()) + partition) % (SLOTS - 1)
 
 
+def salt_of(topic_id: str, partition: int) -> int:
+    """What makes the stamps of this partition differ from those of others."""
+    return int.from_bytes(hashlib.blake2b(f"{topic_id}-{partition}".encode(), digest_size=7).digest())
+
+
+def stamp_of(salt: int, state: Advanced) -> int:
+    """The stamp of this state. The hash of integers is the same in all processes of a node."""
+    return hash((salt, state.epoch, state.high_watermark, state.log_start, state.end))
+
+
+@final
 class Ringer:
     """One leader's side of the bell."""
 
-    __slots__ = ("_at", "_fd", "_files", "_number", "_run_dir")
+    __slots__ = ("_at", "_fd", "_files", "_number", "_run_dir", "_stamp")
 
     def __init__(self, files: Files, run_dir: Path, slot: int, chance: Random) -> None:
         self._files = files
         self._run_dir = run_dir
         self._at = slot * SLOT
         self._number = chance.getrandbits(62)
+        self._stamp = 0
         self._fd = -1
 
-    def ring(self) -> bool:
-        """Make all Gateways read the partition's file again. The bell stays open until ``close``.
+    def ring(self, stamp: int = 0) -> bool:
+        """Make all Gateways read the partition's file again, but for those that have the state with this stamp.
 
+        The bell stays open until ``close``.
         False: the process lacks a descriptor for the bell, and no Gateway notices anything.
         """
-        self._number += 1
+        if stamp and stamp != self._stamp:
+            number = self._stamp = stamp
+        else:
+            # No number may come twice: it would hide the rings of the slot's other partitions in between.
+            number = self._number = self._number + 1
         try:
             if self._fd < 0:
                 self._fd = self._files.open(f"{self._run_dir}/{NAME}", os.O_WRONLY)
-            self._files.write_all(self._fd, [self._number.to_bytes(SLOT)], self._at)
+            self._files.write_all(self._fd, [_NUMBER.pack(number)], self._at)
         except OSError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE):
                 return False
@@ -68,7 +95,8 @@ class Ringer:
             self._files.close(fd)
 
 
-class Hearer:
+@final
+class BellReader:
     """A Gateway's side of the bell. ``works`` is False until ``open``, and after the file has failed."""
 
     def __init__(self, files: Files, run_dir: Path, chance: Random) -> None:
@@ -105,6 +133,10 @@ class Hearer:
         self._heard = now
         return [slot for slot in slots if old[slot] != new[slot]]
 
+    def shows(self, slot: int, stamp: int) -> bool:
+        """Whether the slot's last ring before ``rung`` had this stamp."""
+        return self.works and bool(_NUMBER.unpack_from(self._heard, slot * SLOT)[0] == stamp)
+
     def close(self) -> None:
         """Close the file."""
         fd, self._fd, self.works = self._fd, -1, False
@@ -113,4 +145,4 @@ class Hearer:
 
 
 def _is_whole(data: bytes) -> bool:
-    return len(data) == SIZE and data[:SLOT] != bytes(SLOT)
+    return len(data) == SIZE and data[:SLOT] != _ZERO

@@ -12,6 +12,7 @@ import contextlib
 import os
 import struct
 from collections.abc import Callable
+from typing import Final, final
 
 import fastcrc
 from msgspec.structs import astuple
@@ -22,13 +23,13 @@ from logeion.log.names import LEADER_STATE
 from ..messages import Advanced
 
 # Version; then the fields of ``Advanced``, in their order; then a CRC-32C of all that.
-_STATE = struct.Struct(">I11q")
-_CRC = struct.Struct(">I")
-SIZE = _STATE.size + _CRC.size
-VERSION = 2
+_STATE: Final = struct.Struct(">I11q")
+_CRC: Final = struct.Struct(">I")
+SIZE: Final = _STATE.size + _CRC.size
+VERSION: Final = 2
 
 # How often a reader tries: it may see half of a write that is under way, which has ended by the next try.
-LOOKS = 5
+LOOKS: Final = 5
 
 
 def encode(state: Advanced) -> bytes:
@@ -59,6 +60,7 @@ def decode(data: bytes) -> Advanced | None:
     )
 
 
+@final
 class StateFile:
     """The leader's side of the file, which is created by the first write."""
 
@@ -92,6 +94,7 @@ def _nothing(fd: int, size: int, at: int) -> bytes:
     return b""
 
 
+@final
 class StateReader:
     """A Gateway's side of the file; closed until ``open``."""
 

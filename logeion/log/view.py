@@ -212,6 +212,13 @@ class LogView:
         log.retain()
         return ByteRange(log, position, size, first, segment)
 
+    def read(self, segment: int, position: int, size: int) -> bytes:
+        """These bytes of a segment, unchecked. After an error there are fewer or none; ``slice`` reports the error."""
+        try:
+            return self._descriptors.get(f"{self.directory}/{stem(segment)}{LOG}").read(size, position)
+        except OSError:
+            return b""
+
     def aborted(self, piece: ByteRange, *, last_stable: int, last_abort: int, end_segment: int) -> list[Ended] | None:
         """The aborted transactions that reach into a slice below ``last_stable``, sorted by their first offsets.
 

@@ -19,11 +19,11 @@ from logeion.wire.batch import stamped
 
 from ...lanes.lane import LaneError, LaneTimeout
 from ...messages import Advanced, Message, Watch
-from ...storage.bell import Hearer, slot_of
+from ...storage.bell import BellReader, salt_of, slot_of, stamp_of
 from ...storage.leader_state import StateReader
 from ..core.cluster_view import ClusterView
 from .leader_lane import LeaderLane
-from .tails import BATCH_MAX, Tail, Tails
+from .tails import BATCH_MAX, REFILL_MAX, Tail, Tails
 from .wait_lists import WaitList
 
 # How long a leader may take to tell its present state.
@@ -57,8 +57,9 @@ class Sources:
     def __init__(self, cluster: ClusterView) -> None:
         self.cluster: ClusterView = cluster
         self.descriptors: Descriptors = Descriptors(cluster.system.files, later=cluster.loop.call_later)
-        self.bell: Hearer = Hearer(cluster.system.files, cluster.data_dir / "run", cluster.system.chance)
+        self.bell: BellReader = BellReader(cluster.system.files, cluster.data_dir / "run", cluster.system.chance)
         self.tails: Tails = Tails(cluster.loop.call_later)
+        self.only_gateway: bool = cluster.config.node.gateways <= 1
         # The live sources, by their slots of the bell.
         self.live: dict[int, dict[Source, None]] = {}
         # The sources that may have their leader's state file open, the oldest first. Clients need descriptors too.
@@ -70,7 +71,7 @@ class Sources:
         if self.live:
             for slot in self.bell.rung(self.live):
                 for source in list(self.live[slot]):
-                    source.doubt()
+                    source.rung()
 
     def make_room_for_state(self, source: Source) -> None:
         """This source opens its leader's state file."""
@@ -94,6 +95,9 @@ class Source:
         self._cluster = link.cluster
         self._all = sources
         self._slot = slot_of(*link.key)
+        self._salt = salt_of(*link.key)
+        # The state up to whose high watermark the tail was last filled from the segment.
+        self._refilled: Advanced | None = None
         self._state_file = StateReader()
         self._file_status = FileStatus.UNREAD
         # The epoch of the newest leader that Node has named. No older state in the file is believed: after a restart of
@@ -139,13 +143,25 @@ class Source:
 
     def written(self, base: int, count: int, batch: bytes | memoryview) -> None:
         """The link's leader has written this batch of ``count`` records as it came, at this offset."""
-        if self.subscription is not UNSUBSCRIBED and len(batch) <= BATCH_MAX:
+        if self.subscription is not UNSUBSCRIBED and self._all.only_gateway and len(batch) <= BATCH_MAX:
             epoch = self.link.epoch
             self._all.tails.add(self.tail, epoch, base, base + count, b"".join(stamped(batch, base, epoch)))
 
     def read_tail(self, state: Advanced, offset: int, end: int, limit: int) -> bytes:
         """The batches from ``offset`` up to ``end``; no bytes unless all are in memory, and fit the limit."""
+        if not self._all.only_gateway and state is not self._refilled:
+            self._refill(state)
         return self.tail.read(state.epoch, offset, end, limit)
+
+    def _refill(self, state: Advanced) -> None:
+        """Read the batches between two high watermarks into the tail. Their positions are known, so one read does."""
+        before, self._refilled = self._refilled, state
+        if before is None or before.epoch != state.epoch or before.segment != state.segment:
+            return
+        size = state.position - before.position
+        if 0 < size <= REFILL_MAX:
+            data = self.view.read(state.segment, before.position, size)
+            self._all.tails.add_read(self.tail, state.epoch, before.high_watermark, data)
 
     def close(self) -> None:
         """The gateway ends."""
@@ -237,7 +253,7 @@ class Source:
 
     def subscribe(self) -> None:
         """Have the leader tell each new state, as soon as a leader serves. Only for a source without a subscription."""
-        link, cluster = self.link, self._cluster
+        link = self.link
         lane = link.lane
         if lane is None:
             link.need()
@@ -258,7 +274,7 @@ class Source:
             else:
                 self.subscription = UNSUBSCRIBED  # a leader that resigns; the next lane wakes the waiters
 
-        watch = Watch(epoch=link.epoch, offset=-1, standing=True, only_gateway=cluster.config.node.gateways <= 1)
+        watch = Watch(epoch=link.epoch, offset=-1, standing=True, only_gateway=self._all.only_gateway)
         lane.call(watch, on_reply=on_reply, timeout_s=SUBSCRIBE_S)
 
     def learn(self, state: Advanced) -> None:
@@ -273,6 +289,12 @@ class Source:
                 self._cluster.changed()
         if self.waiters:
             self.wake_all()
+
+    def rung(self) -> None:
+        """This source's slot of the bell has changed. As a rule, the notice of that state has arrived already."""
+        notified = self._notified
+        if notified is None or not self._all.bell.shows(self._slot, stamp_of(self._salt, notified)):
+            self.doubt()
 
     def doubt(self) -> None:
         """The state may be out of date: the next fetch reads the file."""

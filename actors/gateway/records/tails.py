@@ -1,6 +1,7 @@
 """The newest small batches of each partition that has readers, so that a fetch at the end needs no file. Pure.
 
-A gateway keeps the batches that it has passed to a leader itself, once that leader has answered with their offsets.
+A node's only gateway keeps the batches that it has passed to a leader, once that leader has answered with their
+offsets. One of several gateways sees only a part of the batches, so it reads the new ones from the segment, once.
 Within one leader epoch an offset never changes its content. Fetches still end at the high watermark.
 """
 
@@ -9,8 +10,13 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable
 
+from logeion.wire.batch import read_header
+from logeion.wire.errors import CorruptMessageError
+
 # Larger batches and larger reads leave by ``sendfile``.
 BATCH_MAX, READ_MAX = 32 * 1024, 256 * 1024
+# The most bytes that are read from a segment into a tail at once.
+REFILL_MAX = 64 * 1024
 # A generation ends after this time, or at this size. All tails together hold two generations at most.
 GENERATION_S, GENERATION_BYTES = 1.0, 8 * 1024 * 1024
 # What a batch takes in memory besides its bytes.
@@ -69,6 +75,20 @@ class Tails:
             self._age()
         if not self._planned:
             self._plan()
+
+    def add_read(self, tail: Tail, epoch: int, base: int, data: bytes) -> None:
+        """Add the batches of these bytes of a segment, from the offset ``base`` up to the first gap or damage."""
+        at = 0
+        while at < len(data):
+            try:
+                header = read_header(data, at)
+            except CorruptMessageError:
+                return
+            following, end = at + header.size, base + header.last_offset_delta + 1
+            if header.base_offset != base or end <= base or following > len(data):
+                return
+            self.add(tail, epoch, base, end, data[at:following])
+            at, base = following, end
 
     def _age(self) -> None:
         for tail in self._filled:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from pathlib import Path
 from unittest import mock
 from unittest.mock import Mock, patch
@@ -15,7 +16,8 @@ from logeion.actors.messages import PartitionRunning, TrimLog
 from logeion.actors.metadata.image import TopicDeleted
 from logeion.actors.metadata.security import Acl, AclChanged
 from logeion.actors.partition import publisher
-from logeion.actors.storage import bell
+from logeion.actors.storage import bell, leader_state
+from logeion.log.files import Files
 from logeion.wire import errors
 from tests.actors.gateway.gateway_world import partition
 from tests.actors.gateway.reading_world import EPOCH, HOUR_MS, NAME, TOPIC, Gateway, Node, batch, on_node
@@ -86,6 +88,27 @@ def test_records_are_seen_before_the_gateway_knows_that_its_lane_has_closed(tmp_
     on_node(tmp_path, body, gateways=2)
 
 
+def test_records_are_seen_although_neither_state_file_nor_bell_can_be_written(tmp_path: Path) -> None:
+    write_all = Files.write_all
+
+    def failing(files: Files, fd: int, buffers: list[bytes], at: int) -> object:
+        if [len(buffer) for buffer in buffers] in ([leader_state.SIZE], [bell.SLOT]):
+            raise OSError(errno.ENOSPC, "full")
+        return write_all(files, fd, buffers, at)
+
+    async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
+        await reads.watch()
+        await writes.produce()
+        reads.hold_notices()
+        with mock.patch.object(Files, "write_all", failing):
+            await writes.produce()
+            assert not (node.run_dir / bell.NAME).read_bytes()
+            assert await reads.end(2) == 2
+
+    on_node(tmp_path, body, gateways=2)
+
+
+@pytest.mark.plain_build
 def test_a_bell_that_has_failed_is_not_believed(tmp_path: Path) -> None:
     async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
         await reads.watch()
@@ -168,6 +191,47 @@ def test_batches_of_two_gateways_are_read_without_a_gap(tmp_path: Path) -> None:
             for offset in range(number + 1):
                 [row] = await first.fetch({0: offset}).rows()
                 assert row.records == node.written()[offset * len(batch(b"0")) :]
+
+    on_node(tmp_path, body, gateways=2)
+
+
+def test_one_of_two_gateways_reads_new_batches_once_and_no_state_file(tmp_path: Path) -> None:
+    async def body(node: Node, reads: Gateway, other: Gateway) -> None:
+        await reads.watch()
+        await reads.produce()
+        await reads.end(0)
+        for offset in (1, 3):
+            known = len(node.written())
+            await other.produce(batch(b"other"))
+            await reads.produce()
+            for calls in (["identity_at", "pread"], []):
+                reads.files.calls.clear()
+                [row] = await reads.fetch({0: offset}).rows()
+                assert row.records == node.written()[known:] and reads.files.calls == THE_BELL + calls
+
+    on_node(tmp_path, body, gateways=2)
+
+
+@pytest.mark.parametrize("event", ["large batch", "new leader", "lost file"])
+def test_one_of_two_gateways_leaves_to_the_files_what_its_tail_cannot_take(tmp_path: Path, event: str) -> None:
+    async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
+        await writes.produce()
+        await reads.end(0)
+        if event == "new leader":
+            node.leaders[0].close()
+            node.leaders[0] = node.lead(0, EPOCH + 1)
+            for gateway in node.gateways:
+                gateway.dialler.node_said(PartitionRunning(topic_id=TOPIC, partition=0, epoch=EPOCH + 1))
+        await writes.produce(batch(bytes(tails.REFILL_MAX if event == "large batch" else 1)))
+        if event == "lost file":
+            next((tmp_path / f"{NAME}-0").glob("*.log")).unlink()
+            assert (await reads.fetch({0: 1}).rows())[0].error_code
+            return
+        reader = reads.fetch({0: 1})
+        assert (await reader.rows())[0].records == node.written()[len(batch()) :] and reader.from_files
+        await writes.produce()
+        reader = reads.fetch({0: 2})
+        assert (await reader.rows())[0].records == node.written()[-len(batch()) :] and not reader.from_files
 
     on_node(tmp_path, body, gateways=2)
 

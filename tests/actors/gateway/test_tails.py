@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from logeion.actors.gateway.records import tails as module
 from logeion.actors.gateway.records.tails import OVERHEAD, READ_MAX, Tail, Tails
+from logeion.wire.records import Record, build_batch
 
 ANY_SIZE = 1 << 30
 
@@ -41,6 +42,15 @@ def test_a_gap_or_another_epoch_begins_the_tail_anew() -> None:
         tail, _ = filled((1, 0, 1, b"a"), (epoch, base, base + 1, b"b"))
         assert tail.read(epoch, 0, base + 1, ANY_SIZE) == b"" and tail.read(epoch, base, base + 1, ANY_SIZE) == b"b"
         assert tail.read(epoch + 1, base, base + 1, ANY_SIZE) == b""
+
+
+def test_bytes_of_a_segment_are_taken_up_to_the_first_gap_or_damage() -> None:
+    first, second, third = (bytes(build_batch([Record(at, 0, b"k", b"v", [])], base_offset=at)) for at in (5, 6, 7))
+    backwards = second[:23] + b"\xff" * 4 + second[27:]
+    for rest in (second, first, third, backwards, bytes(100), *(second[:size] for size in range(len(second)))):
+        tail = Tail()
+        Tails(lambda *_: None).add_read(tail, 1, 5, first + rest)
+        assert tail.batches == ([first, second] if rest == second else [first])
 
 
 def test_a_batch_is_gone_after_two_generations_and_then_no_timer_runs() -> None:

@@ -14,11 +14,13 @@ import pytest
 
 from logeion.actors.messages import Hello, Message, WatchEnded
 from logeion.actors.partition.publisher import NOTICES, Publisher
-from logeion.actors.storage.bell import Hearer, slot_of
+from logeion.actors.storage.bell import BellReader, slot_of
 from logeion.actors.storage.leader_state import decode
 from logeion.log.files import Files
 from logeion.log.names import LEADER_STATE
 from tests.harness.fetch_fakes import open_below, state
+
+pytestmark = pytest.mark.plain_build
 
 TOPIC = "a" * 32
 
@@ -35,8 +37,8 @@ class Peer:
 class World:
     def __init__(self, folder: Path) -> None:
         self.files = Files()
-        self.hearer = Hearer(Files(), folder, Random(0))
-        self.hearer.open()
+        self.bell_reader = BellReader(Files(), folder, Random(0))
+        self.bell_reader.open()
         hello = Hello(actor="partition", kind="partition", node=1, pid=1, topic_id=TOPIC, partition=0)
         system: Any = SimpleNamespace(files=self.files, chance=Random(1))
         self.publisher = Publisher(system, hello, str(folder), folder)
@@ -44,7 +46,7 @@ class World:
         assert self.rung(), "a gateway may still watch the leader before"
 
     def rung(self) -> bool:
-        return bool(self.hearer.rung([slot_of(TOPIC, 0)]))
+        return bool(self.bell_reader.rung([slot_of(TOPIC, 0)]))
 
     def meet(self, kind: str = "gateway", node: int = 1) -> Any:
         lane: Any = Peer(kind, node)
@@ -67,7 +69,7 @@ def world(tmp_path: Path) -> Iterator[World]:
     world = World(tmp_path)
     yield world
     world.publisher.close()
-    world.hearer.close()
+    world.bell_reader.close()
     assert not open_below(tmp_path)
 
 

@@ -10,15 +10,15 @@ from unittest import mock
 
 import pytest
 
-from logeion.actors.storage.bell import SLOTS, Hearer, Ringer, slot_of
+from logeion.actors.storage.bell import SLOTS, BellReader, Ringer, slot_of
 from logeion.log.files import Files
 
 SOME = [1, 2, SLOTS - 1]
 
 
 @pytest.fixture
-def hearers(tmp_path: Path) -> Iterator[list[Hearer]]:
-    both = [Hearer(Files(), tmp_path, Random(seed)) for seed in range(2)]
+def bell_readers(tmp_path: Path) -> Iterator[list[BellReader]]:
+    both = [BellReader(Files(), tmp_path, Random(seed)) for seed in range(2)]
     for ringer in both:
         ringer.open()
     yield both
@@ -36,26 +36,26 @@ def test_partitions_use_all_slots_but_the_first() -> None:
     assert {slot_of("a" * 32, index) for index in range(SLOTS)} == set(range(1, SLOTS))
 
 
-def test_each_gateway_hears_each_ring_once(tmp_path: Path, hearers: list[Hearer]) -> None:
+def test_each_gateway_hears_each_ring_once(tmp_path: Path, bell_readers: list[BellReader]) -> None:
     ringer = Ringer(Files(), tmp_path, SLOTS - 1, Random(0))
     for _ in range(3):
-        assert [hearer.rung(SOME) for hearer in hearers] == [[], []]
+        assert [bell_reader.rung(SOME) for bell_reader in bell_readers] == [[], []]
         ringer.ring()
-        assert [hearer.rung(SOME) for hearer in hearers] == [[SLOTS - 1]] * 2
+        assert [bell_reader.rung(SOME) for bell_reader in bell_readers] == [[SLOTS - 1]] * 2
     ringer.close()
 
 
 def test_a_leader_makes_no_bell_and_a_gateway_does_without_one_that_it_cannot_make(tmp_path: Path) -> None:
     ring(tmp_path, 1)
-    hearer = Hearer(Files(), tmp_path / "missing", Random(0))
-    hearer.open()
-    assert not hearer.works and not list(tmp_path.iterdir())
+    bell_reader = BellReader(Files(), tmp_path / "missing", Random(0))
+    bell_reader.open()
+    assert not bell_reader.works and not list(tmp_path.iterdir())
 
 
 def test_after_a_failed_ring_all_slots_count_as_rung_even_if_others_go_on(
-    tmp_path: Path, hearers: list[Hearer]
+    tmp_path: Path, bell_readers: list[BellReader]
 ) -> None:
-    first, second = hearers
+    first, second = bell_readers
     failing = Files()
     with mock.patch.object(failing, "pwritev", side_effect=OSError(errno.ENOSPC, "full")):
         ring(tmp_path, 1, failing)
@@ -66,6 +66,19 @@ def test_after_a_failed_ring_all_slots_count_as_rung_even_if_others_go_on(
     assert second.rung(SOME) == SOME and second.works
 
 
-def test_a_bell_that_cannot_be_read_counts_as_rung(hearers: list[Hearer]) -> None:
+def test_a_bell_that_cannot_be_read_counts_as_rung(bell_readers: list[BellReader]) -> None:
     with mock.patch.object(Files, "pread", side_effect=OSError(errno.EIO, "broken")):
-        assert hearers[0].rung(SOME) == SOME and not hearers[0].works
+        assert bell_readers[0].rung(SOME) == SOME and not bell_readers[0].works
+
+
+def test_a_repeated_stamp_does_not_hide_the_ring_of_another_partition(
+    tmp_path: Path, bell_readers: list[BellReader]
+) -> None:
+    first, second = (Ringer(Files(), tmp_path, 1, Random(seed)) for seed in range(2))
+    first.ring(-7)
+    assert bell_readers[0].rung([1]) == [1] and bell_readers[0].shows(1, -7)
+    second.ring(8)
+    first.ring(-7)
+    assert bell_readers[0].rung([1]) == [1] and not bell_readers[0].shows(1, -7)
+    first.close()
+    second.close()

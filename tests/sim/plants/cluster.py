@@ -533,7 +533,7 @@ def duplicate_in_tail(patch: pytest.MonkeyPatch) -> None:
 
 def never_rung(patch: pytest.MonkeyPatch) -> None:
     """A leader trusts that its notices arrive before any answer that it gives to others."""
-    patch.setattr(Ringer, "ring", lambda self: True)
+    patch.setattr(Ringer, "ring", lambda self, stamp=0: True)
 
 
 def never_woken(patch: pytest.MonkeyPatch) -> None:
