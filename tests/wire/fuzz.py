@@ -52,7 +52,7 @@ from logeion.wire.spans import pages
 from .samples import SLOTS, frame, full_message, message_class
 
 BLOCK = 1000
-BATCH_LIMIT = 1 << 20
+BATCH_LIMIT = 1 << 16
 MEMORY_LIMIT = 2 << 30
 
 # What a frame is: (key, version, "request" or "response"), or a bare record batch.
