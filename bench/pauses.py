@@ -22,6 +22,7 @@ from logeion.testing.inject import inject_actor_fault
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.histories import create_topic
 from tests.harness.polling import until
+from tests.harness.tools import ROOT
 
 TOPIC = "pauses"
 RATE = 600
@@ -45,22 +46,20 @@ def inject(cluster: Cluster, fault: str, number: int, leaders: int) -> float:
     return injected
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--fault", choices=FAULTS, default="actor")
-    parser.add_argument("--count", type=int, default=500)
-    options = parser.parse_args()
-    leaders, workers, rest_s = FAULTS[options.fault]
+def measure(fault: str, count: int, code: Path = ROOT) -> dict[str, float]:
+    """So many faults on a new node. ``code`` is the checkout that runs."""
+    leaders, workers, rest_s = FAULTS[fault]
+    environment = {"LOGEION_NODE__WORKERS": str(workers), "PYTHONPATH": str(code), "PYTHONSAFEPATH": "1"}
     with (
         tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch,
-        running_cluster(Path(scratch), 1, environment={"LOGEION_NODE__WORKERS": str(workers)}) as cluster,
+        running_cluster(Path(scratch), 1, environment=environment) as cluster,
     ):
         create_topic(cluster.bootstrap, TOPIC, leaders, 1)
         with Numbered(cluster.bootstrap, TOPIC, leaders, RATE) as load:
             until(lambda: len(load.waits) > 2 * RATE, 30, "a warm producer")
             moments = []
-            for number in range(options.count):
-                moments.append(inject(cluster, options.fault, number, leaders))
+            for number in range(count):
+                moments.append(inject(cluster, fault, number, leaders))
                 time.sleep(rest_s)
                 # The second time for the records that have gathered during the pause.
                 load.catch_up()
@@ -68,7 +67,15 @@ def main() -> None:
             moments.append(time.monotonic())
         records = load.check()
     pauses = [max(load.waits_between(*span)) for span in itertools.pairwise(moments)]
-    result = {"records": records, "p50 ms": statistics.median(pauses), "p99 ms": quantile(pauses, 0.99)}
+    return {"records": records, "p50 ms": statistics.median(pauses), "p99 ms": quantile(pauses, 0.99)}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--fault", choices=FAULTS, default="actor")
+    parser.add_argument("--count", type=int, default=500)
+    options = parser.parse_args()
+    result = measure(options.fault, options.count)
     report.append("pauses", vars(options), result)
     print(report.heading("Pauses; no record is lost, doubled or reordered"))
     print(report.table(["fault", "count", *result], [[options.fault, options.count, *result.values()]]))

@@ -102,10 +102,15 @@ def append(name: str, parameters: dict[str, Any], result: Any) -> Path:
     return path
 
 
+def build() -> str:
+    """What a benchmark measures in its own process is always plain Python."""
+    return f"build: {builds.available()} in nodes, plain in this process"
+
+
 def heading(title: str) -> str:
     about = machine()
     return (
         f"### {title}\n\n{datetime.date.today().isoformat()}, commit {commit()}, {about['cpu']}, "
         f"{about['cores']} cores, {about['memory_gib']} GiB, Linux {about['kernel']}, Python {about['python']}, "
-        f"{about['java'] or 'no Java'}, nodes' build: {builds.available()}\n"
+        f"{about['java'] or 'no Java'}, {build()}\n"
     )

@@ -22,6 +22,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
+from bench.harness.report import build
 from bench.harness.systems import logeion
 from tests.harness.raw_client import RawClient
 
@@ -242,6 +243,7 @@ def main() -> None:
         name, what, bootstrap, topic, warm, records, size = chosen.child
         child(name, what, bootstrap, topic, warm, int(records), int(size))
         return
+    print(build())
     records = {100: chosen.records, 1000: chosen.records // 2}
     if chosen.bootstrap:
         report(measure(chosen.bootstrap, chosen.rounds, records))

@@ -14,6 +14,7 @@ import tempfile
 import time
 from pathlib import Path
 
+from bench.harness import report
 from logeion.actors.gateway.records.fetch import fetch
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.metadata.image import BrokerChanged, BrokerRegistered, PartitionChanged, TopicCreated
@@ -86,6 +87,7 @@ def main() -> int:
     parser.add_argument("--partitions", type=int, default=50)
     parser.add_argument("--rounds", type=int, default=20)
     wanted = parser.parse_args()
+    print(report.build())
     with tempfile.TemporaryDirectory() as folder:
         for name, figure in asyncio.run(measure(Path(folder), wanted.partitions, wanted.rounds)).items():
             print(f"{wanted.partitions} partitions, {name}: {figure:.0f} µs")

@@ -19,6 +19,7 @@ from typing import Any, cast
 
 import psutil
 
+from bench.harness import report
 from bench.harness.processes import cpu_seconds
 from logeion.client.admin.groups import Groups
 from logeion.client.errors import ClientError
@@ -372,6 +373,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="*", choices=[[], *PARTS], help="default: all")
     wanted = parser.parse_args().parts or list(PARTS)
+    print(report.build())
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         settings = folder / "settings.toml"

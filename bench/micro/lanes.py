@@ -16,6 +16,7 @@ import tempfile
 import time
 from pathlib import Path
 
+from bench.harness import report
 from bench.micro.stream import cpu, far_cpu, hello
 from logeion.actors.lanes.lane import Lane, LaneError, introduce, socket_path
 from logeion.actors.lanes.lane import dial as plain_dial
@@ -118,6 +119,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=3)
     parser.add_argument("--apart", action="store_true")
     options = parser.parse_args()
+    print(report.build())
     introduce(hello("gateway/1"))
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)

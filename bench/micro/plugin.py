@@ -18,6 +18,7 @@ from pathlib import Path
 from kafka import KafkaConsumer
 
 import logeion
+from bench.harness import report
 from logeion.testing import Broker, broker, cluster
 
 ROUNDS = 5
@@ -93,6 +94,7 @@ def round_trips() -> tuple[float, float]:
 
 def main() -> None:
     """Prints one line for each figure."""
+    print(report.build())
     ready, gone = starts()
     print(f"broker ready              {ready:6.2f} s   (budget 0.7)")
     print(f"broker gone               {gone:6.2f} s   (budget 1)")

@@ -15,6 +15,7 @@ import tempfile
 import time
 from pathlib import Path
 
+from bench.harness import report
 from logeion.actors.lanes.lane import Lane, LaneError, LaneListener, dial, introduce, socket_path
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Append, Appended, Done, Hello, Message, Ping, Pong
@@ -137,6 +138,7 @@ def main() -> None:
     parser.add_argument("--size", type=int, default=1_000_000)
     parser.add_argument("--round-trips", type=int, default=20_000)
     options = parser.parse_args()
+    print(report.build())
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         pid = os.fork()

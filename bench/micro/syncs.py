@@ -296,6 +296,7 @@ def main() -> None:
     parser.add_argument("--busy", type=int, default=0, metavar="MB", help="MB a second that another process writes")
     parser.add_argument("--only", choices=["together", "producers", "fresh", "logs"])
     options = parser.parse_args()
+    print(report.build())
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     folder = Path(tempfile.mkdtemp(prefix="syncs-", dir=options.folder))
     try:
