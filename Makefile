@@ -106,7 +106,7 @@ mac: compile ## on a Mac: try the broker, and write what happens into mac-report
 		$(PY) -m pytest tests/host tests/log/test_log.py tests/testing; } 2>&1 | tee mac-report.txt
 
 .PHONY: matrix
-matrix: install ## the wheel on each Python, with its lowest dependencies, and on Debian's kernel (PARTS="3.14 kernel")
+matrix: install ## the compiled wheel on each Python and on Debian's kernel, the plain one, and fresh clones (PARTS="3.14 kernel")
 	$(PY) -m tests.matrix $(PARTS)
 
 .PHONY: sim
@@ -196,6 +196,7 @@ plots: install ## draw bench/results into docs/images
 .PHONY: bench
 bench: tools compile ## every figure of docs/internals/performance.md (two hours, needs Go; `python -m bench.ordinary --help` for parts)
 	$(PY) -m bench.ordinary --earlier $(EARLIER)
+	$(PY) -m bench.beside $(EARLIER)
 	$(PY) -m bench.ordinary_counts
 	$(PY) -m bench.saturated
 	$(PY) -m bench.limits

@@ -28,6 +28,7 @@ from pathlib import Path
 import msgspec
 from confluent_kafka.admin import AdminClient
 
+from logeion import builds
 from tests.checker.history import Fault
 from tests.checker.judge import judge_files
 from tests.checker.report import report
@@ -90,6 +91,10 @@ class Round(Chaos):
         except (Exception, KeyboardInterrupt) as error:
             self.interrupted = isinstance(error, KeyboardInterrupt)
             del self.failed(error).notes[1:]
+        for host in self.cluster.rack.hosts.values():
+            if found := host.type_errors.news():
+                print(found[0], file=sys.stderr)
+                self.faults.broken["TypeError in a log"] += len(found)
         if broken := +self.faults.broken:
             self.outcome.anomalies |= broken
             self.outcome.valid = False
@@ -168,6 +173,8 @@ def play(wanted: argparse.Namespace) -> bool:
         host.source = wanted.source
     cluster = HostCluster(rack, voters=wanted.voters, odd=odd, plain=wanted.plain)
     cluster.start()
+    gateways = sum(row["kind"] == "gateway" for row in cluster.rows(1))
+    print(f"build: {builds.available()}; gateways of a node: {gateways}", flush=True)
     names = itertools.islice(drawn(wanted.faults, wanted.seed), wanted.count or None)
     end, clean = time.monotonic() + wanted.minutes * 60, True
     for number in itertools.count(1):
@@ -185,6 +192,7 @@ def play(wanted: argparse.Namespace) -> bool:
             odd=odd,
             hangs=chaos_round.faults.hangs,
             commit=commit,
+            gateways=gateways,
         )
         results.append(wanted.results, entry)
         print(

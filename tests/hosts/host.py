@@ -19,6 +19,7 @@ from logeion.actors.runtime import signals
 from logeion.host.linux import children, descendants
 from tests.harness.polling import until
 from tests.harness.tools import ROOT
+from tests.harness.type_errors import Logs
 from tests.hosts.clock import Clock
 from tests.hosts.disk import Disk
 from tests.hosts.network import Network, address
@@ -44,6 +45,8 @@ class Host:
         self.address = address(number)
         self.folder = folder
         self.log = folder / "log"
+        self.type_errors = Logs()
+        self.type_errors.follow(self.log)
         self.disk = Disk(folder, seed + number)
         self.clock = Clock(folder / "clock")
         self.service: list[str] = []
@@ -181,3 +184,5 @@ class Rack:
         self.power_off(*self.running())
         for host in self.hosts.values():
             host.disk.unmount()
+        for host in self.hosts.values():
+            host.type_errors.check()

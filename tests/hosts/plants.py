@@ -8,6 +8,7 @@ to bench/results/host_plants.jsonl. Exits with 1 if a bug is not caught.
 
 from __future__ import annotations
 
+import os
 import shutil
 import sys
 import tempfile
@@ -115,6 +116,7 @@ def main() -> int:
         sys.exit(f"{__doc__}\nThe names: {', '.join(PLANTS)}")
     if obstacle := sandbox.obstacle():
         sys.exit(obstacle)
+    os.environ["LOGEION_BUILD"] = "plain"  # a plant changes the source
     missed = 0
     for name in names:
         caught = any(attempt(name, count) for count in ATTEMPTS)

@@ -59,6 +59,7 @@ class Round(msgspec.Struct, tag="round"):
     odd: int = 0
     hangs: dict[str, list[float]] = {}
     commit: str = ""
+    gateways: int = 1
 
 
 class End(msgspec.Struct, tag="end"):

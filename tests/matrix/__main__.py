@@ -1,4 +1,7 @@
-"""Tests the built wheel on other Pythons, with its lowest dependencies, and on Debian's kernel (platforms.md)."""
+"""Tests the built wheel on other Pythons, with its lowest dependencies, and on Debian's kernel (platforms.md).
+
+Also tests an installation without a C compiler, and the two commands of the README in fresh clones.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +17,21 @@ from pathlib import Path
 
 from tests.harness.tools import ROOT
 from tests.matrix import kernel
-from tests.matrix.pythons import CACHE, DEBIAN, NEWEST, VERSIONS, SetupError, call, conda_forge, environment, lowest
+from tests.matrix.pythons import (
+    CACHE,
+    DEBIAN,
+    NEWEST,
+    VERSIONS,
+    SetupError,
+    call,
+    conda_forge,
+    environment,
+    install,
+    lowest,
+    without_compilers,
+)
 
-PARTS = (*VERSIONS, "debian", "lowest", "kernel")
+PARTS = (*VERSIONS, "debian", "lowest", "kernel", "plain", "readme", "readme-plain")
 ON_EACH_PYTHON = (
     "tests/matrix/installed.py",
     "tests/access/test_guide.py",
@@ -39,25 +54,27 @@ DESCRIBE = "import ssl, sys; print('Python', sys.version.split()[0], 'with', ssl
 
 
 def stage(folder: Path) -> Path:
-    """Copy the tests without the product's source, so that they can import only the wheel. Returns the wheel."""
+    """Copy the tests without the product's source, so that they can import only the wheel. Returns the sdist."""
     for name in ("tests", "docs", "bench"):
         shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__", "node_modules"))
     shutil.copy(ROOT / "setup.cfg", folder)
-    return Path(call(sys.executable, ".ci/check_tree.py", "--wheel", folder).splitlines()[-1])
+    call(sys.executable, "-m", "build", "--sdist", "--no-isolation", "--skip-dependency-check", "--outdir", folder)
+    return next(folder.glob("logeion-*.tar.gz"))
 
 
-def python_of(part: str, wheel: Path, own: Path | None) -> Path:
+def python_of(part: str, own: Path | None) -> Path:
     if part in VERSIONS:
-        return environment(part, conda_forge(part), NEWEST, wheel)
+        return environment(part, conda_forge(part), NEWEST)
     if part == "lowest":
-        return environment(part, conda_forge(VERSIONS[0]), lowest(), wheel)
-    return environment("own" if own else "debian", own or DEBIAN, NEWEST, wheel)
+        return environment(part, conda_forge(VERSIONS[0]), lowest())
+    return environment("own" if own else "debian", own or DEBIAN, NEWEST)
 
 
 def passes(part: str, python: Path, folder: Path, instead: str | None) -> bool:
     print(call(python, "-c", DESCRIBE), flush=True)
     tests = ON_THE_KERNEL if part == "kernel" else ON_EACH_PYTHON
     command = ["env", f"PATH={python.parent}:{os.environ['PATH']}:/usr/sbin:/sbin", "LOGEION_REQUIRE_ALL=1"]
+    command += [] if part == "plain" else ["LOGEION_BUILD=compiled"]
     command += ["sh", "-c", instead] if instead else ["python", "-m", "pytest", "-q", "--tb=short", *tests]
     if part != "kernel":
         return subprocess.call(command, cwd=folder) == 0
@@ -68,15 +85,28 @@ def passes(part: str, python: Path, folder: Path, instead: str | None) -> bool:
     return kernel.run(command, folder) == 0
 
 
+def readme_works(part: str, folder: Path, instead: str | None) -> bool:
+    """`make demo` and `make test` in a new clone of HEAD."""
+    build = "plain" if part == "readme-plain" else "compiled"
+    settings = without_compilers(folder) if build == "plain" else []
+    with tempfile.TemporaryDirectory(prefix="logeion-clone-") as clone:
+        call("git", "clone", "--quiet", ROOT, clone)
+        began = time.monotonic()
+        print(said := call("env", *settings, "make", "demo", cwd=Path(clone)))
+        print(f"make demo took {time.monotonic() - began:.0f} s", flush=True)
+        tests = ["env", *settings, "sh", "-c", instead or "make test"]
+        return f", build: {build}" in said and subprocess.call(tests, cwd=clone) == 0
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.matrix", description=__doc__)
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; all by default")
-    parser.add_argument("--python", type=Path, help="another Python for the parts debian and kernel")
+    parser.add_argument("--python", type=Path, help="another Python for the parts debian, kernel and plain")
     parser.add_argument("--run", metavar="COMMAND", help="a shell command in place of the tests")
     options = parser.parse_args()
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"there is no part {min(unknown)}; choose from {', '.join(PARTS)}")
-    for name in ("PYTHONPATH", "PYTHONDONTWRITEBYTECODE"):
+    for name in ("PYTHONPATH", "PYTHONDONTWRITEBYTECODE", "LOGEION_BUILD", "MAKEFLAGS"):
         os.environ.pop(name, None)
     CACHE.mkdir(parents=True, exist_ok=True)
     results = []
@@ -85,18 +115,23 @@ def main() -> int:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             sys.exit(f"another run uses {CACHE}; wait for its end")
-        wheel = stage(Path(name))
+        sdist = stage(Path(name))
         for part in options.parts or PARTS:
             print(f"== {part}", flush=True)
             began = time.monotonic()
             try:
-                passed = passes(part, python_of(part, wheel, options.python), Path(name), options.run)
+                if part.startswith("readme"):
+                    passed = readme_works(part, Path(name), options.run)
+                else:
+                    python = python_of(part, options.python)
+                    install(python, sdist, compiler=part != "plain")
+                    passed = passes(part, python, Path(name), options.run)
             except SetupError as error:
                 print(error)
                 passed = False
             results.append((part, passed, time.monotonic() - began))
     for part, passed, seconds in results:
-        print(f"{part:8}{'passed' if passed else 'FAILED'}{seconds:5.0f} s")
+        print(f"{part:14}{'passed' if passed else 'FAILED'}{seconds:5.0f} s")
     return 0 if all(passed for _, passed, _ in results) else 1
 
 

@@ -43,6 +43,13 @@ def test_every_module_imports_from_the_wheel() -> None:
             importlib.import_module(module.name)
 
 
+def test_the_node_runs_the_build_of_this_part(broker: Broker) -> None:
+    build = os.environ.get("LOGEION_BUILD", "plain (not compiled at the installation: there is no C compiler)")
+    assert f"build: {build}" in broker.log.read_text()
+    mapped = Path(f"/proc/{broker.pids('gateway')[0]}/maps").read_text()
+    assert ("/_compiled/logeion." in mapped) == (build == "compiled")
+
+
 @pytest.mark.parametrize("mechanism", MECHANISMS)
 def test_a_user_logs_in(files: Secrets, broker: Broker, mechanism: str) -> None:
     with SecuredClient(addresses_of(broker)["SASL_SSL"], files.context()) as client:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import configparser
+import os
 import re
 import shutil
 import subprocess
@@ -16,6 +17,7 @@ from tests.harness.tools import ROOT, TOOLS
 CACHE = (TOOLS / "matrix").resolve()
 DEBIAN = Path("/usr/bin/python3")
 TEST_TOOLS = ("pytest", "pytest-asyncio", "pytest-timeout", "hypothesis", "psutil", "httpx")
+COMPILER = re.compile(r"(^|-)([gt]?cc|clang|c[89]9|[cg]\+\+)(\W|$)")
 
 _SETUP = configparser.ConfigParser()
 _SETUP.read(ROOT / "setup.cfg")
@@ -58,15 +60,36 @@ def conda_forge(version: str) -> Path:
     return home / "bin/python"
 
 
-def environment(name: str, base: Path, dependencies: list[str], wheel: Path) -> Path:
-    """The Python of a virtual environment with this wheel. The dependencies stay from run to run."""
+def environment(name: str, base: Path, dependencies: list[str]) -> Path:
+    """The Python of a virtual environment. The dependencies stay from run to run."""
     home = CACHE / f"venv-{name}"
     python, stamp = home / "bin/python", home / "complete"
-    install = (sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--no-compile")
+    pip = (sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--no-compile")
     wanted = "\n".join([call(base, "-VV"), *dependencies, *TEST_TOOLS])
     if not stamp.exists() or stamp.read_text() != wanted:
         call(base, "-m", "venv", "--clear", "--without-pip", home)
-        call(*install, *dependencies, *TEST_TOOLS)
+        call(*pip, *dependencies, *TEST_TOOLS)
         stamp.write_text(wanted)
-    call(*install, "--no-index", "--no-deps", "--force-reinstall", wheel)
     return python
+
+
+def install(python: Path, sdist: Path, *, compiler: bool) -> None:
+    """Has pip build the sdist, as for a user. The Pythons of one minor version share a wheel."""
+    pip = (sys.executable, "-m", "pip", "--python", python, "--quiet")
+    kind = call(python, "-c", "import sys; print(sys.implementation.cache_tag)") if compiler else "plain"
+    folder = sdist.parent / f"wheel-{kind}"
+    if not any(folder.glob("*.whl")):
+        settings = ["LOGEION_BUILD=compiled"] if compiler else without_compilers(sdist.parent)
+        call("env", *settings, *pip, "wheel", "--no-deps", "--wheel-dir", folder, sdist)
+    call(*pip, "install", "--no-compile", "--no-index", "--no-deps", "--force-reinstall", *folder.glob("*.whl"))
+
+
+def without_compilers(place: Path) -> list[str]:
+    """Settings for `env`: PATH is a folder with links to all programs but C compilers."""
+    folder = place / "no-compilers"
+    folder.mkdir(exist_ok=True)
+    for directory in os.get_exec_path():
+        for program in Path(directory).absolute().glob("*"):
+            if not COMPILER.search(program.name) and not (folder / program.name).is_symlink():
+                (folder / program.name).symlink_to(program)
+    return ["CC=", f"PATH={folder}"]

@@ -21,7 +21,6 @@ import socket
 import struct
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections import Counter
@@ -35,12 +34,14 @@ import psutil
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from logeion import builds
 from logeion.wire import apis
 from logeion.wire.codec import decode_request, encode_request, parse_header
 from logeion.wire.errors import LogeionError
 from logeion.wire.records import Record, build_batch
 from tests.harness.broker import Broker, running_broker
 from tests.harness.polling import until
+from tests.harness.soak import run_folder
 from tests.wire import fuzz
 from tests.wire.samples import SLOTS, frame, message_class, random_message
 
@@ -80,9 +81,9 @@ def broken(broker: Broker) -> list[str]:
 
 
 def gateway_bytes(broker: Broker) -> int:
-    """Private memory of the gateway (what it does not share with the process it was forked from)."""
-    pid = next(row["pid"] for row in broker.actors().values() if row["kind"] == "gateway")
-    return int(psutil.Process(pid).memory_full_info().uss)
+    """Private memory of the gateways (what they do not share with the process they were forked from)."""
+    pids = [row["pid"] for row in broker.actors().values() if row["kind"] == "gateway"]
+    return sum(psutil.Process(pid).memory_full_info().uss for pid in pids)
 
 
 class Bystanders:
@@ -347,6 +348,7 @@ def run(broker: Broker, frames: int, seed: int, connections: int = 16) -> dict[s
         "seed": seed,
         "connections": connections,
         "outcomes": dict(outcomes.most_common()),
+        "gateways": sum(row["kind"] == "gateway" for row in before.values()),
         "restarts": 0,
         "gateway_grew_kib": grown >> 10,
         "slowest_answer_ms": round(slowest * 1000, 1),
@@ -370,7 +372,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--connections", type=int, default=16)
     parser.add_argument("--results", type=Path, default=RESULTS, help=f"append the figures here (default {RESULTS})")
     options = parser.parse_args(arguments)
-    with tempfile.TemporaryDirectory(prefix="logeion-fuzz-") as scratch, fuzzed_broker(Path(scratch)) as broker:
+    with run_folder() as folder, fuzzed_broker(folder) as broker:
         try:
             figures = run(broker, options.frames, options.seed, options.connections)
         except AssertionError:
@@ -381,6 +383,7 @@ def main(arguments: list[str] | None = None) -> int:
         "fuzz": "live node",
         "when": datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds"),
         "commit": commit.stdout.strip(),
+        "build": builds.available().name,
         "python": platform.python_version(),
     }
     line = json.dumps(about | figures)

@@ -25,6 +25,12 @@ from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
 
+from logeion import builds
+
+# The command tests the decoders that a node runs.
+if __name__ == "__main__":
+    builds.load()
+
 from logeion.actors.gateway.core.pace import SMALL
 from logeion.log.steps import finish
 from logeion.wire.batch import (
@@ -238,6 +244,7 @@ def main(arguments: list[str] | None = None) -> int:
         "fuzz": "wire decoders",
         "when": datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds"),
         "commit": _commit(),
+        "build": builds.load().name,
         "python": platform.python_version(),
         "seed": options.seed,
         "frames": outcomes.total(),
