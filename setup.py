@@ -14,7 +14,12 @@ from logeion.builds import compiler
 
 
 class Wheel(bdist_wheel):
-    """Has a platform's tag only if the compilation has succeeded."""
+    """Compiles what setuptools has collected. An editable installation does not come here."""
+
+    def get_tag(self) -> tuple[str, str, str]:
+        """A compiled wheel has all the source too, and runs plain elsewhere. So it also has the tag py3-none-any."""
+        own = super().get_tag()
+        return own if self.root_is_pure else (f"{own[0]}.py3", f"{own[1]}.none", f"any.{own[2]}")
 
     def run(self) -> None:
         package = Path(self.get_finalized_command("build").build_lib, "logeion").absolute()

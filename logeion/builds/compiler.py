@@ -55,7 +55,7 @@ def build(package: Path, work: Path | None = None) -> Build:
     A failure gives the plain build. It raises BuildError only if the environment asks for the compiled build.
     """
     wanted = builds.wanted()
-    if wanted != "plain" and not builds.flaw(package) and _loads(package):
+    if wanted != "plain" and _up_to_date(package):
         return Build("compiled")
     if not (reason := obstacle()):
         print(f"compiling {len(builds.modules(package))} modules; {VARIABLE}=plain skips this", flush=True)
@@ -75,6 +75,13 @@ def mark_plain(package: Path, reason: str) -> None:
     shutil.rmtree(package / FOLDER, ignore_errors=True)
     (package / FOLDER).mkdir()
     (package / FOLDER / RECORD).write_text(json.dumps({"reason": reason}))
+
+
+def _up_to_date(package: Path) -> bool:
+    """The flags count too: a quick build with -O0 must not get into a wheel or a benchmark."""
+    if builds.flaw(package):
+        return False
+    return json.loads((package / FOLDER / RECORD).read_bytes())["flags"] == _words("CFLAGS") and _loads(package)
 
 
 def _compile(package: Path, work: Path) -> None:
@@ -102,7 +109,8 @@ def _compile(package: Path, work: Path) -> None:
     shutil.copytree(copy / FOLDER, package / FOLDER)
     if not _loads(package):
         raise BuildError("the compiled code cannot be loaded")
-    (package / FOLDER / RECORD).write_text(json.dumps({"suffix": builds.SUFFIX, "sources": builds.fingerprint(copy)}))
+    record = {"suffix": builds.SUFFIX, "sources": builds.fingerprint(copy), "flags": _words("CFLAGS")}
+    (package / FOLDER / RECORD).write_text(json.dumps(record))
 
 
 def _stage(package: Path, work: Path) -> Path:

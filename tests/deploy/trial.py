@@ -13,6 +13,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ from typing import Any
 import psutil
 import pytest
 
+from logeion.builds import compiler
 from tests.harness.in_process import run
 from tests.harness.polling import until
 from tests.harness.tools import ROOT, require_root, require_tool
@@ -82,9 +84,8 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (folder / "clone").mkdir()
     call("cp", "-a", *re.findall(r"^!(.*)", (ROOT / ".dockerignore").read_text(), re.M), folder / "clone", cwd=ROOT)
     built = shutil.copytree(folder / "clone", folder / "built", symlinks=True)
-    call(
-        sys.executable, "-m", "pip", "wheel", "-q", "-w", folder / "wheels", f"{built}[schemas]", "setuptools", "wheel"
-    )
+    wanted = (f"{built}[schemas]", "wheel", *compiler.TOOLS)
+    call(sys.executable, "-m", "pip", "wheel", "-q", "-w", folder / "wheels", *wanted)
     return folder
 
 
@@ -232,6 +233,23 @@ def test_the_installer_leaves_no_node_dead_and_calls_no_dead_node_started(hosts:
     assert "has ended after its start" in host.sh(f"systemctl stop logeion; {install}", code=1)
 
 
+@pytest.mark.parametrize("hosts", [ADDRESSES[:1]], indirect=True)
+def test_the_installer_compiles_a_wheel_of_another_python_if_it_can(hosts: list[Host], shared: Path) -> None:
+    out, [host], [wheel] = shared / "foreign", hosts, shared.glob("wheels/logeion-*")
+    run("generate", "ansible", *ADDRESSES[:3], "--out", out)
+    (out / "node-1.toml").write_text(re.sub(r', "2@.*"', "", (out / "node-1.toml").read_text()))
+    plain = "plain (the compiled code is for another Python or processor)"
+    for cc, build in (("no-such-cc", plain), (os.environ.get("CC", ""), "compiled")):
+        foreign = out / re.sub(r"cp3\d+", "cp399", wheel.name)
+        with zipfile.ZipFile(wheel) as source, zipfile.ZipFile(foreign, "w") as target:
+            target.comment = build.encode()  # the installer would leave the same wheel alone
+            for name in source.namelist():
+                content = b'{"suffix": ".cpython-399.so"}' if name.endswith("/build.json") else source.read(name)
+                target.writestr(re.sub(r"cpython-3.*", "cpython-399.so", name), content)
+        assert "is started" in host.sh(f"CC='{cc}' /shared/foreign/install.sh 1 /shared/foreign/{foreign.name}")
+        assert re.findall("build: (.*)", host.sh("cat /var/log/services"))[-1] == build
+
+
 def services(out: Path, *words: str) -> dict[str, Any]:
     tool = require_tool("docker-compose", "install Docker Compose 2 or newer")
     run("generate", "compose", *words, "--out", out)
@@ -239,8 +257,8 @@ def services(out: Path, *words: str) -> dict[str, Any]:
 
 
 def build_image(hosts: list[Host]) -> None:
-    """Runs the RUN lines of the Dockerfile on the hosts."""
-    build, finish = re.findall(r"^RUN (.*)", (ROOT / "Dockerfile").read_text().replace("\\\n", ""), re.M)
+    """Runs the RUN lines of the Dockerfile on the hosts, except the first: they have this machine's compiler."""
+    _, build, finish = re.findall(r"^RUN (.*)", (ROOT / "Dockerfile").read_text().replace("\\\n", ""), re.M)
     hosts[0].sh(f"cp -a /shared/clone /src; {build}")
     for host in hosts:
         if host is not hosts[0]:

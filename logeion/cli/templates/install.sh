@@ -36,8 +36,9 @@ trap 'rm -rf "$work" $staged' EXIT
 if [ -d "$source" ]; then
     build=$work/build
     "$python" -m venv "$build"
-    # With a fixed date, the same code gives the same wheel.
-    SOURCE_DATE_EPOCH=315532800 "$build/bin/pip" wheel --quiet --no-deps --wheel-dir "$build" "$source"
+    # With a fixed date, the same code gives the same wheel. It is compiled below, if it is new.
+    LOGEION_BUILD=plain SOURCE_DATE_EPOCH=315532800 \
+        "$build/bin/pip" wheel --quiet --no-deps --wheel-dir "$build" "$source"
     source=$(echo "$build"/logeion-*.whl)
 fi
 
@@ -51,6 +52,11 @@ fi
 if [ ! -e "$release/complete" ]; then
     "$python" -m venv --clear "$release"
     "$release/bin/pip" install --quiet "$source"
+    # Compiles if the wheel has no code for this host, and the host has a compiler. A plain wheel stays plain, and
+    # older releases cannot compile.
+    if [ "${2%-py3-none-any.whl}" = "$2" ] && "$release/bin/python" -I -c 'import logeion.builds' 2> /dev/null; then
+        nice "$release/bin/python" -I -m logeion.builds --fetch
+    fi
     touch "$release/complete"
 fi
 
