@@ -56,5 +56,8 @@ class NextBundle:
 
 def is_whole(bundle: Bundle, payload_size: int) -> bool:
     """Whether the parts divide a payload of this size among them."""
-    sizes = [size for _, _, size in bundle.parts]
-    return sum(sizes) == payload_size and min(sizes, default=0) >= 0
+    for _, _, size in bundle.parts:
+        if size < 0:
+            return False
+        payload_size -= size
+    return payload_size == 0

@@ -10,7 +10,7 @@ A connection begins with lane 0. A peer that cannot share connections has no oth
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from logeion.wire.buffers import Buffer
@@ -21,6 +21,8 @@ from .stream import FrameError
 
 PREFIX: Final = struct.Struct(">IIQ")
 _LENGTHS: Final = struct.Struct(">II")
+_read_prefix: Final[Callable[[memoryview], tuple[int, int, int]]] = PREFIX.unpack_from
+_read_lengths: Final[Callable[[memoryview], tuple[int, int]]] = _LENGTHS.unpack_from
 
 ANSWER: Final = 1 << 63
 LANE_SHIFT: Final = 32
@@ -36,11 +38,10 @@ PAYLOAD_MAX: Final = 128 * 1024 * 1024
 
 def measure(data: memoryview) -> int:
     """The whole size of the frame that begins with these 8 bytes; raises ``FrameError``."""
-    header, payload = _LENGTHS.unpack_from(data)
+    header, payload = _read_lengths(data)
     if not 8 <= header <= HEADER_MAX or payload > PAYLOAD_MAX:
         raise FrameError(f"a lane's frame cannot have a header of {header} and a payload of {payload} bytes")
-    size: int = 8 + header + payload
-    return size
+    return 8 + header + payload
 
 
 def size_of(payload: Sequence[Buffer]) -> int:
@@ -70,5 +71,5 @@ def too_large(buffers: Sequence[Buffer]) -> Refused | None:
 
 def unpack(data: memoryview) -> tuple[int, AnyMessage, memoryview]:
     """Number, message and payload of a whole frame; raises ``msgspec.DecodeError``."""
-    header, _, number = PREFIX.unpack_from(data)
+    header, _, number = _read_prefix(data)
     return number, decode(data[16 : 8 + header]), data[8 + header :]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import msgspec
 
 from .base import Message
@@ -47,15 +49,7 @@ AnyMessage = (
     | Told
 )
 
-_encoder = msgspec.msgpack.Encoder()
-_decoder: msgspec.msgpack.Decoder[AnyMessage] = msgspec.msgpack.Decoder(AnyMessage)
-
-
-def encode(message: Message) -> bytes:
-    """The message as msgpack, with its tag."""
-    return _encoder.encode(message)
-
-
-def decode(data: bytes | bytearray | memoryview) -> AnyMessage:
-    """The message that ``encode`` made these bytes of; raises ``msgspec.DecodeError`` on anything else."""
-    return _decoder.decode(data)
+# The message as msgpack, with its tag.
+encode: Callable[[Message], bytes] = msgspec.msgpack.Encoder().encode
+# The message that ``encode`` made these bytes of; raises ``msgspec.DecodeError`` on anything else.
+decode: Callable[[bytes | bytearray | memoryview], AnyMessage] = msgspec.msgpack.Decoder(AnyMessage).decode
