@@ -148,3 +148,14 @@ def test_nodes_share_a_host_with_ten_cores(tmp_path: Path, nodes: int, gateways:
         broker.stop()
     finally:
         broker.destroy()
+
+
+@pytest.mark.release
+def test_a_second_gateway_that_hangs_is_replaced(tmp_path: Path) -> None:
+    with two_gateways(tmp_path, "") as broker, contextlib.ExitStack() as stack:
+        stack.enter_context(WireClient(broker.bootstrap)).create(TOPIC, 1)
+        at_each_gateway(broker, stack)
+        hung = broker.process_of("gateway/1.2")
+        os.kill(hung, signal.SIGSTOP)
+        until(lambda: not psutil.pid_exists(hung), 2 * READY_S)
+        assert [client.produce(TOPIC, 0) for client in at_each_gateway(broker, stack)] == [0, 1]

@@ -71,7 +71,8 @@ class Sources:
         if self.live:
             for slot in self.bell.rung(self.live):
                 for source in list(self.live[slot]):
-                    source.rung()
+                    if not source.has_rung_state():
+                        source.doubt()
 
     def make_room_for_state(self, source: Source) -> None:
         """This source opens its leader's state file."""
@@ -232,7 +233,8 @@ class Source:
             valid = self._file_status is FileStatus.VALID if self._state_file.unchanged() else self._read_file()
         except OSError:
             return False
-        if valid and self.subscription is Subscription.ACTIVE and self.state is self._notified and self._all.bell.works:
+        notices_come = self.subscription is Subscription.ACTIVE and self._all.bell.works
+        if valid and notices_come and (self.state is self._notified or self.has_rung_state()):
             self.live = True
             self._all.live.setdefault(self._slot, {})[self] = None
         return valid
@@ -290,11 +292,10 @@ class Source:
         if self.waiters:
             self.wake_all()
 
-    def rung(self) -> None:
-        """This source's slot of the bell has changed. As a rule, the notice of that state has arrived already."""
-        notified = self._notified
-        if notified is None or not self._all.bell.shows(self._slot, stamp_of(self._salt, notified)):
-            self.doubt()
+    def has_rung_state(self) -> bool:
+        """Whether the last ring in this source's slot was for ``state``. Then the next state will be noticed too."""
+        state = self.state
+        return state is not None and self._all.bell.shows(self._slot, stamp_of(self._salt, state))
 
     def doubt(self) -> None:
         """The state may be out of date: the next fetch reads the file."""

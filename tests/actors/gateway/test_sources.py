@@ -42,6 +42,8 @@ def test_a_record_of_another_gateway_is_seen_although_its_notice_is_late(tmp_pat
         for offset in range(3):
             assert await writes.produce() == offset
             assert await reads.end(offset + 1) == await reads.end(offset) == offset + 1
+            reads.files.calls.clear()
+            assert await reads.end(offset + 1) == offset + 1 and reads.files.calls == THE_BELL
 
     on_node(tmp_path, body, gateways=2)
 
