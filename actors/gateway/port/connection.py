@@ -18,7 +18,6 @@ import socket
 import struct
 from collections import deque
 from collections.abc import Awaitable, Callable, Generator
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from logeion.wire.apis import APIS
@@ -152,6 +151,10 @@ class Exchange:
         self.frame.release()
         self.frame, self.request = _RELEASED, None
 
+    def frame_ended(self) -> None:
+        """The request's bytes are freed. A lane may have kept them beyond ``release``."""
+        self.connection.clients.load.less(self.size)
+
 
 class Connection:
     """The connection of one client."""
@@ -284,8 +287,6 @@ class Connection:
         # The decoded request has views of the frame, so the frame is retained (a small one is copied) until the answer.
         frame.retain()
         size = len(frame.view)
-        self._load.add(size)
-        frame.on_end = partial(self._load.less, size)
         try:
             header = parse_header(frame.view[PREFIX:])
         except WireError as error:
@@ -297,6 +298,8 @@ class Connection:
         if taps.on:
             trace_client("in", self.peer, header, size)
         exchange = Exchange(self, header, frame, size)
+        self._load.add(size)
+        frame.on_end = exchange.frame_ended
         self._exchanges.append(exchange)
         self._unstarted += 1
         self._in_flight += size
@@ -428,7 +431,10 @@ class Connection:
             try:
                 if not exchange.small and not self._encode(exchange):
                     break
-                response, on_sent = exchange.take() if throttle is None else throttle.timed(exchange.take)
+                if throttle is None:
+                    response, on_sent = exchange.take()
+                else:
+                    response, on_sent = throttle.timed(exchange.take)
             except EncodeError as error:
                 self._stream.write(buffers)
                 self._cannot_answer(exchange.header, error)

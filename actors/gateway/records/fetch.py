@@ -43,6 +43,7 @@ from .slices import last_gap, take_slice
 from .sources import UNSUBSCRIBED, Source
 from .visibility import (
     CHECKED,
+    CONFIRMED,
     IDLE,
     LIVE,
     POSSIBLE,
@@ -162,7 +163,7 @@ class FetchCall(WaitingFetch):
             self._listened = True
             self.partitions.sources.listen()
         if cluster.confirmation.confirmed:
-            leadership = Leadership.CONFIRMED
+            leadership = CONFIRMED
         else:
             leadership = Leadership.LAPSED if cluster.confirmation.since(self.began) else UNCONFIRMED
         # A partition that a session leaves out keeps the end that the client knows. That needs a confirmation too.
@@ -385,19 +386,24 @@ class _Reading:
         if link.offline is not None:
             raise link.offline.with_traceback(None)  # the traceback would grow with each request
         source = link.source
-        if source.live or source.look() or call.heard.get(link.key, False):
+        answered = call.heard.get(link.key) if call.heard else None
+        if source.live or source.look() or answered:
             freshness = LIVE if source.live else CHECKED
         else:
             freshness = STALE
             # Also if other partitions have records enough, so that this attempt asks no leader: the next fetch knows.
             link.need()
+        if answered is None and not self.final and (link.lane is not None or link.reachable):
+            question = POSSIBLE
+        else:
+            question = Question.ANSWERED if answered and link.lane is not None else Question.IMPOSSIBLE
         state, offset = source.state, asked.fetch_offset
-        action, watermark = decide(state, offset, epoch, freshness, self._question(link), self.leadership)
+        action, watermark = decide(state, offset, epoch, freshness, question, self.leadership)
         if state is not None:
             result.high_watermark, result.last_stable_offset = state.high_watermark, state.last_stable
             result.log_start_offset = state.log_start
         if action is IDLE:
-            if call.visit.sleeps(name, result, source.waiters):
+            if call.visit.session_size and call.visit.sleeps(name, result, source.waiters):
                 return False
         elif action is SEND_RECORDS:
             assert state is not None
@@ -418,12 +424,6 @@ class _Reading:
                 self.unconfirmed.append(result)
         return True
 
-    def _question(self, link: Link) -> Question:
-        heard = self.call.heard
-        if heard and link.key in heard:
-            return Question.ANSWERED if heard[link.key] and link.lane is not None else Question.IMPOSSIBLE
-        return POSSIBLE if not self.final and link.reachable else Question.IMPOSSIBLE
-
     def _wait_at(self, source: Source) -> None:
         """Have the call woken by the next change of this source, unless it has enough records to be answered."""
         call = self.call
@@ -438,7 +438,7 @@ class _Reading:
         offset = asked.fetch_offset
         # The first batch of a response is sent whatever its size; otherwise a large one could never be read (KIP-74).
         request = self.call.request
-        limit = min(asked.partition_max_bytes, request.max_bytes - self.size, RESPONSE_MAX - self.size)
+        limit = min(asked.partition_max_bytes, min(request.max_bytes, RESPONSE_MAX) - self.size)
         if (limit <= 0 and self.size) or len(self.slices) == SLICES_MAX:
             return
         committed = request.isolation_level == READ_COMMITTED
@@ -477,11 +477,13 @@ class _Reading:
 def _count(traffic: Traffic, results: list[PartitionData]) -> None:
     """Count one topic's part of a response. As in Kafka, each partition counts as a request."""
     traffic.fetches += len(results)
+    size = 0
     for result in results:
-        if result.records:
-            traffic.bytes_out += len(result.records)
+        if records := result.records:
+            size += len(records)
         elif result.error_code:
             traffic.failed_fetches += 1
+    traffic.bytes_out += size
 
 
 def fetch(partitions: Partitions, exchange: Exchange, request: FetchRequest) -> None:

@@ -44,13 +44,16 @@ Place = tuple[str, int]
 class SessionPart:
     """One partition of a session: what the client asks for, and what it was told last (-1: nothing that holds)."""
 
-    __slots__ = ("asked", "high_watermark", "last_stable", "log_start")
+    __slots__ = ("asked", "high_watermark", "last_stable", "log_start", "name", "wait_list")
 
-    def __init__(self, asked: FetchPartition) -> None:
+    def __init__(self, name: str, asked: FetchPartition) -> None:
+        self.name: str = name
         self.asked: FetchPartition = asked
         self.high_watermark: int = -1
         self.log_start: int = -1
         self.last_stable: int = -1
+        # The wait list of its source, while the partition sleeps.
+        self.wait_list: WaitList | None = None
 
     def tells(self, result: PartitionData) -> bool:
         """Remember this result as told to the client; False if it holds no news for the client."""
@@ -78,7 +81,6 @@ class Session(Waiter):
         "used_ms",
         "version",
         "visit",
-        "wait_lists",
     )
 
     def __init__(self, number: int, by_id: bool, now_ms: int) -> None:
@@ -89,8 +91,7 @@ class Session(Waiter):
         self.used_ms: int = now_ms
         self.parts: dict[Place, SessionPart] = {}
         # In the order in which they are served.
-        self.due: dict[Place, SessionPart] = {}
-        self.wait_lists: dict[Place, WaitList] = {}
+        self.due: dict[SessionPart, None] = {}
         # The version of the metadata by which the sleeping partitions were judged.
         self.version: int = -1
         self.ended: bool = False
@@ -98,22 +99,26 @@ class Session(Waiter):
         self.visit: Visit | None = None
         self.on_due: Callable[[None], object] | None = None
 
-    def wake(self, place: Place, /) -> None:
+    def wake(self, part: SessionPart, /) -> None:
         """Read this sleeping partition again."""
-        self.wait_lists.pop(place).pop(self, None)
-        self.due[place] = self.parts[place]
+        self.make_due(part)
         if self.on_due is not None:
             self.on_due(None)
 
     def wake_all(self) -> None:
         """Read all partitions again."""
-        if self.wait_lists:
-            for wait_list in self.wait_lists.values():
-                wait_list.pop(self, None)
-            self.wait_lists.clear()
-            self.due.update(self.parts)
+        if len(self.due) < len(self.parts):
+            for part in self.parts.values():
+                self.make_due(part)
             if self.on_due is not None:
                 self.on_due(None)
+
+    def make_due(self, part: SessionPart) -> None:
+        """Have the next attempt read this partition. One that is due already keeps its place."""
+        if part.wait_list:
+            part.wait_list.pop(self, None)
+        part.wait_list = None
+        self.due[part] = None
 
 
 class Visit:
@@ -163,15 +168,13 @@ class Visit:
         session = self._session
         if session is None or session.ended:
             return False
-        place = (name, result.partition_index)
-        part = session.due[place]
+        part = session.parts[name, result.partition_index]
         if part.high_watermark != result.high_watermark or part.last_stable != result.last_stable_offset:
             return False
         if part.log_start != result.log_start_offset:
             return False
-        del session.due[place]
-        session.wait_lists[place] = wait_list
-        wait_list[session] = place
+        del session.due[part]
+        part.wait_list, wait_list[session] = wait_list, part
         return True
 
     def settle(self, response: FetchResponse, now_ms: int) -> None:
@@ -186,17 +189,16 @@ class Visit:
                 response.responses, response.error_code = [], errors.InvalidFetchSessionEpochError.code
             return
         due, with_news = session.due, []
-        for topic, (name, _) in zip(response.responses, self.topics, strict=True):
-            kept = []
+        for at, topic in enumerate(response.responses):
+            name, kept = self.topics[at][0], []
             for result in topic.partitions:
-                place = (name, result.partition_index)
-                part = due.get(place)
+                part = session.parts.get((name, result.partition_index))
                 if part is None or part.tells(result):
                     kept.append(result)
                     if part is not None and result.records:
                         # The next fetch reads the other partitions first.
-                        del due[place]
-                        due[place] = part
+                        del due[part]
+                        due[part] = None
             if kept:
                 topic.partitions = kept
                 with_news.append(topic)
@@ -206,7 +208,7 @@ class Visit:
         parts: dict[Place, SessionPart] = {}
         for topic, (name, wanted) in zip(response.responses, self.topics, strict=True):
             for asked, result in zip(wanted, topic.partitions, strict=True):
-                part = parts[name, asked.partition] = SessionPart(asked)
+                part = parts[name, asked.partition] = SessionPart(name, asked)
                 part.tells(result)
         return parts
 
@@ -295,18 +297,15 @@ class Sessions:
                 place = (name, asked.partition)
                 part = parts.get(place)
                 if part is None:
-                    parts[place] = session.due[place] = SessionPart(asked)
-                else:
-                    part.asked = asked
-                    if place in session.wait_lists:
-                        session.wake(place)
+                    part = parts[place] = SessionPart(name, asked)
+                part.asked = asked
+                session.make_due(part)
         for gone in request.forgotten_topics_data:
             name = gone.topic_id if session.by_id else gone.topic
             for number in gone.partitions:
-                if (name, number) in session.wait_lists:
-                    session.wake((name, number))
-                parts.pop((name, number), None)
-                session.due.pop((name, number), None)
+                if (part := parts.pop((name, number), None)) is not None:
+                    session.make_due(part)
+                    del session.due[part]
         self.partitions += len(parts) - before
 
     def open(self, by_id: bool, parts: dict[Place, SessionPart], now_ms: int) -> int:
@@ -317,7 +316,7 @@ class Sessions:
         while not number or number in self._sessions:
             number = 1 + self._chance(HIGHEST)
         session = self._sessions[number] = Session(number, by_id, now_ms)
-        session.parts, session.due = parts, dict(parts)
+        session.parts, session.due = parts, dict.fromkeys(parts.values())
         self.partitions += len(parts)
         return number
 
@@ -353,13 +352,13 @@ class Sessions:
             session.wake_all()
 
 
-def _grouped(parts: dict[Place, SessionPart]) -> list[tuple[str, list[FetchPartition]]]:
+def _grouped(parts: dict[SessionPart, None]) -> list[tuple[str, list[FetchPartition]]]:
     """The partitions in their order, with one entry for each run of partitions of the same topic."""
     topics: list[tuple[str, list[FetchPartition]]] = []
     last = None
-    for (name, _), part in parts.items():
-        if name != last:
-            last = name
-            topics.append((name, []))
+    for part in parts:
+        if part.name != last:
+            last = part.name
+            topics.append((last, []))
         topics[-1][1].append(part.asked)
     return topics

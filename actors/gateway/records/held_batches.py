@@ -60,15 +60,18 @@ class HeldBatches(Generic[Work]):
         """The earliest time, in milliseconds, at which a held batch expires; 0 if nothing is held."""
         return min([held.until_ms for held in self._held.values()], default=0)
 
-    def submit(self, held: Held[Work], now_ms: int) -> bool:
-        """Take a new batch: True if it is to be sent now; otherwise it is held."""
-        self._number += 1
-        held.number = self._number
-        if self.up and not self._held:
-            self._sent[held.number] = held
-            return True
+    def submit(self, held: Held[Work]) -> bool:
+        """Take a new batch only if it is to be sent now; whether it is."""
+        if not self.up or self._held:
+            return False
+        self._number = held.number = self._number + 1
+        self._sent[held.number] = held
+        return True
+
+    def keep(self, held: Held[Work], now_ms: int) -> None:
+        """Hold a new batch that ``submit`` did not take."""
+        self._number = held.number = self._number + 1
         self._hold(held, now_ms)
-        return False
 
     def answered(self, held: Held[Work]) -> bool:
         """The leader has answered this batch; False if the batch was not waiting for that any more."""

@@ -167,15 +167,16 @@ class Link(LeaderLane):
         if self.offline is not None:
             held.work.failed(self.offline)
             return
+        if self.held_batches.submit(held):
+            self._send(held)
+            return
         expected = self._moving != 0 or (self.lane is None and self.reachable)
         if expected:
             held.hold_ms = max(held.hold_ms, DIAL_MS)
-        if self.held_batches.submit(held, self.cluster.now_ms()):
-            self._send(held)
-        elif held.acks == 0 and not expected:
-            self.held_batches.withdraw(held)
+        if held.acks == 0 and not expected:
             held.work.failed(errors.NotLeaderOrFollowerError("no leader serves, and acks=0 is not held"))
         else:
+            self.held_batches.keep(held, self.cluster.now_ms())
             self._timers.holds(self, held.until_ms)
             self.need()
 

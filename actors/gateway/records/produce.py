@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from logeion.wire import errors
@@ -37,7 +37,7 @@ IDS_SINCE: Final = 13
 WINDOW, STUCK_S = 64, 0.1
 
 # The end of a batch's header: producer id, producer epoch, base sequence and the number of records.
-_HEADER_END: Final = struct.Struct(">43xqhiI").unpack_from
+_HEADER_END: Final[Callable[[bytes | memoryview], tuple[int, int, int, int]]] = struct.Struct(">43xqhiI").unpack_from
 
 
 def _pass_on(
@@ -57,7 +57,8 @@ def _pass_on(
     if not records:
         return errors.InvalidRecordError("no record batch: a Produce carries exactly one for each partition")
     if sender is not None:
-        if call.outcomes.refusals.behind(sender.producer, sender.sequence):
+        refusals = call.outcomes.refusals
+        if len(refusals) and refusals.behind(sender.producer, sender.sequence):
             return errors.NotLeaderOrFollowerError("a batch before this one was refused: send that one first")
         if claims_transaction(records):
             if call.verification is None:

@@ -9,18 +9,20 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable
+from typing import Final
 
 from logeion.wire.batch import read_header
 from logeion.wire.errors import CorruptMessageError
 
 # Larger batches and larger reads leave by ``sendfile``.
-BATCH_MAX, READ_MAX = 32 * 1024, 256 * 1024
+BATCH_MAX: Final = 32 * 1024
+READ_MAX: Final = 256 * 1024
 # The most bytes that are read from a segment into a tail at once.
 REFILL_MAX = 64 * 1024
 # A generation ends after this time, or at this size. All tails together hold two generations at most.
 GENERATION_S, GENERATION_BYTES = 1.0, 8 * 1024 * 1024
 # What a batch takes in memory besides its bytes.
-OVERHEAD = 100
+OVERHEAD: Final = 100
 
 
 class Tail:
@@ -43,7 +45,9 @@ class Tail:
         if first < 0 or epoch != self.epoch or end > self.end or offset >= end:
             return b""
         found = self.batches[first:] if end == self.end else self.batches[first : bisect_left(bases, end)]
-        size = sum(map(len, found))
+        size = 0
+        for batch in found:
+            size += len(batch)
         return b"".join(found) if size <= limit and size <= READ_MAX else b""
 
     def drop(self, count: int) -> None:

@@ -58,11 +58,12 @@ class Watermark(Enum):
     SHOWN = "yes"
 
 
-# The members that each fetch uses for each partition. Python 3.11 is slow to find a member in its class.
+# The members that nearly each fetch uses. Python 3.11 is slow to find a member in its class.
 STALE: Final = Freshness.STALE
 CHECKED: Final = Freshness.CHECKED
 LIVE: Final = Freshness.LIVE
 POSSIBLE: Final = Question.POSSIBLE
+CONFIRMED: Final = Leadership.CONFIRMED
 UNCONFIRMED: Final = Leadership.UNCONFIRMED
 SEND_RECORDS: Final = Action.SEND_RECORDS
 IDLE: Final = Action.IDLE
@@ -88,7 +89,7 @@ def decide(
         action = IDLE
     elif offset > state.end and question is Question.ANSWERED:
         # If another node leads by now, its log may be longer.
-        action = Action.OUT_OF_RANGE if leadership is Leadership.CONFIRMED else Action.ASK_QUORUM
+        action = Action.OUT_OF_RANGE if leadership is CONFIRMED else Action.ASK_QUORUM
     elif question is POSSIBLE and (freshness is STALE or offset > state.end):
         action = Action.ASK_LEADER
     else:

@@ -468,10 +468,10 @@ def test_an_old_leader_that_still_runs_here_is_not_dialled(in_world: Any) -> Non
 def test_only_what_a_log_would_recognise_moves_to_another_host() -> None:
     held_batches: HeldBatches[str] = HeldBatches()
     sent = [Held(name, idempotent, -1, 1_000) for name, idempotent in (("a", True), ("b", False))]
-    assert held_batches.serving() == [] and [held_batches.submit(item, 0) for item in sent] == [True, True]
+    assert held_batches.serving() == [] and [held_batches.submit(item) for item in sent] == [True, True]
     held_batches.lost(1)
     for name, idempotent in (("c", False), ("d", True)):
-        held_batches.submit(Held(name, idempotent, -1, 1_000), 2)
+        held_batches.keep(Held(name, idempotent, -1, 1_000), 2)
     assert [held.work for held in held_batches.moved(3)] == ["c"]
     assert not held_batches.empty
     assert [held.work for held in held_batches.serving()] == ["a", "d"]

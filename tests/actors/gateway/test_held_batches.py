@@ -16,6 +16,13 @@ def batch(name: str, *, idempotent: bool = True, acks: int = -1, hold_ms: int = 
     return Held(name, idempotent, acks, hold_ms)
 
 
+def submit(held_batches: HeldBatches[str], held: Held[str], now_ms: int) -> bool:
+    """Whether the batch is sent at once. Otherwise it is held, as a link does."""
+    if not (sent := held_batches.submit(held)):
+        held_batches.keep(held, now_ms)
+    return sent
+
+
 def serving() -> HeldBatches[str]:
     held_batches: HeldBatches[str] = HeldBatches()
     assert held_batches.serving() == []
@@ -27,38 +34,38 @@ def names(batches: list[Held[str]]) -> list[str]:
 
 
 def test_a_batch_for_a_serving_leader_is_sent() -> None:
-    assert serving().submit(batch("a"), 0)
+    assert submit(serving(), batch("a"), 0)
 
 
 def test_batches_without_a_leader_are_held_and_sent_in_order() -> None:
     held_batches: HeldBatches[str] = HeldBatches()
     for name in "abc":
-        assert not held_batches.submit(batch(name, idempotent=False), 0)
+        assert not submit(held_batches, batch(name, idempotent=False), 0)
     assert names(held_batches.serving()) == ["a", "b", "c"]
-    assert held_batches.submit(batch("d"), 0)
+    assert submit(held_batches, batch("d"), 0)
 
 
 def test_after_a_kill_the_unanswered_are_sent_again_before_the_new_ones() -> None:
     held_batches = serving()
     a, b = batch("a"), batch("b")
-    assert held_batches.submit(a, 0) and held_batches.submit(b, 0)
+    assert submit(held_batches, a, 0) and submit(held_batches, b, 0)
     assert held_batches.answered(a)
     assert held_batches.lost(5) == []
-    assert not held_batches.submit(batch("c"), 6)
+    assert not submit(held_batches, batch("c"), 6)
     assert names(held_batches.serving()) == ["b", "c"]
 
 
 def test_a_sent_batch_without_producer_id_is_never_sent_twice() -> None:
     held_batches = serving()
-    held_batches.submit(batch("plain", idempotent=False), 0)
-    held_batches.submit(batch("known"), 0)
+    submit(held_batches, batch("plain", idempotent=False), 0)
+    submit(held_batches, batch("known"), 0)
     assert names(held_batches.lost(5)) == ["plain"]
     assert names(held_batches.serving()) == ["known"]
 
 
 def test_acks_0_is_never_sent_twice() -> None:
     held_batches = serving()
-    held_batches.submit(batch("none", acks=0), 0)
+    submit(held_batches, batch("none", acks=0), 0)
     assert names(held_batches.lost(5)) == ["none"]
 
 
@@ -67,18 +74,18 @@ def test_what_the_partition_refused_as_not_leader_is_held_only_if_a_second_copy_
     held_batches = serving()
     a, b, plain = batch("a"), batch("b"), batch("plain", idempotent=False)
     for held in (a, plain, b):
-        held_batches.submit(held, 0)
+        submit(held_batches, held, 0)
     assert held_batches.not_leader(a, 1)
     assert not held_batches.not_leader(plain, 1)
-    assert not held_batches.submit(batch("c"), 1)
+    assert not submit(held_batches, batch("c"), 1)
     assert held_batches.not_leader(b, 2)
     assert names(held_batches.serving()) == ["a", "b", "c"]
 
 
 def test_holding_ends_for_each_batch_by_its_own_deadline_which_a_second_failure_does_not_extend() -> None:
     held_batches: HeldBatches[str] = HeldBatches()
-    held_batches.submit(batch("short", hold_ms=100), 0)
-    held_batches.submit(batch("long", hold_ms=1_000), 0)
+    submit(held_batches, batch("short", hold_ms=100), 0)
+    submit(held_batches, batch("long", hold_ms=1_000), 0)
     assert held_batches.next_deadline == 100
     assert names(held_batches.expire(100)) == ["short"]
     held_batches.serving()
@@ -89,9 +96,9 @@ def test_holding_ends_for_each_batch_by_its_own_deadline_which_a_second_failure_
 
 def test_giving_up_fails_everything_in_order() -> None:
     held_batches = serving()
-    held_batches.submit(batch("a"), 0)
+    submit(held_batches, batch("a"), 0)
     held_batches.lost(1)
-    held_batches.submit(batch("b"), 2)
+    submit(held_batches, batch("b"), 2)
     assert names(held_batches.give_up()) == ["a", "b"]
     assert names(held_batches.serving()) == []
 
@@ -99,7 +106,7 @@ def test_giving_up_fails_everything_in_order() -> None:
 def test_a_late_answer_of_a_lost_leader_counts_for_nothing() -> None:
     held_batches = serving()
     a = batch("a")
-    held_batches.submit(a, 0)
+    submit(held_batches, a, 0)
     held_batches.lost(1)
     assert not held_batches.answered(a)
 
