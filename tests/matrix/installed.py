@@ -22,6 +22,13 @@ from tests.harness.broker import Broker
 from tests.harness.polling import until
 from tests.harness.secured import MECHANISMS, Secrets, SecuredClient, addresses_of, secured_broker
 
+# The libraries of the extras, which the matrix does not install, and the modules that may need them.
+OPTIONAL = {
+    "google": ("logeion.schemas.protobuf.", "logeion.client.codecs.protobuf"),
+    "jsonschema_rs": ("logeion.schemas.json_schema.",),
+    "pyarrow": ("logeion.client.frames.", "logeion.cli.exports.parquet"),
+}
+
 
 @pytest.fixture(scope="module")
 def files(tmp_path_factory: pytest.TempPathFactory) -> Secrets:
@@ -40,7 +47,11 @@ def test_every_module_imports_from_the_wheel() -> None:
     assert Path(logeion.__file__).is_relative_to(sys.prefix)
     for module in pkgutil.walk_packages(logeion.__path__, "logeion."):
         if not module.name.endswith("__main__"):
-            importlib.import_module(module.name)
+            try:
+                importlib.import_module(module.name)
+            except ModuleNotFoundError as error:
+                if not module.name.startswith(OPTIONAL.get(error.name, ())):
+                    raise
 
 
 def test_the_node_runs_the_build_of_this_part(broker: Broker) -> None:
