@@ -178,7 +178,8 @@ class Machine:
                 self._ask_sync(effects)
         self._settle(effects, now)
         if self.waiting:
-            self.progress.wake_by(now + CHECK_S)
+            for item in batches:
+                self.progress.wake_by(max(item.deadline, now + CHECK_S))
         return effects
 
     def open_writer(self, ticket: Ticket, epoch: int, writer: str, incarnation: int) -> list[Effect]:

@@ -46,6 +46,14 @@ def test_all_that_waits_is_one_write_and_one_sync_and_answered_together() -> Non
     assert answers(done) == {"a": 0, "b": 10, "c": 20}
 
 
+def test_a_leader_without_followers_needs_no_tick_before_the_first_timeout() -> None:
+    machine = leader()
+    append(machine, 0.0, mail("a", deadline=30.0))
+    assert machine.deadline == 30.0
+    append(machine, 0.0, mail("b", deadline=5.0), mail("c", deadline=9.0))
+    assert machine.deadline == 5.0
+
+
 def test_the_watermark_counts_what_is_written_if_the_topic_does_not_sync() -> None:
     machine = leader(durable=False)
     effects = append(machine, 0.0, mail("a"))
