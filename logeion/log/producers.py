@@ -86,15 +86,15 @@ class ProducerStates:
                     f"producer {header.producer_id} began epoch {header.producer_epoch} at sequence {first}, not at 0"
                 )
             return None
+        expected = next_sequence(known.batches[-1].last_sequence)
+        if first == expected:
+            return None
         for batch in known.batches:
             if batch.first_sequence == first and batch.last_sequence == next_sequence(first, header.last_offset_delta):
                 return batch
-        expected = next_sequence(known.batches[-1].last_sequence)
-        if first != expected:
-            raise OutOfOrderSequenceNumberError(
-                f"producer {header.producer_id} epoch {known.epoch} sent sequence {first}, expected {expected}"
-            )
-        return None
+        raise OutOfOrderSequenceNumberError(
+            f"producer {header.producer_id} epoch {known.epoch} sent sequence {first}, expected {expected}"
+        )
 
     def note(self, header: BatchHeader, first_offset: int, now_ms: int) -> Producer | None:
         """Remember an appended batch without checking it; returns the state before, for ``restore``."""

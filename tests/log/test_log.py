@@ -152,6 +152,13 @@ def test_gaps_and_old_epochs_of_a_producer_are_refused() -> None:
     append(log, b"unknown producers may begin anywhere", producer=(10, 0, 77))
 
 
+def test_the_expected_sequence_is_no_duplicate_of_a_batch_from_before_the_producer_expired() -> None:
+    replayed = ProducerStates()
+    for offset, sequence in enumerate((0, 1, 2, 0)):
+        replayed.note(batch(b"v", producer=(9, 0, sequence))[1], offset, NOW)
+    assert replayed.check(batch(b"v", producer=(9, 0, 1))[1]) is None
+
+
 def test_sequences_wrap_after_the_largest() -> None:
     log = open_log(MemoryDisk())
     log.become_leader(0)
