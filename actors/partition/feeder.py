@@ -116,7 +116,7 @@ class Feeder:
         segments = self._log.segments
         if known is not None and known.offset == offset:
             segment = known.segment
-            if segments.get(segment.base) is segment:
+            if segment is self._log.active or segments.get(segment.base) is segment:
                 if known.position < segment.size:
                     return segment, known.position
                 following = segments.bisect_right(segment.base)

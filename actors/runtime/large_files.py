@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import TypeVar
 
+from logeion import host
 from logeion.log.files import Data, Files
 
 from . import reserve
@@ -70,7 +71,7 @@ class LargeFiles(Files):
 
     def pwritev(self, fd: int, buffers: Sequence[Data], at: int) -> int:
         try:
-            return Files.pwritev(self, fd, buffers, at)
+            return host.write_pieces(fd, buffers, at)
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from ..runtime.system import System
 
@@ -12,11 +12,11 @@ T = TypeVar("T")
 # How long a turn may take before other threads take over the logs that wait. On a busy disk a turn takes up to 0.1 s.
 LATE_S = 0.25
 # How long the loop may be held up by syncs.
-LOOP_S = 0.005
+LOOP_S: Final = 0.005
 # For so many turns of the loop a sync waits until other actors are done.
-LOOP_WAITS = 4
+LOOP_WAITS: Final = 4
 # After one sync has held the loop for ``LOOP_S``, threads do all syncs for ``SHUN`` times as long.
-SHUN = 20
+SHUN: Final = 20
 
 
 class SyncPace:
@@ -26,17 +26,18 @@ class SyncPace:
         self.shared: bool = others_busy is not None
         self.others_busy: Callable[[], bool] = others_busy or (lambda: False)
         self._system = system
+        self._time = system.loop.time
         self._slow_until = float("-inf")
 
     def is_quick(self) -> bool:
         """Whether the last syncs in the loop were short."""
-        return self._system.waits_for_disk and self._system.loop.time() >= self._slow_until
+        return self._system.waits_for_disk and self._time() >= self._slow_until
 
     def timed(self, sync: Callable[[], T]) -> T:
         """Hold up the loop for this sync, and take note of a slow disk."""
-        began = self._system.loop.time()
+        began = self._time()
         result = sync()
-        took = self._system.loop.time() - began
+        took = self._time() - began
         if took > LOOP_S and self.shared:
             self._slow_until = began + SHUN * took
         return result

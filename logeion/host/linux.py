@@ -400,7 +400,7 @@ _preadv2 = getattr(_libc, "preadv64v2", getattr(_libc, "preadv2", None))
 
 def write_pieces(fd: int, pieces: Sequence[bytes | bytearray | memoryview], at: int) -> int:
     """Write the pieces at position ``at``; returns the bytes written, which may be fewer than asked."""
-    return os.pwritev(fd, pieces, at)
+    return os.pwrite(fd, pieces[0], at) if len(pieces) == 1 else os.pwritev(fd, pieces, at)
 
 
 def is_cached(fd: int, position: int, size: int) -> bool:
@@ -439,18 +439,16 @@ def _check_journal(fd: int) -> None:
     Only a sync that waits for a failing commit gets its error. A later sync succeeds, although its file's new size was
     in that commit. Removing an attribute that does not exist needs a working journal, and changes nothing.
     """
-    try:
-        # From the C library, because an older Python on musl has no ``os.removexattr``.
-        _raise_if(_libc.fremovexattr(fd, b"user.logeion.absent"))
-    except OSError as error:
-        if error.errno not in (errno.EROFS, errno.EIO):
-            return
-        if _file_system(f"/proc/self/fd/{fd}") not in (EXT4_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC):
-            return
-        if not os.fstatvfs(fd).f_flag & os.ST_RDONLY:
-            raise
-        # This fails if an error has made the file system read-only, but not if it was mounted so.
-        os.fsync(fd)
+    # From the C library, because an older Python on musl has no ``os.removexattr``.
+    number = ctypes.get_errno() if _libc.fremovexattr(fd, b"user.logeion.absent") else 0
+    if number not in (errno.EROFS, errno.EIO):
+        return
+    if _file_system(f"/proc/self/fd/{fd}") not in (EXT4_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC):
+        return
+    if not os.fstatvfs(fd).f_flag & os.ST_RDONLY:
+        raise OSError(number, os.strerror(number))
+    # This fails if an error has made the file system read-only, but not if it was mounted so.
+    os.fsync(fd)
 
 
 def allocate(fd: int, at: int, size: int) -> bool:

@@ -1,14 +1,15 @@
 """Appends to a log: a leader's, which gives batches their offsets, and a follower's, which keeps the leader's.
 
-Hot path: a leader stamps sixteen bytes into each batch and writes all batches of a drained mailbox in one call. A batch
-is never copied, decoded or rebuilt unless the topic's configuration needs it. A failed write leaves the log as it was.
+Hot path: a leader stamps sixteen bytes into each batch and writes all batches of a drained mailbox in one call. A large
+batch is never copied. No batch is decoded or rebuilt unless the topic's configuration needs it. A failed write leaves
+the log as it was.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from hashlib import blake2b
-from typing import final
+from typing import Final, final
 
 from logeion.wire.batch import CONTROL, BatchHeader, stamped, verify_crc
 from logeion.wire.errors import CorruptMessageError, KafkaError, LogeionError, StorageError, WireError
@@ -29,6 +30,9 @@ from .segments import Segments
 from .state_files import StateFiles
 from .txn_index import Ended
 from .watermark import Watermark
+
+# Up to this size one copy costs less than a write of several pieces. The journal's entry uses the same copy.
+JOINED_BYTES: Final = 8_192
 
 
 @final
@@ -225,6 +229,8 @@ class Appender:
             return
         segments, producer_state = self._segments, self._producer_state
         records = run.next_offset - segments.end
+        if run.position - segments.active.size <= JOINED_BYTES:
+            run.buffers = [b"".join(run.buffers)]
         if run.ended or producer_state.aborts.surplus:
             written = self._write_with_markers(run, config)
         else:

@@ -214,7 +214,7 @@ class Files:
         """
         if len(buffers) <= IOV_MAX:
             # Nearly always one call writes everything. After a short write the loop writes all pieces again.
-            size = sum(map(len, buffers))
+            size = len(buffers[0]) if len(buffers) == 1 else sum(map(len, buffers))
             if self.pwritev(fd, buffers, at) == size:
                 return size
         begin = at

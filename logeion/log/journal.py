@@ -134,8 +134,8 @@ class Journal:
 
     def write(self, entries: list[Entry]) -> None:
         """Append the entries. ``sync`` and ``synced`` must follow, unless this raises ``OSError``."""
-        pieces = [encode(self.mark, entry) for entry in entries]
-        end = self._end + sum(map(len, pieces))
+        pieces = [b"".join([encode(self.mark, entry) for entry in entries])]
+        end = self._end + len(pieces[0])
         size = max(self._size, end + -end % STEP_BYTES)
         if size > self._size:
             pieces.append(bytes(size - end))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container
+from typing import Final
 
 from . import names
 from .durability import CHECKPOINT_BYTES
@@ -10,9 +11,10 @@ from .store import Store
 
 # Each batch after the last snapshot costs a start 2 µs. Writing a snapshot costs 5 µs for each producer, so the next
 # one waits for at least as many batches as there are producers.
-CHECKPOINT_BATCHES = 1_000
+CHECKPOINT_BATCHES: Final = 1_000
 # A log that grows slowly gets a snapshot after fewer batches: a worker may have to open hundreds of such logs at once.
-SLOW_BATCHES, SLOW_MS = 200, 10_000
+SLOW_BATCHES: Final = 200
+SLOW_MS: Final = 10_000
 
 
 class Snapshots:
