@@ -33,7 +33,7 @@ DIRTY_MOST = 32 * 1024 * 1024
 CLEAN_AGAIN_S = 1.0
 
 # The loop syncs up to so many logs itself. After ``LOOP_S`` it leaves the rest to threads.
-LOOP_LOGS = 8
+LOOP_LOGS = 4
 
 
 class Waiting(Protocol):
