@@ -285,15 +285,11 @@ class ActorProcess(Actor):
 
     # Loop thread
 
-    def _await_role(self) -> None:
-        """Wait until this process knows which actor it is. Only a spare has to wait."""
-
     def _run(self) -> None:
         loop = self._loop
         asyncio.set_event_loop(loop)
         loop.set_exception_handler(self._failed)
         try:
-            self._await_role()
             supervisor = SupervisorEnd(loop, self._spec.run_dir, self._hear)
             config = Config.decode(self._spec.config)
             path, tls = socket_path(self._spec.run_dir, self._spec.process), ClusterTls.of(config)

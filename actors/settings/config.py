@@ -54,8 +54,7 @@ class NodeSection(Section, frozen=True, kw_only=True):
     # How many processes the Partitions, Replicas and Coordinators of this node share; 0: one for each core. With 1000
     # each of them has most likely a process of its own.
     workers: Annotated[int, Meta(ge=0, le=1000)] = 0
-    # Processes forked ahead for the next worker that has to start (see tree/spare.py), about 6 MB each; -1: one in a
-    # cluster, none on a single node.
+    # Has no effect. Earlier releases forked so many processes ahead.
     spares: Annotated[int, Meta(ge=-1, le=64)] = -1
     # A Node or Supervisor that gives no sign of life for this long is killed (see tree/hang_detector.py); 0: never.
     hung_ms: Milliseconds = 2_000
@@ -339,10 +338,6 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     def starts(self, cores: int) -> int:
         """How many actors may be starting at the same time."""
         return self.node.starts or (32 if self.workers(cores) <= 4 * cores else 2) * cores
-
-    def spares(self) -> int:
-        """How many spare processes are kept for the next actors."""
-        return self.node.spares if self.node.spares >= 0 else int(bool(self.cluster.voters))
 
     def rhythm(self) -> tuple[float, float]:
         """The seconds between a node's heartbeats, and the seconds without a heartbeat after which it is fenced.

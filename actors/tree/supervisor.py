@@ -30,15 +30,13 @@ from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH, EXIT_INTENSITY
 from ..runtime.shell import FAILURE, ActorProcess
 from ..runtime.specs import ActorSpec
 from ..runtime.supervisor_lane import Life, NodeEnd
-from ..runtime.thespian_traps import create_child, inherited, own_logging, restore_fault_signals
+from ..runtime.thespian_traps import create_child, own_logging, restore_fault_signals
 from ..runtime.thespian_types import Actor
 from ..settings import log_levels
 from ..settings.config import Config
 from .hang_detector import Farewell
 from .hangs import look
 from .restarts import Policy, Restarts
-from .spare import KIND as SPARE
-from .spare import Spare
 
 log: logging.Logger = logging.getLogger(KINDS["supervisor"].logger)
 
@@ -50,12 +48,8 @@ COUNTED_MAX = 10_000
 FLUSH_S, FLUSH = 0.02, "flush"
 TEMPORARY = placed(POOL)
 # The order of stopping; how long a process may do nothing before SIGKILL, and how often that is checked.
-STOP_ORDER = [(kind, SPARE) if kind in TEMPORARY else (kind,) for kind in reversed(placed(EACH_NODE, POOL))]
+STOP_ORDER = [(kind,) for kind in reversed(placed(EACH_NODE, POOL))]
 STOP_QUIET_S, STOP_LOOK_S = 3.0, 0.5
-# A spare is forked only this long after the last start of an actor: clients wait for that actor, and it needs the CPUs.
-SPARE_AFTER_S = 0.3
-# An empty pipe takes this many bytes at once, even if its reader is slow. So the Supervisor never waits.
-ORDER_MAX = 32_768
 
 
 class Child:
@@ -67,28 +61,10 @@ class Child:
     process: Any
     address: Any
 
-    def __init__(
-        self, actor: str, kind: str, incarnation: int, process: Any, address: ActorAddress, orders: int = -1
-    ) -> None:
+    def __init__(self, actor: str, kind: str, incarnation: int, process: Any, address: ActorAddress) -> None:
         self.actor, self.kind, self.incarnation = actor, kind, incarnation
         self.process, self.address = process, address
         self.pid: int = process.pid
-        # The pipe by which a spare is told what it becomes.
-        self.orders: int = orders
-
-    def become(self, spec: ActorSpec) -> Child | None:
-        """Turn this spare into the actor of ``spec``. Returns None if the spare has ended, or if the pipe might not
-        take the whole ``spec``."""
-        order = spec.encode()
-        if not self.process.is_alive() or self.orders < 0 or len(order) > ORDER_MAX:
-            return None
-        orders, self.orders = self.orders, -1
-        try:
-            with open(orders, "wb") as pipe:
-                pipe.write(order)
-        except OSError:
-            return None
-        return Child(spec.actor, spec.kind, spec.incarnation, self.process, self.address)
 
     def signal(self, number: int) -> None:
         """Send a signal, if the process lives. It cannot hit another process: the pid is not reused before ``is_alive``
@@ -112,7 +88,7 @@ class Supervisor(Actor):
         assert requirements is not None
         self._spec = ActorSpec.decode(requirements["spec"])
         restore_fault_signals()
-        fixed, self._spares_wanted = self._prepare()
+        fixed = self._prepare()
         self._children: dict[str, Child] = {}
         self._restarts: dict[str, int] = {}
         self._incarnation = time.time_ns()
@@ -120,7 +96,6 @@ class Supervisor(Actor):
         # clock was set back, other actors would take these starts for old ones, so Node is told the highest number.
         self._highest = 0
         self._due: dict[str, float] = {}
-        self._spares_due: float | None = None
         self._stopping = -1
         # The processes of this step of the stop.
         self._farewells: dict[str, Farewell] = {}
@@ -146,14 +121,14 @@ class Supervisor(Actor):
         self._node = f"node/{self._spec.node}"
         self._fixed = {actor: Restarts(FIXED) for actor in fixed}
 
-    def _prepare(self) -> tuple[list[str], int]:
-        """Give this process its title and its log. Returns the fixed actors, and how many spares to keep."""
+    def _prepare(self) -> list[str]:
+        """Give this process its title and its log. Returns the fixed actors."""
         config = Config.decode(self._spec.config)
         own_logging(config.log, self._spec.actor)
         host.set_title(self._spec.title)
         fixed = [f"{kind}/{self._spec.node}" for kind in placed(EACH_NODE) if config.runs(kind)]
         fixed += (f"gateway/{self._spec.node}.{number}" for number in range(2, config.node.gateways + 1))
-        return fixed, config.spares()
+        return fixed
 
     def _class_of(self, kind: str) -> type:
         """The Thespian actor that a child of this kind is."""
@@ -178,13 +153,11 @@ class Supervisor(Actor):
                 self._node_end.flush()
                 self._read_sockets()
                 self._start_due()
-                self._fork_spares()
                 if message.payload is not None and message.payload == self._stopping:
                     self._hurry()
             elif isinstance(message, str) and message == "start":
                 for actor in self._fixed:
                     self._start_fixed(actor)
-                self._want_spares()
                 self.send(sender, os.getpid())
             if (self._node_end.unsent or self._node_end.stuck or self._life.stuck) and not self._flushing:
                 self._flushing = True
@@ -223,60 +196,6 @@ class Supervisor(Actor):
         self._children[spec.actor] = child
         return child
 
-    def _want_spares(self) -> None:
-        """Fork the missing spares once no actor has been started for a while."""
-        if self._spares_wanted:
-            pending = self._spares_due is not None
-            self._spares_due = time.monotonic() + SPARE_AFTER_S
-            if not pending:
-                self.wakeupAfter(timedelta(seconds=SPARE_AFTER_S))
-
-    def _fork_spares(self) -> None:
-        if self._spares_due is None or self._stopping >= 0:
-            return
-        missing = self._spares_due - time.monotonic()
-        if missing > 0:
-            self.wakeupAfter(timedelta(seconds=missing))
-            return
-        self._spares_due = None
-        while len(self._spares()) < self._spares_wanted:
-            self._incarnation += 1
-            actor = f"{SPARE}/{self._spec.node}.{self._incarnation}"
-            spec = msgspec.structs.replace(self._spec, actor=actor, kind=SPARE, incarnation=self._incarnation)
-            try:
-                self._children[actor] = self._fork_spare(spec)
-            except OSError as error:
-                log.warning("cannot fork a spare error=%s", error)
-                return
-
-    def _fork_spare(self, spec: ActorSpec) -> Child:
-        reading, orders = os.pipe()
-        try:
-            with inherited(reading):
-                process, address = create_child(self, Spare, {"spec": spec.encode(), "orders": reading})
-        except OSError:
-            os.close(orders)
-            raise
-        finally:
-            os.close(reading)
-        return Child(spec.actor, SPARE, spec.incarnation, process, address, orders)
-
-    def _spares(self) -> list[Child]:
-        return [child for child in self._children.values() if child.kind == SPARE]
-
-    def _from_spare(self, spec: ActorSpec) -> Child | None:
-        """Turn a spare into this actor, if there is one that can. A suspended spare (SIGSTOP) cannot, and is killed."""
-        for spare in self._spares():
-            if host.is_stopped(spare.pid):
-                spare.signal(signal.SIGKILL)
-                continue
-            child = spare.become(spec)
-            if child is not None:
-                del self._children[spare.actor]
-                self._children[spec.actor] = child
-                return child
-        return None
-
     def _hear(self, message: m.Message) -> None:
         match message:
             case m.StartActor():
@@ -308,13 +227,12 @@ class Supervisor(Actor):
             return
         try:
             spec = msgspec.structs.replace(spec, incarnation=message.incarnation)
-            child = self._from_spare(spec) or self._create(spec)
+            child = self._create(spec)
         except OSError as error:
             # The host has no processes or no memory left. The other actors live on, and Node tries again later.
             log.error("cannot start actor=%s error=%s", message.actor, error)
             self._node_end.tell(m.ActorExited(actor=message.actor, incarnation=message.incarnation))
             return
-        self._want_spares()
         self._node_end.tell(
             m.ActorStarted(
                 actor=child.actor,
@@ -341,7 +259,6 @@ class Supervisor(Actor):
                     restarts=self._restarts.get(c.actor, 0),
                 )
                 for c in self._children.values()
-                if c.kind != SPARE
             ],
         )
 
@@ -357,13 +274,6 @@ class Supervisor(Actor):
 
     def _exited(self, child: Child) -> None:
         del self._children[child.actor]
-        if child.kind == SPARE:
-            if child.orders >= 0:
-                os.close(child.orders)
-            if self._stopping < 0:
-                log.warning("spare process ended pid=%d status=%s", child.pid, child.process.exitcode)
-                self._want_spares()
-            return
         # The actor that ended last goes to the end of the dictionary, so that the first entry is the one to forget.
         restarts = self._restarts[child.actor] = self._restarts.pop(child.actor, 0) + 1
         if len(self._restarts) > COUNTED_MAX:

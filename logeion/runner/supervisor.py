@@ -27,13 +27,13 @@ class RunnerSupervisor(Supervisor):
     temporary: Sequence[str] = (KEEPER,)
     stop_order: Sequence[tuple[str, ...]] = ((AGENT,), (KEEPER,))
 
-    def _prepare(self) -> tuple[list[str], int]:
+    def _prepare(self) -> list[str]:
         plan = Plan.current
         own_logging(LogSection(level="warning"), f"{plan.name}/supervisor")
         host.set_title(plan.title("supervisor"))
         host.lead_tree()
         self.stop_quiet_s: float = plan.limits.stop_s + FAREWELL_S
-        return [AGENT], 0
+        return [AGENT]
 
     def _class_of(self, kind: str) -> type:
         return Agent if kind == AGENT else Keeper

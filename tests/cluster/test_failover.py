@@ -19,7 +19,7 @@ from tests.harness.tools import marked
 from tests.soak import in_flight
 
 # Processes of a node that are no actors of its Supervisor.
-UNLISTED = ("command", "admin", "logger", "spare")
+UNLISTED = ("command", "admin", "logger")
 
 
 @pytest.fixture(scope="module")
@@ -32,7 +32,7 @@ def test_every_node_lists_the_processes_that_run(cluster: Cluster) -> None:
     create_replicated(cluster, "listed", 3)
 
     def listed_as_they_run() -> list[tuple[int, int, str]] | None:
-        """A spare that was forked a moment ago goes by its Supervisor's title still."""
+        """A worker that was forked a moment ago goes by its Supervisor's title still."""
         running = sorted(
             (actor.pid, actor.node, actor.kind) for actor in cluster.actors() if actor.kind not in (*UNLISTED, "worker")
         )

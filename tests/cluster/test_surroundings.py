@@ -273,9 +273,8 @@ def test_nohup_keeps_a_node_when_its_terminal_ends(tmp_path: Path) -> None:
         assert broker.stop() == 0
 
 
-def test_a_node_starts_on_a_disk_that_is_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_starts_on_a_disk_that_is_full(tmp_path: Path) -> None:
     """Otherwise nobody could delete anything there."""
-    monkeypatch.setenv("LOGEION_NODE__SPARES", "1")
     require_root()
     mount, umount = require_tool("mount", "apt-get install mount"), require_tool("umount", "apt-get install mount")
     place = tmp_path / "disk"
@@ -293,7 +292,7 @@ def test_a_node_starts_on_a_disk_that_is_full(tmp_path: Path, monkeypatch: pytes
             while filler.write(bytes(4096)):
                 pass
         broker.start()
-        assert broker.serves() and broker.pid_of("spare")
+        assert broker.serves()
         assert "Traceback" not in broker.tail(200)
         assert broker.stop() == 0
     finally:
