@@ -171,6 +171,10 @@ class LaneTable:
 
     def link(self, path: str) -> None:
         """Let this path lead to the process's socket, in place of what an earlier actor has left there."""
+        # A new worker has the name of the dead one, and often its actors.
+        with contextlib.suppress(OSError):
+            if os.readlink(path) == self.path.name:
+                return
         try:
             self._link(path)
         except FileExistsError:

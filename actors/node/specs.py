@@ -28,7 +28,7 @@ def _spec_class(kind: str) -> type[ActorSpec]:
 
 def start_actor(node: ActorSpec, what: Start) -> StartActor:
     """The message for a worker, which has the configuration already."""
-    fields = {name: value for name, value in asdict(what).items() if value is not None}
+    fields = {name: value for name, value in asdict(what).items() if value is not None and value is not False}
     restarts = fields.pop("restarts")
     spec = _spec_class(what.kind)(node=node.node, data_dir=node.data_dir, config=b"", **fields).encode()
     return StartActor(actor=what.actor, kind=what.kind, incarnation=what.incarnation, spec=spec, restarts=restarts)

@@ -19,7 +19,7 @@ from ..storage.openings import Openings
 from ..storage.shell import ALONE, LogShell, Shared
 from .early import EarlyMessages
 from .leader import LeaderService, OnAltered
-from .moving import settle
+from .moving import leave_journal, settle
 
 # How long the controller has for an AlterPartition before it is asked again.
 ALTER_S = 3.0
@@ -47,6 +47,8 @@ class PartitionShell(LogShell[LeaderService]):
     async def start(self) -> None:
         """Lead the log, or only listen until a request needs the log."""
         if self.openings is None or not self._can_wait():
+            # The greeting leaves first, so Node answers it while the log is opened.
+            await asyncio.sleep(0)
             await self._lead()
             return
         self._early = EarlyMessages(self.system, self._path, self._needed)
@@ -56,10 +58,10 @@ class PartitionShell(LogShell[LeaderService]):
         self.openings.later(self)
 
     def _can_wait(self) -> bool:
-        """Whether the log may stay closed for now: no follower, no coordinator, no recovery to report."""
+        """Whether the log may stay closed for now: no move, no follower, no coordinator, no recovery to report."""
         slice = self.spec.slice
         alone = len(slice.replicas) == 1 and not slice.recovering
-        return alone and self.spec.topic not in INTERNAL_TOPICS
+        return alone and not self.spec.moved and self.spec.topic not in INTERNAL_TOPICS
 
     def _needed(self) -> None:
         if self.openings is not None and self._opening is None:
@@ -94,8 +96,12 @@ class PartitionShell(LogShell[LeaderService]):
     async def _move(self) -> None:
         if self._opening is not None:
             await self._opening
-        if self.serving is None or await settle(self.serving):
-            self.system.exit(EXIT_MOVED)
+        if self.serving is not None:
+            await leave_journal(self.serving)
+            if not await settle(self.serving):
+                self._tell_log_of_slice()  # allows the journal again
+                return
+        self.system.exit(EXIT_MOVED)
 
     def abandon(self, done: Callable[[], None]) -> None:
         """A log that is not open yet stays closed."""

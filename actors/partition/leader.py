@@ -86,6 +86,8 @@ log: logging.Logger = logging.getLogger(__name__)
 LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL = -1, -2, -3, -4
 # The least time between two warnings of a full disk.
 WARN_AGAIN_S = 60.0
+# A new leader waits so long for an append, whose sync also covers the committed records of earlier epochs.
+INHERITED_S = 0.5
 # The most searches by time and trims that wait.
 SLOW_JOBS_MAX = 10_000
 
@@ -174,6 +176,12 @@ class LeaderService:
         self._run(self.machine.start(loop.time()))
         self._listener = early.listener if early is not None else system.listen(path, self._on_lane)
         self.upkeep: Upkeep = Upkeep(log, system, name=self.name, syncer=self.syncer, moved=self._trimmed, fatal=fatal)
+        if self.machine.unsynced:
+            loop.call_later(INHERITED_S, self._sync_inherited)
+
+    def _sync_inherited(self) -> None:
+        if not self._closed:
+            self._run(self.machine.sync_inherited())
 
     @property
     def lost(self) -> bool:

@@ -111,14 +111,29 @@ class Machine:
     # Appends --------------------------------------------------------------------------------------------------------
 
     def start(self, now: float) -> list[Effect]:
-        """The first effects: what an earlier epoch left unsynced is synced, so that the watermark can reach it."""
+        """The first effects: what an earlier epoch left unsynced is synced, so that the watermark can reach it.
+
+        If the watermark is at the end already, that sync waits for the first append, or for ``sync_inherited``.
+        """
         effects: list[Effect] = []
-        if self.durable and self.synced_end < self.offsets.end:
+        if self.unsynced and self.offsets.high_watermark < self.offsets.end:
             self._ask_sync(effects)
         self.progress.review(effects, now)
         self._settle(effects, now)
         self.progress.look_again(now)
         return effects
+
+    def sync_inherited(self) -> list[Effect]:
+        """Ask for the sync that ``start`` has put off, unless an append has done so."""
+        effects: list[Effect] = []
+        if self.unsynced:
+            self._ask_sync(effects)
+        return effects
+
+    @property
+    def unsynced(self) -> bool:
+        """Whether flush=ack needs a further sync."""
+        return self.durable and self.synced_end < self.offsets.end
 
     def take(self, mail: list[Mail]) -> list[Effect]:
         """Take all waiting batches: refuse some at once, and append the rest by one ``Write``."""
@@ -174,8 +189,8 @@ class Machine:
             if self.progress.followers:
                 # Followers work while we sync: their answer may be here first.
                 self.progress.grown(effects, before, now)
-            if self.durable:
-                self._ask_sync(effects)
+        if self.unsynced:
+            self._ask_sync(effects)
         self._settle(effects, now)
         if self.waiting:
             for item in batches:
@@ -200,7 +215,7 @@ class Machine:
         self._syncing = False
         effects: list[Effect] = []
         self.synced_end = max(self.synced_end, end)
-        if self.durable and self.synced_end < self.offsets.end:
+        if self.unsynced:
             self._ask_sync(effects)
         self._settle(effects, now)
         return effects
@@ -214,7 +229,7 @@ class Machine:
         """The topic's ``logeion.flush`` has changed."""
         self.durable = durable
         effects: list[Effect] = []
-        if durable and self.synced_end < self.offsets.end:
+        if self.unsynced:
             self._ask_sync(effects)
         self._settle(effects, now)
         return effects

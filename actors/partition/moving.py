@@ -21,6 +21,16 @@ SETTLE_S = 0.5
 # A gateway that has only just dialled misses the request, so the request is repeated.
 ASK_S = 0.1
 LOOK_S = 0.002
+# After so long the leader moves with its entries in the journal.
+LEAVE_S = 0.1
+
+
+async def leave_journal(leader: LeaderService) -> None:
+    """Sync the segment while this leader still serves. Then the next leader need not read the journal."""
+    deadline = leader.loop.time() + LEAVE_S
+    leader.syncer.allow_journal(False)
+    while leader.log.links.spent and leader.loop.time() < deadline:
+        await asyncio.sleep(LOOK_S)
 
 
 async def settle(leader: LeaderService) -> bool:

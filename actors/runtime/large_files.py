@@ -67,6 +67,11 @@ class LargeFiles(Files):
         return reserve.retrying(self.data_dir, partial(operation, *arguments), sum(map(len, buffers)))
 
     def open(self, path: str, flags: int, mode: int = 0o644) -> int:
+        try:
+            return Files.open(self, path, flags, mode)
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
         return self._with_reserve(super().open, path, flags, mode)
 
     def pwritev(self, fd: int, buffers: Sequence[Data], at: int) -> int:

@@ -89,6 +89,8 @@ class LeaderSpec(_OfEpoch, frozen=True, kw_only=True):
     """A Partition, in the leader epoch that was granted to this start. Newer slices come by Node's lane."""
 
     slice: Slice
+    # Whether the leader comes from another worker. Then it is in use.
+    moved: bool = False
 
 
 class FollowerSpec(_OfPartition, frozen=True, kw_only=True):

@@ -63,7 +63,7 @@ class LogSyncer:
         # Only one sync runs at a time. The next one covers all that is written meanwhile.
         self._waits: Job | None = None
         # The size of the log when the last sync began.
-        self._prepared_size = 0
+        self._prepared_size = log.size
         self._runs = False
         self._began = 0.0
         self._again = False
@@ -168,7 +168,7 @@ class LogSyncer:
         return True
 
     def _join(self) -> None:
-        small = self._log.config.flush == "ack" and 0 <= self._log.size - self._prepared_size <= SMALL_BYTES
+        small = self._log.config.flush == "ack" and 0 < self._log.size - self._prepared_size <= SMALL_BYTES
         if self._loop.time() > self._began + JOIN_PAUSE_S:
             self._small_syncs = 0
         self._small_syncs = self._small_syncs + 1 if small else 0

@@ -210,6 +210,7 @@ class WorkerShell(Shell):
         del self.residents[spec.actor]
         self._paused.discard(resident)
         restarts = self._restarts.pop(spec.actor, 0) + 1
+        self._tell(m.ActorExited(actor=spec.actor, incarnation=spec.incarnation, restarts=restarts, status=status))
         log.log(
             logging.INFO if status in _PLAIN_ENDS else logging.WARNING,
             "actor exited actor=%s incarnation=%s %s",
@@ -217,7 +218,6 @@ class WorkerShell(Shell):
             spec.incarnation,
             _PLAIN_ENDS.get(status, f"status={status}"),
         )
-        self._tell(m.ActorExited(actor=spec.actor, incarnation=spec.incarnation, restarts=restarts, status=status))
         self._entitle()
         if self._leaving and not self._has_served():
             self._quiet.set()

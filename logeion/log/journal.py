@@ -74,11 +74,13 @@ def decode(data: bytes) -> Entry | None:
 
 def places(mark: bytes, data: bytes) -> Iterator[tuple[int, int, int]]:
     """Link, position and size of all that looks like an entry in this part of a journal."""
-    at = data.find(mark)
+    # The search for one byte skips the zeros at the end much faster than the search for the whole mark.
+    end = data.rfind(max(mark)) + MARK_BYTES
+    at = data.find(mark, 0, end)
     while 0 <= at <= len(data) - HEADER_BYTES:
         link, length, _, _ = _FIELDS.unpack_from(data, at + _CRC_END)
         yield link, at, min(HEADER_BYTES + length, len(data) - at)
-        at = data.find(mark, at + MARK_BYTES)
+        at = data.find(mark, at + MARK_BYTES, end)
 
 
 def size_for(free: int, limit: int) -> int:

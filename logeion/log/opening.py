@@ -8,7 +8,7 @@ from logeion.wire.errors import MalformedError, StorageError
 
 from . import checkpoints, names, redo
 from .config import LogConfig
-from .files import Files
+from .files import Entry, Files
 from .recovery import Recovered, Recovery
 from .store import DamageError, Store, failed
 from .survey import Hole, Survey, damage_at_start
@@ -52,11 +52,11 @@ def recover(
     except OSError as error:
         raise failed(error, "read the boot id for", store.directory) from error
     _refuse_marked(store)
-    links = _apply_journal(store, config, journals, failure, replicated=replicated)
+    links, listed = _apply_journal(store, config, journals, failure, replicated=replicated)
     failure = failure and _failure(store)
     if replicated and failure is None and not store.is_blank and (damage := damage_at_start(store, config)):
         raise DamageError(store.path(damage), store.directory)
-    found = Recovery(store, config, boot_id=boot_id, now_ms=now_ms).run(sync_failed=failure is not None)
+    found = Recovery(store, config, boot_id=boot_id, now_ms=now_ms).run(listed, sync_failed=failure is not None)
     if not found.synced and found.saved_end <= 0 and not found.clean:
         # No sync is known. The process that made this log may have crashed before its first one.
         store.is_new = store.names_dirty = True
@@ -69,27 +69,29 @@ def has_to_be_checked(files: Files, directory: str) -> bool:
     or Logeion has never opened it."""
     store = Store(files, directory)
     try:
-        if not files.exists(directory) or files.exists(store.path(names.CLEAN_SHUTDOWN)):
+        point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
+        if point is not None and point.boot_id == files.boot_id():
             return False
-        data = store.read(names.RECOVERY_POINT, checkpoints.LIMIT)
-        return data is None or checkpoints.decode_recovery_point(data).boot_id != files.boot_id()
-    except MalformedError:
-        return True
+        return files.exists(directory) and not files.exists(store.path(names.CLEAN_SHUTDOWN))
     except (OSError, StorageError):
         return False  # opening the log says what is wrong
 
 
 def _apply_journal(
     store: Store, config: LogConfig, journals: redo.Journals, failure: checkpoints.Failure | None, *, replicated: bool
-) -> list[names.Link]:
-    """Returns the links that stay until the log's first sync. After a crash of the process that sync is shared."""
-    links = redo.links_of(store)
+) -> tuple[list[names.Link], list[Entry]]:
+    """Returns the links that stay until the log's first sync, and the directory's entries as they are afterwards.
+
+    After a crash of the process that sync is shared.
+    """
+    listed = store.list()
+    links = redo.links_among(listed)
     if not links:
-        return []
+        return [], listed
     sync = failure is not None or has_to_be_checked(store.files, store.directory)
-    applied = redo.apply(store, links, journals, sync=sync, whole=failure is None)
+    applied = redo.apply(store, links, journals, sync=sync, whole=failure is None, listed=listed)
     if not applied.synced:
-        return links
+        return links, store.list() if applied.grown else listed
     redo.save_end(store, applied)
     if not replicated:
         # Recovery would take a hole for a torn write, and cut off the acknowledged records behind it.
@@ -105,7 +107,7 @@ def _apply_journal(
             # An operator has asked for a cut, but could not know of this one. The journal has the records behind it.
             store.keep([link.name for link in links], store.directory + names.CUT)
     redo.remove(store, links)
-    return []
+    return [], store.list()
 
 
 def make_directory(store: Store, create: bool = True) -> None:

@@ -27,6 +27,7 @@ from . import checkpoints, names, txn_index
 from . import index as indexes
 from .config import LogConfig
 from .epochs import EpochCache
+from .files import Entry
 from .replay import Replayed, replay
 from .segment import Segment
 from .store import DamageError, Store, T, failed
@@ -71,14 +72,14 @@ class Recovery:
         self._now_ms = now_ms
         self._epochs_seen: list[tuple[int, int]] = []
 
-    def run(self, *, sync_failed: bool = False) -> Recovered:
-        """Recover the log. Raises ``StorageError`` that names the file at fault."""
+    def run(self, listed: list[Entry], *, sync_failed: bool = False) -> Recovered:
+        """Recover the log, whose directory has these entries. Raises ``StorageError`` that names the file at fault."""
         store = self._store
-        listing = self._look()
+        listing = self._look(listed)
         if listing.swaps:
             for base in listing.swaps:
                 finish_swap(store, base)
-            listing = self._look()
+            listing = self._look(store.list())
         for name in listing.leftovers:
             store.unlink(name)
         start_checkpoint = self._log_start()
@@ -139,11 +140,13 @@ class Recovery:
 
     # The directory -------------------------------------------------------------------------------------------------
 
-    def _look(self) -> _Listing:
+    def _look(self, listed: list[Entry]) -> _Listing:
         listing = _Listing()
         swapping: list[tuple[int, str]] = []
-        for entry in self._store.list():
+        for entry in listed:
             name = entry.name
+            if name in names.SINGLE:
+                continue
             parts = names.parse(name)
             if parts is None:
                 self._single(name, listing)

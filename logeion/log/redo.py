@@ -15,20 +15,21 @@ import threading
 from collections import defaultdict
 from collections.abc import Sequence
 from itertools import pairwise
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
 from . import checkpoints, journal, names
+from .files import Entry as Listed
 from .files import Files
 from .journal import ENTRY_BYTES, Entry
 from .store import DamageError, Store, failed
 
 # So many journals are remembered. Most logs of a host have links to the last journal of one of its workers.
-REMEMBERED = 8
+REMEMBERED: Final = 8
 # A journal is read in pieces of this size.
-PIECE_BYTES = 1024 * 1024
-BLOCK_BYTES = 4096
+PIECE_BYTES: Final = 1024 * 1024
+BLOCK_BYTES: Final = 4096
 
 
 def read_or_zeros(files: Files, fd: int, size: int, at: int) -> bytes:
@@ -64,6 +65,17 @@ class _Index:
                     self._last, expected = expected, expected + length
 
 
+def _read_entries(files: Files, fd: int, places: list[tuple[int, int]]) -> list[Entry | None]:
+    """The entries of these ascending positions and sizes. Small entries that lie close together share a read."""
+    entries: list[Entry | None] = []
+    begin, data = 0, b""
+    for at, size in places:
+        if at + size > begin + len(data):
+            begin, data = at, read_or_zeros(files, fd, max(size, BLOCK_BYTES), at)
+        entries.append(journal.decode(data[at - begin : at - begin + size]))
+    return entries
+
+
 class Journals:
     """Reads entries. All logs that one process opens share this object, so that each journal is searched once."""
 
@@ -82,7 +94,7 @@ class Journals:
                     del self._indexes[next(iter(self._indexes))]
                 index.read_on(files, fd, link.mark)
                 places = sorted(index.places[link.number].items())
-            return [journal.decode(read_or_zeros(files, fd, size, at)) for at, size in places]
+            return _read_entries(files, fd, places)
         except OSError as error:
             raise failed(error, "read", store.path(link.name)) from error
         finally:
@@ -91,22 +103,39 @@ class Journals:
 
 def links_of(store: Store) -> list[names.Link]:
     """The links to journals in this log's directory. Raises ``StorageError``."""
-    return [link for entry in store.list() if (link := names.parse_link(entry.name))]
+    return links_among(store.list())
+
+
+def links_among(listed: list[Listed]) -> list[names.Link]:
+    """The links to journals among these entries of a directory."""
+    return [link for entry in listed if (link := names.parse_link(entry.name))]
 
 
 class Applied(NamedTuple):
-    """``end`` is the offset after the last entry. ``synced``: the segments are on the device, so the links can go."""
+    """``end`` is the offset after the last entry. ``synced``: the segments are on the device, so the links can go.
+    ``grown``: a segment was too short for its entries."""
 
     end: int
     synced: bool
+    grown: bool
 
 
-def apply(store: Store, links: Sequence[names.Link], journals: Journals, *, sync: bool, whole: bool = False) -> Applied:
+def apply(
+    store: Store,
+    links: Sequence[names.Link],
+    journals: Journals,
+    *,
+    sync: bool,
+    whole: bool = False,
+    listed: list[Listed] | None = None,
+) -> Applied:
     """Write the entries of these links into the segments. The caller has the lock. Raises ``StorageError``.
 
     ``whole``: raise ``DamageError`` for an entry behind its segment's end. It would hide that the segment is cut short.
+    ``listed`` are the directory's entries, if the caller has them.
     """
-    sizes = {entry.name: entry.size for entry in store.list()}
+    before = {entry.name: entry.size for entry in listed or store.list()}
+    sizes = dict(before)
     bases = [part.base for part in map(names.parse, sizes) if part and part[1:] == (names.LOG, "")]
     # Only the last segment is safe from a compaction, which recovery may have to finish.
     sync = sync or any([link.segment] != bases[-1:] for link in links)
@@ -114,9 +143,9 @@ def apply(store: Store, links: Sequence[names.Link], journals: Journals, *, sync
     readable = [(link, journals.entries(store, link)) for link in links if link.segment in bases]
     # A segment has two links while its log changes journals. The older entries come first.
     for link, found in sorted(readable, key=lambda pair: next((entry.position for entry in pair[1] if entry), 0)):
-        if None in found:
-            store.warn(f"{store.path(link.name)} has torn or damaged entries")
         entries = [entry for entry in found if entry is not None]
+        if len(entries) < len(found):
+            store.warn(f"{store.path(link.name)} has torn or damaged entries")
         end = max([end, *(entry.end for entry in entries[-1:])])
         name = names.stem(link.segment) + names.LOG
         fd = store.open_write(name)
@@ -130,7 +159,7 @@ def apply(store: Store, links: Sequence[names.Link], journals: Journals, *, sync
                 store.sync(fd, name)
         finally:
             store.files.close(fd)
-    return Applied(end, sync)
+    return Applied(end, sync, sizes != before)
 
 
 def save_end(store: Store, applied: Applied) -> None:
@@ -166,8 +195,11 @@ def stretches(entries: list[Entry]) -> list[tuple[int, bytearray]]:
     A stretch stays small, because on a full disk one write gets only a part of the reserve.
     """
     found: list[tuple[int, bytearray]] = []
+    data, end = bytearray(), -1
     for entry in entries:
-        if not found or len(found[-1][1]) >= ENTRY_BYTES or found[-1][0] + len(found[-1][1]) != entry.position:
-            found.append((entry.position, bytearray()))
-        found[-1][1].extend(entry.data)
+        if entry.position != end or len(data) >= ENTRY_BYTES:
+            data = bytearray()
+            found.append((entry.position, data))
+        data += entry.data
+        end = entry.position + len(entry.data)
     return found

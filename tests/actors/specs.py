@@ -42,5 +42,5 @@ def leader_spec(
 
 def follower_spec(folder: Path, partition: int = 0) -> FollowerSpec:
     fields = asdict(leader_spec(folder, partition=partition))
-    del fields["epoch"]
+    del fields["epoch"], fields["moved"]
     return FollowerSpec(**fields | {"actor": f"replica/orders-{partition}", "kind": "replica"})

@@ -31,6 +31,10 @@ def test_flags_win_over_the_environment_that_over_the_file_that_over_the_default
     assert loaded.origins["node.id"] == "default"
 
 
+def test_the_number_of_spares_of_earlier_releases_is_accepted(tmp_path: Path) -> None:
+    assert load(write(tmp_path, "[node]\nspares = 2\n")).config.node.spares == 2
+
+
 def test_every_setting_has_an_origin() -> None:
     assert load().origins == {f"{section}.{key}": "default" for section, key in keys()}
 

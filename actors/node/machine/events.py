@@ -206,6 +206,7 @@ class Start(Effect, frozen=True, kw_only=True):
     group: str | None = None
     slice: m.Slice | None = None
     restarts: int = 0
+    moved: bool = False
 
 
 class Stop(Effect, frozen=True, kw_only=True):

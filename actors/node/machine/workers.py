@@ -116,6 +116,8 @@ class Workers:
 
     def start(self, effect: Start, now: float) -> None:
         """Start this actor, in the worker that has the least to do."""
+        if effect.actor == self._moving[0]:
+            effect = msgspec.structs.replace(effect, moved=True)
         worker = self._choose(effect, now)
         worker.actors[effect.actor] = effect.incarnation
         worker.empty_since = None
@@ -127,7 +129,7 @@ class Workers:
 
     def _choose(self, start: Start, now: float) -> Worker:
         usable = [worker for worker in self.all.values() if not self._is_ending(worker)]
-        if start.actor == self._moving[0]:
+        if start.moved:
             left, self._moving = self._moving[1], ("", "")
             if len(usable) < self.most:
                 return self._fork(now)

@@ -29,8 +29,11 @@ class EventLog:
             return
         period = int(self._loop.time() / PERIOD_S)
         self._period, self._written = period, (self._written + 1 if period == self._period else 1)
-        if event.kind.startswith(("node.", "quorum.")) or (self._written <= LINES and not self._waiting):
+        if event.kind.startswith(("node.", "quorum.")):
             _line(event)
+        elif self._written <= LINES and not self._waiting:
+            # Node first acts on the event: clients may wait for that.
+            self._loop.call_soon(_line, event)
         elif len(self._waiting) >= WAITING_MAX:
             self._dropped += 1
         else:

@@ -301,7 +301,7 @@ def test_a_busy_worker_gives_up_the_leader_that_evens_the_loads_best():
     exited = m.ActorExited(actor="partition/orders-2", incarnation=1, status=EXIT_MOVED)
     bench.workers.heard(hello(bench.forked[0]), exited, bench.now)
     bench.start(2)
-    assert bench.told[-1].worker == "worker/1.2"
+    assert bench.told[-1].worker == "worker/1.2" and bench.told[-1].what.moved
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.lanes.lane import Lane, dial, introduce, socket_path
-from logeion.actors.messages.exit_codes import EXIT_STORAGE
+from logeion.actors.messages.exit_codes import EXIT_MOVED, EXIT_STORAGE
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.runtime.specs import LeaderSpec
 from logeion.actors.runtime.system import System
@@ -59,6 +59,7 @@ def slice(*replicas: int) -> m.Slice:
         replicas=list(replicas),
         isr=[1],
         broker_epoch=1,
+        journal=True,
     )
 
 
@@ -73,7 +74,7 @@ class World:
     def directory(self) -> Path:
         return self.folder / "orders-0"
 
-    async def leader(self, *, topic: str = "orders", replicas: tuple[int, ...] = (1,)) -> Leader:
+    async def leader(self, *, topic: str = "orders", replicas: tuple[int, ...] = (1,), moved: bool = False) -> Leader:
         spec = LeaderSpec(
             actor=f"partition/{topic}-0",
             kind="partition",
@@ -86,6 +87,7 @@ class World:
             partition=0,
             epoch=3,
             slice=slice(*replicas),
+            moved=moved,
         )
         introduce(spec.hello())
         system = OwnSystem(self.loop, Config())
@@ -116,6 +118,23 @@ def test_the_first_message_opens_the_log_and_all_are_answered_in_order(tmp_path:
         assert isinstance(first, m.Appended)
         assert [answer.base_offset for answer in (first, *others[:-1])] == [0, 2, 4, 6]  # type: ignore[union-attr]
         assert leader.serving is not None and leader.serving.log.epochs.latest == 3
+        await leader.stop()
+
+    in_world(tmp_path, body)
+
+
+def test_a_leader_moves_without_its_journal_and_the_next_one_opens_and_syncs_unasked(tmp_path: Path) -> None:
+    async def body(world: World) -> None:
+        leader, lane = await world.leader(), await world.lane()
+        while leader.serving is None or leader.serving.log.durability.stored_end == leader.serving.log.synced_end:
+            await lane.request(m.Append(epoch=3, acks=-1, timeout_ms=60_000), [batch(b"x")], timeout_s=60)
+        leader.move()
+        await until(lambda: leader.system.statuses == [EXIT_MOVED] and not list(world.directory.glob("*.journal")))
+        leader.serving.close(clean=False)
+        leader = await world.leader(moved=True)
+        log = leader.serving.log
+        assert log.synced_end < log.high_watermark == log.end_offset
+        await until(lambda: log.synced_end == log.end_offset)
         await leader.stop()
 
     in_world(tmp_path, body)

@@ -159,6 +159,16 @@ def test_what_an_earlier_epoch_left_unsynced_is_synced_before_the_watermark_reac
     assert machine.latest() == 50
 
 
+@pytest.mark.parametrize(("written", "end"), [(Written(50, 59), 60), (Written(40, 49), 50)], ids=["new", "duplicate"])
+def test_committed_records_of_an_earlier_epoch_share_the_sync_of_the_first_append(written: Written, end: int) -> None:
+    machine, first = leader(end=50, synced_end=30, high_watermark=50), [mail("first", acks=1)]
+    assert machine.start(0.0) == [] and machine.latest() == 50
+    machine.take(first)
+    assert machine.written(first, [written], end, 0.0) == [Sync()]
+    assert answers(machine.synced(end, 0.0)) == {"first": end - 10}
+    assert machine.sync_inherited() == []
+
+
 def test_a_watch_is_answered_when_the_watermark_passes_its_offset() -> None:
     machine = leader(durable=False)
     assert machine.watch("lane", "w", 7, 0) == []
