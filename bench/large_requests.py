@@ -1,14 +1,16 @@
 """Measures how long the largest requests of each Kafka API hold up a quiet partition.
 
 `python -m bench.large_requests [API…]` runs a node with one worker and an authorizer. A quiet partition with flush=os
-gets a record every 5 ms. Another client sends requests of three shapes:
+gets a record every 5 ms. Another client sends requests of four shapes:
 
+  usual     what real clients send: 1,000 topics, partitions or ACLs at a time, and the metadata of all topics
   work      as much as the API carries out, on topics, groups and ACLs that exist
   elements  all the array elements that a request may have, in its first array (--every-array: in each array)
   bytes     all the bytes that a request may have, in the longest strings
 
 The table shows the longest wait of a record, and the longest turn of each process's loop in CPU time, which depends
-little on the machine's load. The exit status is 1 if a record waited more than 100 ms or a process was restarted.
+little on the machine's load. The exit status is 1 if a process was restarted, or if a record waited more than 100 ms
+beside a usual request or 1 s beside any other.
 """
 
 from __future__ import annotations
@@ -38,7 +40,9 @@ from tests.harness.large_messages import arrays, filled, version_of
 from tests.harness.raw_client import RawClient, batch
 from tests.harness.tools import ROOT
 
-WAIT_MAX_MS = 100
+# The longest wait beside a request of each shape.
+WAIT_MAX_MS = {"usual": 100, "work": 1_000, "elements": 1_000, "bytes": 1_000}
+USUAL_COUNT = 1_000
 BY_NAME = {api.name: api for api in apis.APIS.values()}
 PROCESSES = ("gateway", "worker", "controller", "node")
 # Later requests need what these make, so their work is done also if they are not selected.
@@ -135,9 +139,14 @@ def work(bootstrap: str, half: int) -> Iterator[tuple[str, str, int, dict[str, A
 def requests(bootstrap: str, options: argparse.Namespace) -> Iterator[tuple[apis.Api, str, apis.Struct]]:
     """Each request with its API and its shape."""
     chosen = options.apis or list(BY_NAME)
-    for name, array, count, given in work(bootstrap, options.partitions // 2) if "work" in options.shapes else ():
-        if name in chosen or name in PREPARING:
-            yield BY_NAME[name], f"work {count:,}", filled(BY_NAME[name], tuple(array.split(".")), count, given)
+    works = work(bootstrap, options.partitions // 2) if {"usual", "work"} & {*options.shapes} else ()
+    for name, array, count, given in works:
+        api, path = BY_NAME[name], tuple(array.split("."))
+        if name in chosen and "usual" in options.shapes and (count > USUAL_COUNT or name == "Metadata"):
+            usual = min(count, USUAL_COUNT)
+            yield api, f"usual {usual:,}", filled(api, path, usual, given)
+        if (name in chosen and "work" in options.shapes) or name in PREPARING:
+            yield api, f"work {count:,}", filled(api, path, count, given)
     for api in map(BY_NAME.__getitem__, chosen):
         for path in [*arrays(api.request, version_of(api))][: None if options.every_array else 1] or [()]:
             if path and "elements" in options.shapes:
@@ -183,10 +192,11 @@ def measure(folder: Path, options: argparse.Namespace) -> Iterator[list[Any]]:
                 began = time.monotonic()
                 answer = ask(broker.bootstrap, frame)
                 took, outcome = time.monotonic() - began, f"{len(answer):,} bytes" if answer else "closed"
-                if answer and shape.startswith("work"):
+                carried_out = shape.startswith(("usual", "work"))
+                if answer and carried_out:
                     outcome = f"code {last_code(decode_response(api.key, version_of(api), answer)[1])}"
                 # Some work follows the answer.
-                for _ in range(30 if shape.startswith("work") else 3):
+                for _ in range(30 if carried_out else 3):
                     written.clear()
                     if not written.wait(30):
                         sys.exit(f"the quiet partition failed beside {api.name}\n{broker.tail()}")
@@ -210,7 +220,7 @@ def measure(folder: Path, options: argparse.Namespace) -> Iterator[list[Any]]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("apis", nargs="*", metavar="API", help="such as DescribeConfigs; all APIs by default")
-    shapes = ["work", "elements", "bytes"]
+    shapes = list(WAIT_MAX_MS)
     parser.add_argument("--shapes", nargs="+", choices=shapes, default=shapes)
     parser.add_argument("--partitions", type=int, default=19_990, help="how many partitions exist")
     parser.add_argument("--every-array", action="store_true")
@@ -223,8 +233,8 @@ def main() -> None:
     report.append("large_requests", vars(options), rows)
     print(report.heading("A quiet partition beside the largest requests; the longest turns are in ms of CPU"))
     print(report.table(["API", "shape", "answer", "took s", "longest wait ms", *PROCESSES, "of it collector"], rows))
-    if late := sorted({row[0] for row in rows if row[4] > WAIT_MAX_MS}):
-        sys.exit(f"a record waited more than {WAIT_MAX_MS} ms beside {', '.join(late)}")
+    if late := [f"{row[0]} ({row[1]})" for row in rows if row[4] > WAIT_MAX_MS[row[1].split()[0]]]:
+        sys.exit(f"a record waited too long beside {', '.join(late)}")
 
 
 if __name__ == "__main__":

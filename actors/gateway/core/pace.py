@@ -13,9 +13,6 @@ from collections.abc import AsyncIterator, Generator, Iterable
 from contextvars import ContextVar
 from typing import Any, TypeVar
 
-from msgspec import Struct
-from msgspec.structs import astuple
-
 T = TypeVar("T")
 Ordered = TypeVar("Ordered", bound=Any)
 
@@ -95,24 +92,6 @@ async def finished(steps: Generator[object, None, T]) -> T:
     except StopIteration as end:
         result: T = end.value
         return result
-
-
-def freed(message: Struct) -> Generator[None, None, None]:
-    """Keep the array elements of a request or response alive, and let them go in steps. Changes nothing in it.
-
-    Python frees a message all at once, which takes 40 ms for 250,000 elements.
-    """
-    wholes, elements = [message], list[object]()
-    del message
-    while wholes:
-        for field in astuple(wholes.pop()):
-            if type(field) is list and field:
-                (wholes if len(field) <= SMALL and isinstance(field[0], Struct) else elements).extend(field)
-        field = None
-        yield
-    while elements:
-        del elements[-SMALL:]
-        yield
 
 
 async def counted(items: Iterable[T]) -> Counter[T]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
-from ...runtime.pacer import Line
 from ..core.cluster_view import ClusterView
 from .load import Load
 from .node_limits import NodeLimits
@@ -40,8 +39,6 @@ class Clients:
         self.on_lost: Callable[[Connection], object] = lambda connection: None
         self.turn_end: TurnEnd = TurnEnd(cluster.loop)
         self.load: Load = Load()
-        # Frees large requests and their responses.
-        self.freeing: Line = Line(cluster.system.pacer, cluster.loop)
         self.limits: NodeLimits = NodeLimits(cluster)
         # How often a connection has paused for a quota.
         self.throttled: int = 0
@@ -50,5 +47,4 @@ class Clients:
     def close(self) -> None:
         """Forget the work that waits for a later turn."""
         self.turn_end.close()
-        self.freeing.close()
         self.limits.close()

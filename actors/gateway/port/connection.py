@@ -39,7 +39,7 @@ from ...lanes.stream import Frame, FrameError
 from ...lanes.taps import taps
 from ...settings.listeners import ANONYMOUS, Listener
 from ..core.cluster_view import ClusterView
-from ..core.pace import SMALL, begin_pace, finished, freed
+from ..core.pace import SMALL, begin_pace, finished
 from ..core.rights import EVERYTHING, Rights
 from .client_trace import trace_client
 from .clients import AsyncHandler, Clients, Direct
@@ -58,10 +58,6 @@ PREFIX: Final = 4
 SHORTEST: Final = 8
 # The most bytes of a request other than Produce. Its strings and bytes are copied, but records are not.
 COPIED_MAX: Final = 16_777_216
-# Such a request of more bytes than these is freed in steps, and so is its response.
-FREED_AT_ONCE = 250_000
-# The most messages that wait to be freed. Further ones are freed at once.
-FREEING_MAX = 4
 
 _RELEASED: Final = Frame(memoryview(b""), None)
 
@@ -118,15 +114,7 @@ class Exchange:
     def encode(self) -> Generator[None, None, None]:
         """Encode the response in steps, so that ``take`` finds a frame. Raises EncodeError."""
         if self._body is not None and not isinstance(self._body, list):
-            body = self._body
-            self._body = yield from encode_response_in_steps(self.header, body)
-            self.free(body)
-
-    def free(self, message: Any) -> None:
-        """This exchange needs its request or its response no longer."""
-        line, handlers = self.connection.clients.freeing, self.connection.clients.handlers
-        if self.size > FREED_AT_ONCE and line.jobs < FREEING_MAX and type(handlers[self.header.api_key]) is not Direct:
-            line.add(freed(message))
+            self._body = yield from encode_response_in_steps(self.header, self._body)
 
     def take(self) -> tuple[list[Buffer], Callable[[], object] | None]:
         """The response's frame (empty if there is none), and the function to call when it was sent.
@@ -401,9 +389,6 @@ class Connection:
             self.close(f"API {header.api_key} failed: {error}")
             return
         self._task = None
-        # Python 3.11's ``wait_for`` may swallow the cancellation of a closed connection's task.
-        if not self.closed:
-            exchange.free(exchange.request)
         if body is None:
             self.close(f"API {header.api_key} has no answer")
         else:

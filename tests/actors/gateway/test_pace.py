@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Awaitable
-from itertools import pairwise
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -19,7 +18,7 @@ from logeion.actors.gateway.core.rights import Rights
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import RefusedError
 from logeion.actors.settings.config import AclsSection, Config
-from logeion.wire.apis import APIS, Api, OffsetFetchRequest, OffsetFetchRequestTopic
+from logeion.wire.apis import APIS, Api
 from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import NotCoordinatorError
 from tests.actors.gateway.gateway_world import RECORDS, Client, World
@@ -104,19 +103,3 @@ async def test_the_controller_gets_many_topics_in_pieces_and_the_results_keep_th
 async def test_what_a_request_names_many_times_is_read_once() -> None:
     read = AsyncMock(side_effect=str.upper)
     assert await requests.each_once("abab", read) == [*"ABAB"] and read.call_count == 2
-
-
-def test_a_large_message_is_freed_in_steps_and_its_shared_lists_stay_whole() -> None:
-    class Name(str):
-        alive = 0
-
-        def __del__(self) -> None:
-            Name.alive -= 1
-
-    Name.alive, shared = 2_000, [*range(1_000)]
-    topics = [OffsetFetchRequestTopic(name=Name(number), partition_indexes=shared) for number in range(Name.alive)]
-    steps = pace.freed(OffsetFetchRequest(topics=topics))
-    del topics
-    alive = [2_000, *(Name.alive for _ in steps)]
-    assert alive[-1] == 0 and max(before - after for before, after in pairwise(alive)) <= pace.SMALL
-    assert shared == [*range(1_000)]
