@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import re
 import socket
 import ssl
@@ -109,9 +110,7 @@ def good() -> bytes:
 
 def with_header(batch: bytes, **fields: int) -> bytes:
     """The batch with other header fields, and the CRC that belongs to them."""
-    header = read_header(batch)
-    values = {name: getattr(header, name) for name in header.__struct_fields__} | fields
-    return pack_batch(type(header)(**values), batch[61:])
+    return pack_batch(dataclasses.replace(read_header(batch), **fields), batch[61:])
 
 
 def with_body(body: bytes, count: int, codec: int) -> bytes:
