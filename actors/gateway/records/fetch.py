@@ -101,13 +101,15 @@ class FetchCall(WaitingFetch):
         "wait_lists",
     )
 
-    def __init__(self, partitions: Partitions, exchange: Exchange, request: FetchRequest, visit: Visit) -> None:
+    def __init__(
+        self, partitions: Partitions, exchange: Exchange, request: FetchRequest, visit: Visit, began: float
+    ) -> None:
         self.partitions: Partitions = partitions
         self.cluster: ClusterView = partitions.cluster
         self.exchange: Exchange = exchange
         self.request: FetchRequest = request
         self.visit: Visit = visit
-        self.began: float = self.cluster.loop.time()
+        self.began: float = began
         wait_ms = request.max_wait_ms if request.max_wait_ms > 0 else 0
         self.deadline_ms: int = int(self.began * 1000) + (wait_ms if wait_ms < LONGEST_MS else LONGEST_MS)
         self.by_id: bool = exchange.header.api_version >= IDS_SINCE
@@ -181,14 +183,15 @@ class FetchCall(WaitingFetch):
         may_ask = waits or not (must_answer or reading.size > 0)
         if may_ask and reading.leaders_to_ask:
             self._ask_leaders(reading.leaders_to_ask)
-        elif may_ask and self._needs_quorum(reading):
+        elif may_ask and (reading.beyond_end or reading.unconfirmed) and self._needs_quorum(reading):
             self._ask_quorum(max((self.deadline_ms - cluster.now_ms()) / 1000, SHORTEST_CONFIRM_S), False)
         elif waits:
             self._park()
         elif reading.unconfirmed and not self._asked_quorum and cluster.confirmation.soon(self.began):
             self._ask_quorum(PROMPT_S, reading.final)
         else:
-            self._unregister()
+            if self.wait_lists:
+                self._unregister()
             self.visit.attend(None)
             self._send_warm(reading)
             return
@@ -200,7 +203,7 @@ class FetchCall(WaitingFetch):
 
         A fetch that waits for records can do without: the confirmation that it began will be there before its answer.
         """
-        if self._asked_quorum or not (reading.beyond_end or reading.unconfirmed):
+        if self._asked_quorum:
             return False
         return reading.beyond_end or not (self.patient or self.cluster.confirmation.since(self.began))
 
@@ -217,7 +220,7 @@ class FetchCall(WaitingFetch):
                 result.high_watermark = result.last_stable_offset = -1
         for topic, results in reading.counted:
             _count(self.partitions.traffic[topic.topic_id], results)
-        self.visit.settle(reading.response, self.cluster.now_ms())
+        self.visit.settle(reading.response, int(self.began * 1000))
         self.exchange.answer(reading.response, reading.release if reading.slices else None)
 
     def _ask_leaders(self, links: list[Link]) -> None:
@@ -264,7 +267,7 @@ class LargeFetchCall(FetchCall):
 
     async def _attempt_in_steps(self, final: bool) -> None:
         pace, reading = begin_pace(), self._begin(final)
-        await self.exchange.connection.timing(finished(reading.read()))
+        await self.exchange.connection.timing(finished(reading.read(in_steps=True)))
         await pace.rest()
         if self.exchange.closed:
             reading.release()
@@ -323,12 +326,13 @@ class _Reading:
         self.counted: list[tuple[Topic, list[PartitionData]]] = []
         self.response = FetchResponse(responses=[])
 
-    def read(self) -> Generator[None, None, None]:
-        """Fill the response. Yields before each topic and each partition."""
+    def read(self, in_steps: bool = False) -> Generator[None, None, None]:
+        """Fill the response. ``in_steps``: yield before each topic and each partition."""
         call = self.call
         cluster = call.cluster
         for name, partitions in call.visit.topics:
-            yield
+            if in_steps:
+                yield
             results: list[PartitionData] = []
             if call.by_id:
                 topic, answer = (
@@ -342,7 +346,8 @@ class _Reading:
             if topic is not None:
                 self.counted.append((topic, results))
             for asked in partitions:
-                yield
+                if in_steps:
+                    yield
                 result = PartitionData(partition_index=asked.partition, high_watermark=-1)
                 try:
                     if objection is not None:
@@ -489,15 +494,16 @@ def _count(traffic: Traffic, results: list[PartitionData]) -> None:
 def fetch(partitions: Partitions, exchange: Exchange, request: FetchRequest) -> None:
     """Handler of Fetch."""
     cluster = partitions.cluster
+    began = cluster.loop.time()
     try:
-        visit = partitions.sessions.visit(request, exchange.header.api_version >= IDS_SINCE, cluster.now_ms())
+        visit = partitions.sessions.visit(request, exchange.header.api_version >= IDS_SINCE, int(began * 1000))
     except errors.KafkaError as error:
         exchange.answer(FetchResponse(error_code=error.code, responses=[]))
         return
     cluster.confirmation.keep()
     if visit.session_size > SMALL:
         exchange.small = False
-    (FetchCall if exchange.small else LargeFetchCall)(partitions, exchange, request, visit).attempt()
+    (FetchCall if exchange.small else LargeFetchCall)(partitions, exchange, request, visit, began).attempt()
 
 
 async def fetch_in_steps(partitions: Partitions, exchange: Exchange, request: FetchRequest) -> None:

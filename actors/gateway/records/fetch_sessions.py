@@ -299,7 +299,8 @@ class Sessions:
                 if part is None:
                     part = parts[place] = SessionPart(name, asked)
                 part.asked = asked
-                session.make_due(part)
+                if part not in session.due:
+                    session.make_due(part)
         for gone in request.forgotten_topics_data:
             name = gone.topic_id if session.by_id else gone.topic
             for number in gone.partitions:
