@@ -26,7 +26,14 @@ def on_quorum(**shape: int) -> Callable[[Callable[[Quorum], Awaitable[None]]], C
         async with quorum(folder, monkeypatch, **shape) as world:
             await test(world)
 
-    return lambda test: lambda tmp_path, monkeypatch: run(lambda: started(test, tmp_path, monkeypatch))
+    def decorate(test: Callable[[Quorum], Awaitable[None]]) -> Callable[..., None]:
+        # Not a lambda: a mark would take that for its argument.
+        def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+            run(lambda: started(test, tmp_path, monkeypatch))
+
+        return running
+
+    return decorate
 
 
 @on_quorum(voters=1)
