@@ -80,7 +80,8 @@ def install(python: Path, sdist: Path, *, compiler: bool) -> None:
     folder = sdist.parent / f"wheel-{kind}"
     if not any(folder.glob("*.whl")):
         settings = ["LOGEION_BUILD=compiled"] if compiler else without_compilers(sdist.parent)
-        call("env", *settings, *pip, "wheel", "--no-deps", "--wheel-dir", folder, sdist)
+        # pip's cache would give the part without a compiler the compiled wheel.
+        call("env", *settings, *pip, "wheel", "--no-cache-dir", "--no-deps", "--wheel-dir", folder, sdist)
     call(*pip, "install", "--no-compile", "--no-index", "--no-deps", "--force-reinstall", *folder.glob("*.whl"))
 
 
