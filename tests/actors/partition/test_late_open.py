@@ -12,6 +12,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.lanes.lane import Lane, dial, introduce, socket_path
 from logeion.actors.messages.exit_codes import EXIT_MOVED, EXIT_STORAGE
+from logeion.actors.partition import moving
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.runtime.specs import LeaderSpec
 from logeion.actors.runtime.system import System
@@ -123,11 +124,40 @@ def test_the_first_message_opens_the_log_and_all_are_answered_in_order(tmp_path:
     in_world(tmp_path, body)
 
 
-def test_a_leader_moves_without_its_journal_and_the_next_one_opens_and_syncs_unasked(tmp_path: Path) -> None:
+async def fill_journal(leader: Leader, lane: Lane) -> None:
+    """Append until only the journal has synced the last batch."""
+    for _ in range(200):
+        await lane.request(m.Append(epoch=3, acks=-1, timeout_ms=60_000), [batch(b"x")], timeout_s=60)
+        if leader.serving.log.durability.stored_end < leader.serving.log.synced_end:
+            return
+    pytest.fail("the log does not join the journal")
+
+
+def test_a_leader_whose_move_is_called_off_joins_the_journal_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(moving, "SETTLE_S", 0.0)
+
     async def body(world: World) -> None:
         leader, lane = await world.leader(), await world.lane()
-        while leader.serving is None or leader.serving.log.durability.stored_end == leader.serving.log.synced_end:
-            await lane.request(m.Append(epoch=3, acks=-1, timeout_ms=60_000), [batch(b"x")], timeout_s=60)
+        await fill_journal(leader, lane)
+        leader.move()
+        await until(lambda: not list(world.directory.glob("*.journal")))
+        await fill_journal(leader, lane)
+        assert leader.system.statuses == []
+        await leader.stop()
+
+    in_world(tmp_path, body)
+
+
+def test_a_leader_moves_without_its_journal_and_the_next_one_opens_and_syncs_unasked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(moving, "SETTLE_S", 60.0)  # a slow disk must not call the move off
+
+    async def body(world: World) -> None:
+        leader, lane = await world.leader(), await world.lane()
+        await fill_journal(leader, lane)
         leader.move()
         await until(lambda: leader.system.statuses == [EXIT_MOVED] and not list(world.directory.glob("*.journal")))
         leader.serving.close(clean=False)
