@@ -221,7 +221,7 @@ class Source:
     def look(self) -> bool:
         """Bring ``state`` up to all that the leader has committed by now, from the leader's state file.
 
-        False if the file cannot tell, and the leader must be asked. Waiters are not woken: ``learn`` does that.
+        False if the file cannot tell, and the leader must be asked. Only a live source wakes its waiters here.
         """
         if self._file_status is FileStatus.UNREAD:
             if self.link.key not in self._cluster.leaders and self.link.lane is None:
@@ -247,6 +247,9 @@ class Source:
         self._file_status = FileStatus.VALID
         if known is None or _newer(read, known):
             self.state = read
+            if self.live:
+                # Sessions skip a live source, and the bell does not tell of a state that the source has.
+                self.doubt()
             if known is None:
                 self._cluster.changed()
         return True

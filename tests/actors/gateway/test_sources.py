@@ -395,13 +395,18 @@ def test_within_a_session_only_the_partitions_that_changed_are_read(tmp_path: Pa
     on_node(tmp_path, body, partitions=10)
 
 
-def test_a_sleeping_partition_tells_a_record_of_another_gateway_although_its_notice_is_late(tmp_path: Path) -> None:
+@pytest.mark.parametrize("file_was_read", [False, True])
+def test_a_sleeping_partition_tells_a_record_of_another_gateway_although_its_notice_is_late(
+    tmp_path: Path, file_was_read: bool
+) -> None:
     async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
         await reads.watch()
         reads.hold_notices()
         number = await session(reads, 0)
         assert await reads.fetch({}, session=(number, 1)).rows() == [] and reads.source().waiters
         await writes.produce()
+        if file_was_read:
+            assert reads.source().look()  # as TxnOffsetCommit does
         assert [row.records for row in await reads.fetch({}, session=(number, 2)).rows()] == [node.written()]
 
     on_node(tmp_path, body, gateways=2)
