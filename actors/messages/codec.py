@@ -10,7 +10,7 @@ from .base import Message
 from .bundle import Bundle
 from .controller import AnyControllerMessage
 from .every_lane import AnyPlainMessage
-from .gateways import LimitsUsed
+from .gateways import ContinueShareSession, LimitsUsed
 from .groups import AnyGroupMessage
 from .host import AnyHostMessage
 from .monitor import AnyMonitorMessage
@@ -45,6 +45,7 @@ AnyMessage = (
     | AnyQueueMessage
     | AnySteeringMessage
     | Bundle
+    | ContinueShareSession
     | LimitsUsed
     | Told
 )

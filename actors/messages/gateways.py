@@ -1,4 +1,4 @@
-"""Messages between the Gateways of one node, which share its quotas and limits."""
+"""Messages between the Gateways of one node, which share its quotas, limits and share sessions."""
 
 from __future__ import annotations
 
@@ -20,3 +20,16 @@ class LimitsUsed(Message, frozen=True, kw_only=True):
     taken: list[tuple[BucketId, float]] = []
     at: float = 0.0
     free_at: list[tuple[BucketId, float]] = []
+
+
+class ContinueShareSession(Message, frozen=True, kw_only=True):
+    """Gateway to Gateway: count a ShareAcknowledge that has reached the sender. Answered by Done or Refused.
+
+    ``ends``: close the session, which releases its locks.
+    """
+
+    group: str
+    member: str
+    epoch: int
+    renews: bool = False
+    ends: bool = False

@@ -19,6 +19,7 @@ from tests.harness.broker import Broker, running_broker
 from tests.harness.command import READY_S
 from tests.harness.polling import until
 from tests.harness.secured import PASSWORDS, Secrets, addresses_of, secured_broker
+from tests.harness.share_member import HOUR_MS, Member, acquired, new_queue
 from tests.harness.wire_client import WireClient
 
 HANDSHAKE, VERSIONS, AUTHENTICATE, SHARE_FETCH = 17, 18, 36, 78
@@ -89,6 +90,32 @@ def test_share_sessions_count_for_the_node(tmp_path: Path) -> None:
         until(lambda: refused(second), READY_S)
         first.socket.close()
         until(lambda: code(second, "bob") == 0, READY_S)
+
+
+@pytest.mark.second_tier
+def test_a_member_may_fetch_at_one_gateway_and_acknowledge_at_another(tmp_path: Path) -> None:
+    with two_gateways(tmp_path, "") as broker, contextlib.ExitStack() as stack:
+        queue = new_queue(stack.enter_context(WireClient(broker.bootstrap)), [4])
+
+        def member_at(gateway: str) -> Member | None:
+            member = stack.enter_context(Member(broker.bootstrap, queue, name="ada"))
+            member.latest(queue[0], 0)
+            return member if serves(psutil.Process(broker.process_of(gateway)), member) else None
+
+        fetches = until(lambda: member_at("gateway/1"), READY_S)
+        acks = until(lambda: member_at("gateway/1.2"), READY_S)
+        assert acks.ack(epoch=1) == errors.ShareSessionNotFoundError.code
+        assert fetches.take() == [(0, 3, 1)]
+        epoch = fetches.epoch
+        assert acks.ack((3, 3, apis.ACK_ACCEPT), epoch=epoch + 1) == errors.InvalidShareSessionEpochError.code
+        assert acks.ack((0, 0, apis.ACK_ACCEPT), epoch=epoch) == 0
+        # The session's next request ends the wait of its fetch.
+        fetches.begin(epoch=epoch + 1, wait_ms=HOUR_MS)
+        until(lambda: acks.ack((1, 1, apis.ACK_RENEW), epoch=epoch + 2, renews=True) == 0, READY_S)
+        assert not acquired(fetches.end())
+        assert acks.ack((1, 1, apis.ACK_ACCEPT), epoch=apis.CLOSE_SHARE_SESSION) == 0
+        assert fetches.get(epoch=epoch + 3).error_code == errors.ShareSessionNotFoundError.code
+        assert acks.take() == [(2, 3, 2)]
 
 
 @pytest.mark.second_tier

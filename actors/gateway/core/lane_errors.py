@@ -13,6 +13,7 @@ from logeion.wire.errors import (
     NotLeaderOrFollowerError,
     ReplicaNotAvailableError,
     RequestTimedOutError,
+    ShareSessionNotFoundError,
     UnknownServerError,
     for_code,
 )
@@ -35,6 +36,7 @@ class Peer(NamedTuple):
 CONTROLLER = Peer("controller", NotControllerError, RequestTimedOutError, RequestTimedOutError)
 PARTITION = Peer("partition", NotLeaderOrFollowerError, RequestTimedOutError, RequestTimedOutError)
 QUEUE = Peer("queue", NotLeaderOrFollowerError, RequestTimedOutError, RequestTimedOutError)
+GATEWAY = Peer("gateway", ShareSessionNotFoundError, ShareSessionNotFoundError, ShareSessionNotFoundError)
 REPLICA = Peer("replica", ReplicaNotAvailableError, ReplicaNotAvailableError, ReplicaNotAvailableError)
 COORDINATOR = Peer("coordinator", NotCoordinatorError, CoordinatorNotAvailableError, CoordinatorLoadInProgressError)
 

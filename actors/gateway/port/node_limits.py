@@ -41,6 +41,8 @@ class NodeLimits:
 
     def __init__(self, cluster: ClusterView) -> None:
         self.buckets: Buckets = Buckets(self._note_taken)
+        # Answers another Gateway's request to a share session; the queues set it.
+        self.continue_session: Callable[[m.ContinueShareSession], m.Message] | None = None
         self._cluster = cluster
         self._own: dict[str, int] = {}
         self._others: dict[Lane, dict[str, int]] = {}
@@ -156,6 +158,9 @@ class NodeLimits:
                 lane.tell(report)
 
     def _heard(self, lane: Lane, request: int, report: m.AnyMessage, _frame: Frame) -> None:
+        if isinstance(report, m.ContinueShareSession) and self.continue_session is not None:
+            lane.reply(request, self.continue_session(report))
+            return
         if not isinstance(report, m.LimitsUsed):
             lane.close(f"a gateway does not expect {type(report).__name__}")
             return
@@ -176,6 +181,11 @@ class NodeLimits:
             lane.reply(request, m.Done())
 
     # Lanes
+
+    @property
+    def lanes(self) -> list[Lane]:
+        """The lanes to the node's other Gateways."""
+        return list(self._others)
 
     def _socket(self, number: int) -> Path:
         return socket_path(self._cluster.data_dir / "run", f"limits-{number}")

@@ -12,6 +12,8 @@ from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from logeion.log.view import ByteRange
 from logeion.wire import apis, errors
 from logeion.wire.buffers import Buffer, FileRange
@@ -31,7 +33,7 @@ from ..records.partitions import Partitions
 from ..records.tails import BATCH_MAX
 from .links import START_S, QueueLink
 from .routing import Queues
-from .sessions import PARTITIONS_MAX
+from .sessions import PARTITIONS_MAX, Session
 from .worker import Worker
 
 Request = apis.ShareFetchRequest | apis.ShareAcknowledgeRequest
@@ -77,8 +79,13 @@ class ShareCall:
         self._acknowledged: dict[Key, KafkaError | None] = {}
         self._unanswered = 0
 
-    def acknowledge(self, key: Key, ranges: Ranges, renews: bool) -> None:
-        """Send the acknowledgements of one partition."""
+    def acknowledge(self, named: dict[Key, Ranges], renews: bool) -> None:
+        """Send the request's acknowledgements."""
+        for key, ranges in named.items():
+            if ranges:
+                self._acknowledge(key, ranges, renews)
+
+    def _acknowledge(self, key: Key, ranges: Ranges, renews: bool) -> None:
         worker = self._worker
         try:
             link = worker.served.get(key) or worker.link(key)
@@ -86,15 +93,9 @@ class ShareCall:
             self._acknowledged[key] = error
             return
         if renews:
-            self._keep_connection()
+            self._worker.keep_open(self._exchange.connection)
         self._unanswered += 1
         link.acknowledge(worker.session.member, ranges, renews, partial(self._on_acknowledged, key))
-
-    def _keep_connection(self) -> None:
-        """The member has new locks. Its connection does not count as idle while they may last."""
-        connection, until = self._exchange.connection, self._cluster.loop.time() + self._worker.settings.lock_ms / 1000
-        if until > connection.holds_locks_until:
-            connection.holds_locks_until = until
 
     def _on_acknowledged(self, key: Key, reply: m.AnyMessage | LaneError) -> None:
         self._acknowledged[key] = None if type(reply) is m.ProgressStored else as_kafka(reply, QUEUE)
@@ -129,6 +130,42 @@ class ShareCall:
             tell_leader(self._cluster, local, self._cluster.image.partition(*key), result, response)
             return errors.NotLeaderOrFollowerError.code, error_text(error)
         return error.code, error_text(error)
+
+
+class GuestCall(ShareCall):
+    """A ShareAcknowledge without a session at this Gateway. Some clients fetch and acknowledge on two connections.
+
+    The Gateway that has the session counts the request. This one sends the acknowledgements, by a worker of its own.
+    """
+
+    def __init__(self, queues: Queues, partitions: Partitions, exchange: Exchange, request: Request) -> None:
+        group, member = request.group_id or "", request.member_id or ""
+        super().__init__(partitions, exchange, Session(group, member, partial(Worker, queues.links)).served)
+        self._queues = queues
+        self._message = m.ContinueShareSession(
+            group=group, member=member, epoch=request.share_session_epoch, renews=request.is_renew_ack
+        )
+
+    def begin(self, named: dict[Key, Ranges]) -> None:
+        """Have the request counted in its session, then send these acknowledgements."""
+        self._queues.continue_elsewhere(self._message, partial(self._on_counted, named))
+
+    def _on_counted(self, named: dict[Key, Ranges], error: KafkaError | None) -> None:
+        if error is not None:
+            _refuse(self._exchange, error)
+            return
+        self._worker.follow(self._exchange.connection.rights)
+        self.acknowledge(named, self._message.renews)
+        self._worker.end()
+        self.proceed()
+
+    def proceed(self) -> None:
+        """Answer, unless something is still under way. A session closes only after its last acknowledgements."""
+        answer = super().proceed
+        if self._message.epoch != apis.CLOSE_SHARE_SESSION:
+            answer()
+        elif not self._unanswered:
+            self._queues.continue_elsewhere(replace(self._message, ends=True), lambda _: answer())
 
 
 class FetchCall(ShareCall):
@@ -278,7 +315,7 @@ class FetchCall(ShareCall):
             if size <= BATCH_MAX and not self._slices:
                 link.recent = acquired.spans, records
         self._grants[key] = Grant(lane, acquired.ranges, records)
-        self._keep_connection()
+        self._worker.keep_open(self._exchange.connection)
         for first, last, _ in acquired.ranges:
             self._records_left -= last - first + 1
         self._bytes_left -= size
@@ -423,11 +460,12 @@ def share_request(queues: Queues, partitions: Partitions, exchange: Exchange, re
     try:
         call, worker = _begin(queues, partitions, exchange, request, named)
     except KafkaError as error:
-        _refuse(exchange, error)
+        if isinstance(error, errors.ShareSessionNotFoundError) and isinstance(request, apis.ShareAcknowledgeRequest):
+            GuestCall(queues, partitions, exchange, request).begin(named)
+        else:
+            _refuse(exchange, error)
         return
-    for key, ranges in named.items():
-        if ranges:
-            call.acknowledge(key, ranges, request.is_renew_ack)
+    call.acknowledge(named, request.is_renew_ack)
     if request.share_session_epoch == apis.CLOSE_SHARE_SESSION:
         queues.end_session(worker.session)
     call.proceed()

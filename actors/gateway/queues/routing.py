@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
 from typing import TypeVar
 
@@ -17,12 +18,12 @@ from ...rules.queues_topic import QUEUES_CONFIGS, QUEUES_TOPIC, store_socket
 from ...runtime.leader_lanes import LeaderLanes
 from ..core.cluster_view import ClusterView
 from ..core.coordinator_topic import CoordinatorTopic
-from ..core.lane_errors import COORDINATOR, as_kafka, checked
+from ..core.lane_errors import COORDINATOR, GATEWAY, as_kafka, checked
 from ..core.requests import Deadline
 from ..port.connection import Connection
 from ..port.node_limits import SHARE_SESSIONS, NodeLimits
-from .links import QueueLinks
-from .sessions import Session, Sessions
+from .links import ANSWER_S, QueueLinks
+from .sessions import NO_SESSION, Session, Sessions
 from .worker import Worker
 
 Reply = TypeVar("Reply", bound=m.Message)
@@ -41,6 +42,7 @@ class Queues(CoordinatorTopic):
         )
         self.links: QueueLinks = QueueLinks(cluster, self.topic)
         self._limits = limits
+        limits.continue_session = self._continue_here
         self.sessions: Sessions[Worker] = Sessions(
             settings.share_max_sessions, self._begin_session, partial(limits.count, SHARE_SESSIONS)
         )
@@ -79,6 +81,47 @@ class Queues(CoordinatorTopic):
         """End the sessions of a connection that has closed."""
         for session in self.sessions.of_connection(connection):
             self.end_session(session)
+
+    def continue_elsewhere(
+        self, message: m.ContinueShareSession, done: Callable[[errors.KafkaError | None], object]
+    ) -> None:
+        """Ask the node's other Gateways. ``done`` is called when one has agreed, or when all have refused."""
+        lanes = self._limits.lanes
+        unanswered = len(lanes)
+        error: errors.KafkaError = errors.ShareSessionNotFoundError(NO_SESSION)
+
+        def on_reply(reply: m.Message | LaneError) -> None:
+            nonlocal unanswered, error
+            if not unanswered:
+                return
+            agreed = isinstance(reply, m.Done)
+            unanswered = 0 if agreed else unanswered - 1
+            if not agreed and isinstance(error, errors.ShareSessionNotFoundError):
+                error = as_kafka(reply, GATEWAY)
+            if not unanswered:
+                done(None if agreed else error)
+
+        for lane in lanes:
+            lane.call(message, on_reply=on_reply, timeout_s=ANSWER_S)
+        if not lanes:
+            done(error)
+
+    def _continue_here(self, message: m.ContinueShareSession) -> m.Message:
+        """The session stays with its connection at this Gateway."""
+        session = self.sessions.find(message.group, message.member)
+        connection = None if session is None else session.connection
+        try:
+            session, _ = self.sessions.visit(message.group, message.member, message.epoch, connection)
+        except errors.KafkaError as error:
+            return m.Refused(code=error.code, reason=str(error))
+        worker = session.served
+        if message.renews and isinstance(connection, Connection):
+            worker.keep_open(connection)
+        if message.ends:
+            self.end_session(session)
+        elif worker.hurry is not None:
+            worker.hurry()
+        return m.Done()
 
     async def ask_store(self, group: str, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
         """The answer of the group's QueueStore, on any node; waits while it starts or moves. Raises ``KafkaError``."""

@@ -22,6 +22,7 @@ PARTITIONS_MAX = 4_096
 ALL_PARTITIONS_MAX = 1_000_000
 MEMBER_ID_MAX = 255
 LAST_EPOCH = 2**31 - 1
+NO_SESSION = "this member has no session here: open one with epoch 0"
 
 
 def check_ids(group: str, member: str) -> None:
@@ -66,6 +67,10 @@ class Sessions(Generic[Served]):
     def __len__(self) -> int:
         return len(self._sessions)
 
+    def find(self, group: str, member: str) -> Session[Served] | None:
+        """This member's session, if it has one at this gateway."""
+        return self._sessions.get((group, member))
+
     def visit(
         self,
         group: str,
@@ -84,7 +89,7 @@ class Sessions(Generic[Served]):
         if opens and session is None:
             self._check_new(group, member)
         elif session is None:
-            raise errors.ShareSessionNotFoundError("this member has no session here: open one with epoch 0")
+            raise errors.ShareSessionNotFoundError(NO_SESSION)
         elif epoch not in (session.epoch, OPEN_SHARE_SESSION, CLOSE_SHARE_SESSION):
             raise errors.InvalidShareSessionEpochError(f"the request has session epoch {epoch}, not {session.epoch}")
         before = {} if session is None else session.partitions

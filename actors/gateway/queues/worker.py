@@ -11,6 +11,7 @@ from ... import messages as m
 from ...metadata.image import Key
 from ...rules.queue_settings import QueueSettings
 from ..core.rights import READ, TOPIC, WRITE, Rights
+from ..port.connection import Connection
 from .links import QueueLink, QueueLinks
 from .sessions import PARTITIONS_MAX, Session
 
@@ -84,6 +85,12 @@ class Worker:
             raise errors.UnknownTopicOrPartitionError(f"{topic.name} is internal: share groups cannot read it")
         if code := self._cluster.leader_code(*key):
             raise errors.for_code(code)(f"this node does not lead {topic.name}-{key[1]}")
+
+    def keep_open(self, connection: Connection) -> None:
+        """The member has new locks. Its connection does not count as idle while they may last."""
+        until = self._cluster.loop.time() + self.settings.lock_ms / 1000
+        if until > connection.holds_locks_until:
+            connection.holds_locks_until = until
 
     def end(self) -> None:
         """The session is closed: release the member's locks. The attempts count."""
