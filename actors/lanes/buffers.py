@@ -108,7 +108,7 @@ class Frame:
     def retain(self) -> None:
         """Keep the frame beyond the callback. This may replace ``view``."""
         if self._buffer is None and self._owners == 0:
-            self._buffer = self.view = memoryview(bytes(self.view))
+            self._buffer = self.view = memoryview(self.view.tobytes())
         self._owners += 1
 
     def release(self) -> None:

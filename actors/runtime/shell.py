@@ -48,6 +48,7 @@ from .supervisor_lane import SupervisorEnd
 from .system import System
 from .thespian_traps import own_logging, restore_fault_signals
 from .thespian_types import Actor
+from .turns import new_loop
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -248,9 +249,7 @@ class ActorProcess(Actor):
         self._wake, self._waker = host.wake_pipe()
         _reserve_descriptors(self._wake)
         self._watch = ThespianWatch([self._wake])
-        self._loop = asyncio.new_event_loop()
-        # A small request reads the clock ten times: without a call in Python around it.
-        self._loop.time = time.monotonic  # type: ignore[method-assign]
+        self._loop = new_loop()
         restore_fault_signals()
         sys.setswitchinterval(SWITCH_INTERVAL_S)
         # The kernel may hand a signal to the other thread, or just before this one falls asleep; only the byte in the

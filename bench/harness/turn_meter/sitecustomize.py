@@ -7,9 +7,11 @@ import asyncio
 import gc
 import os
 import time
+from collections.abc import Callable
+from functools import partial
 
 LONG_S = 0.005
-run_once = asyncio.BaseEventLoop._run_once
+run_forever = asyncio.BaseEventLoop.run_forever
 collecting_s = 0.0
 
 
@@ -18,13 +20,19 @@ def collecting(phase: str, _: object) -> None:
     collecting_s += time.thread_time() * (1 if phase == "stop" else -1)
 
 
-def measured(loop: asyncio.BaseEventLoop) -> None:
+def measured(turn: Callable[[], None]) -> None:
     began, collected = time.thread_time(), collecting_s
-    run_once(loop)
+    turn()
     if (took := time.thread_time() - began) > LONG_S:
         with open(os.environ["TURNS_FILE"], "a") as file:
             file.write(f"{time.monotonic()} {os.getpid()} {took * 1000} {(collecting_s - collected) * 1000}\n")
 
 
+def run_measured(loop: asyncio.BaseEventLoop) -> None:
+    if not isinstance(loop._run_once, partial):
+        loop._run_once = partial(measured, loop._run_once)
+    run_forever(loop)
+
+
 gc.callbacks.append(collecting)
-asyncio.BaseEventLoop._run_once = measured
+asyncio.BaseEventLoop.run_forever = run_measured

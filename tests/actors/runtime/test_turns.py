@@ -1,0 +1,105 @@
+"""The loop of a process behaves as asyncio's own: each test runs on both."""
+
+import asyncio
+import contextvars
+import math
+import socket
+import threading
+import weakref
+
+import pytest
+
+from logeion.actors.runtime.turns import new_loop
+
+
+@pytest.fixture(params=[new_loop, asyncio.new_event_loop])
+def loop(request):
+    made = request.param()
+    yield made
+    made.close()
+
+
+def test_callbacks_run_in_order_and_sockets_come_before_timers(loop):
+    seen = []
+    near, far = socket.socketpair()
+    with near, far:
+        far.send(b"x")
+        loop.call_at(0, seen.append, "timer")
+        loop.add_reader(near, lambda: seen.append(near.recv(1)))
+        loop.call_soon(loop.call_soon, seen.append, "next turn")
+        loop.call_soon(seen.append, "soon")
+        loop.call_soon(loop.call_soon, loop.stop)
+        loop.run_forever()
+    assert seen == ["soon", b"x", "timer", "next turn"]
+
+
+def test_what_is_cancelled_or_removed_within_a_turn_does_not_run(loop):
+    seen = []
+    near, far = socket.socketpair()
+    with near, far:
+        far.send(b"x")
+        loop.add_reader(near, seen.append, "reader")
+        loop.add_writer(near, seen.append, "writer")
+        loop.add_reader(far, seen.append, "nothing to read")
+        loop.add_writer(far, loop.stop)
+        loop.call_soon(lambda: (loop.remove_reader(near), later.cancel()))
+        later = loop.call_soon(seen.append, "cancelled")
+        loop.run_forever()
+    assert seen == ["writer"] and later.cancelled()
+
+
+def test_a_timer_is_neither_early_nor_held_up_by_callbacks(loop):
+    def again():
+        loop.call_soon(again)
+
+    for busy in (False, True):
+        if busy:
+            again()
+        timer = loop.call_later(0.01, loop.stop)
+        loop.run_forever()
+        assert loop.time() >= timer.when() - 1e-6
+
+
+@pytest.mark.parametrize("timers", [[], [math.inf]])
+def test_a_thread_wakes_the_waiting_loop(loop, timers):
+    for when in timers:
+        loop.call_at(when, loop.stop)
+    done = loop.create_future()
+    threading.Timer(0.01, loop.call_soon_threadsafe, (done.set_result, 7)).start()
+    assert loop.run_until_complete(done) == 7
+
+
+def test_an_error_reaches_the_handler_and_an_exit_ends_the_loop(loop):
+    def fail(error):
+        raise error
+
+    errors = []
+    loop.set_exception_handler(lambda _, context: errors.append(type(context["exception"])))
+    for error in (ValueError, asyncio.CancelledError, SystemExit):
+        loop.call_soon(fail, error)
+    with pytest.raises(SystemExit):
+        loop.run_forever()
+    assert errors == [ValueError, asyncio.CancelledError]
+
+
+def test_a_callback_has_a_copy_of_its_callers_context(loop):
+    name, seen = contextvars.ContextVar("name", default="none"), []
+
+    def caller():
+        name.set("caller")
+        loop.call_soon(lambda: (seen.append(name.get()), loop.stop()))
+
+    loop.call_soon(caller)
+    loop.call_soon(lambda: seen.append(name.get()))
+    loop.run_forever()
+    assert seen == ["none", "caller"]
+
+
+def test_cancelled_timers_are_freed_behind_one_that_is_not_due(loop):
+    loop.call_later(1000, print)
+    timers = [weakref.ref(loop.call_later(2000, print)) for _ in range(200)]
+    for timer in timers:
+        timer().cancel()
+    loop.call_soon(loop.stop)
+    loop.run_forever()
+    assert not any(timer() for timer in timers)
