@@ -20,6 +20,7 @@ class EventLog:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
+        self._soon: deque[Event] = deque()
         self._waiting: deque[Event] = deque()
         self._period = self._written = self._dropped = 0
 
@@ -30,16 +31,22 @@ class EventLog:
         period = int(self._loop.time() / PERIOD_S)
         self._period, self._written = period, (self._written + 1 if period == self._period else 1)
         if event.kind.startswith(("node.", "quorum.")):
+            self._flush()
             _line(event)
         elif self._written <= LINES and not self._waiting:
             # Node first acts on the event: clients may wait for that.
-            self._loop.call_soon(_line, event)
+            self._soon.append(event)
+            self._loop.call_soon(self._flush)
         elif len(self._waiting) >= WAITING_MAX:
             self._dropped += 1
         else:
             if not self._waiting:
                 self._loop.call_later(PERIOD_S, self._go_on)
             self._waiting.append(event)
+
+    def _flush(self) -> None:
+        while self._soon:
+            _line(self._soon.popleft())
 
     def _go_on(self) -> None:
         self._some()
@@ -54,6 +61,7 @@ class EventLog:
 
     def close(self) -> None:
         """Write a last few lines, and say how many events have no line."""
+        self._flush()
         self._some()
         missing, self._dropped = self._dropped + len(self._waiting), 0
         self._waiting.clear()

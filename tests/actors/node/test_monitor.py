@@ -119,6 +119,17 @@ def test_a_burst_of_events_is_logged_later_and_in_order(caplog: pytest.LogCaptur
     assert caplog.messages == [f"{number} %s" for number in range(150)] and caplog.records[-1].created == 1
 
 
+def test_lines_keep_their_order_and_are_written_before_the_end(caplog: pytest.LogCaptureFixture) -> None:
+    kinds = ["actor.ended", "node.fenced", "partition.leader"]
+    with caplog.at_level(logging.INFO, event_log.log.name), closing(asyncio.new_event_loop()) as loop:
+        log = event_log.EventLog(loop)
+        for kind in kinds:
+            log.write(Event(1000, 1, "info", kind, kind, {}))
+        assert caplog.messages == kinds[:2]
+        log.close()
+        assert caplog.messages == kinds
+
+
 def test_an_actor_that_ends_by_order_or_with_its_leader_has_not_failed() -> None:
     chronicle = quiet()
     chronicle.exited(m.ActorExited(actor="replica/orders-0", incarnation=1, status=-9), 0, wanted=True)
