@@ -36,6 +36,7 @@ ON_EACH_PYTHON = (
     "tests/matrix/installed.py",
     "tests/access/test_guide.py",
     "tests/actors/runtime/test_garbage.py",
+    "tests/actors/runtime/test_turns.py",
     "tests/actors/storage/test_cold.py",
     "tests/actors/test_patterns.py",
     "tests/authentication/test_tls_stream.py",
