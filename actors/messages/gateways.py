@@ -25,7 +25,7 @@ class LimitsUsed(Message, frozen=True, kw_only=True):
 class ContinueShareSession(Message, frozen=True, kw_only=True):
     """Gateway to Gateway: count a ShareAcknowledge that has reached the sender. Answered by Done or Refused.
 
-    ``ends``: close the session, which releases its locks.
+    ``ends``: close the session, which releases its locks. Also sent when the member opens a session at the sender.
     """
 
     group: str

@@ -116,6 +116,10 @@ def test_a_member_may_fetch_at_one_gateway_and_acknowledge_at_another(tmp_path: 
         assert acks.ack((1, 1, apis.ACK_ACCEPT), epoch=apis.CLOSE_SHARE_SESSION) == 0
         assert fetches.get(epoch=epoch + 3).error_code == errors.ShareSessionNotFoundError.code
         assert acks.take() == [(2, 3, 2)]
+        # A new session ends the one at the other Gateway, which would judge acknowledgements by its own epoch.
+        for epoch in range(acks.epoch + 1):
+            assert fetches.get(epoch=epoch).error_code == 0
+        until(lambda: acks.ack(epoch=acks.epoch + 1) == 0, READY_S)
 
 
 @pytest.mark.second_tier

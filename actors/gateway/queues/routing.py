@@ -8,6 +8,7 @@ from functools import partial
 from typing import TypeVar
 
 from logeion.wire import errors
+from logeion.wire.apis import CLOSE_SHARE_SESSION
 
 from ... import messages as m
 from ...lanes.calls import setter
@@ -69,6 +70,9 @@ class Queues(CoordinatorTopic):
 
     def _begin_session(self, session: Session[Worker]) -> Worker:
         self._limits.add(SHARE_SESSIONS, 1)
+        # An older session at another Gateway would refuse the member's acknowledgements there, for their epoch.
+        close = m.ContinueShareSession(group=session.group, member=session.member, epoch=CLOSE_SHARE_SESSION, ends=True)
+        self.continue_elsewhere(close, lambda _: None)
         return Worker(self.links, session)
 
     def end_session(self, session: Session[Worker]) -> None:
