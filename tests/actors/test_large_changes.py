@@ -64,6 +64,7 @@ async def test_a_large_topic_is_decoded_in_steps_and_shown_whole(tmp_path: Path,
 
 
 @pytest.mark.asyncio
+@pytest.mark.plain_build
 async def test_a_large_commit_is_one_batch_and_no_answer_overtakes_it() -> None:
     offsets = [m.OffsetToCommit(topic="t", partition=number, offset=1) for number in range(5_050)]
     commit = m.CommitOffsets(group="g", generation=-1, member_id="", offsets=offsets)

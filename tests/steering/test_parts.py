@@ -154,6 +154,7 @@ def test_a_trace_shows_a_short_list_of_numbers():
     assert traces._value("isr", [1, 2], 0) == "[1,2]"
 
 
+@pytest.mark.plain_build
 def test_a_trace_counts_what_it_leaves_out_and_ends_when_it_is_not_read(monkeypatch):
     loop, taps = Loop(), Taps()
     monkeypatch.setattr(traces, "time", SimpleNamespace(monotonic=loop.time, time_ns=lambda: 0))

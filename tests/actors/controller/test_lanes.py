@@ -18,6 +18,8 @@ from logeion.actors.messages.quorum import Resign, Restarted
 from tests.actors.controller.quorum_world import Quorum, as_actor, change, ids, ids_in_the_end, quorum, run, until
 from tests.harness import waiting_clock
 
+pytestmark = pytest.mark.plain_build
+
 
 def on_quorum(**shape: int) -> Callable[[Callable[[Quorum], Awaitable[None]]], Callable[..., None]]:
     """Run the test with a started ``quorum`` of this shape."""

@@ -9,6 +9,8 @@ import pytest
 from logeion.actors import messages as m
 from tests.actors.controller.quorum_world import ids, ids_in_the_end, quorum, run, until
 
+pytestmark = pytest.mark.plain_build
+
 
 def test_a_node_whose_port_refuses_is_fenced_well_before_its_session_is_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -23,6 +23,8 @@ from logeion.wire.batch import read_header
 from logeion.wire.errors import InvalidTxnStateError
 from tests.actors.coordinator.test_pending import TRANSACTION, at
 
+pytestmark = pytest.mark.plain_build
+
 APPENDED = Appended(base_offset=0, log_start=0)
 PLAIN = CommitOffsets(group="g", generation=-1, member_id="", offsets=at(1))
 PENDING = CommitOffsets(group="g", generation=-1, member_id="", offsets=at(2), transaction=TRANSACTION)

@@ -29,8 +29,8 @@ async def gathering(world: World, count: int) -> tuple[list[Lane], list[list[int
     return lanes, list(heard.values())
 
 
-@run_by(run)
 @pytest.mark.plain_build
+@run_by(run)
 async def test_many_lanes_share_one_message(world: World) -> None:
     lanes, heard = await gathering(world, 100)
     assert lanes[0].multiplexer is not None
@@ -45,8 +45,8 @@ async def test_many_lanes_share_one_message(world: World) -> None:
         assert len(sent.parts) == 101
 
 
-@run_by(run)
 @pytest.mark.plain_build
+@run_by(run)
 async def test_the_appends_of_a_turn_take_one_write_and_their_answers_another(world: World) -> None:
     actor = world.actor("leader")
     lanes = [await world.dial("leader") for _ in range(20)]

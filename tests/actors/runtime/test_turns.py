@@ -1,8 +1,9 @@
-"""The loop of a process behaves as asyncio's own: each test runs on both."""
+"""The loop of a process behaves as asyncio's own: each test runs on both. Without epoll it is asyncio's own."""
 
 import asyncio
 import contextvars
 import math
+import selectors
 import socket
 import threading
 import weakref
@@ -12,9 +13,10 @@ import pytest
 from logeion.actors.runtime.turns import new_loop
 
 
-@pytest.fixture(params=[new_loop, asyncio.new_event_loop])
-def loop(request):
-    made = request.param()
+@pytest.fixture(params=[selectors.DefaultSelector, selectors.PollSelector])
+def loop(request, monkeypatch):
+    monkeypatch.setattr(selectors, "DefaultSelector", request.param)
+    made = new_loop()
     yield made
     made.close()
 
