@@ -40,7 +40,7 @@ class Follower:
 
     def __init__(self, node: int, caught_up_at: float = NEVER, left_at: int = -1, member: bool = False) -> None:
         self.node = node
-        self.caught_up_at = caught_up_at
+        self.caught_up_at: float = caught_up_at
         self.broker_epoch: int = -1
         self.incarnation: int = -1
         self.directory_id: str = ""
@@ -50,8 +50,8 @@ class Follower:
         self.acknowledged: int = -1
         self.lost: bool = False
         self.partition_epoch: int = -1
-        self.left_at = left_at
-        self.member = member
+        self.left_at: int = left_at
+        self.member: bool = member
         self.parked: FetchLog | None = None
         # None: the fetch stands until there are new records.
         self.parked_until: float | None = None

@@ -38,6 +38,9 @@ SLACK_S: Final = 5.0
 class Link(LeaderLane):
     """One partition. ``on_ended`` is called when the partition is led elsewhere, and no batch is left."""
 
+    epoch: int
+    away: bool
+
     def __init__(
         self, key: Key, view: LogView, sources: Sources, timers: Timers, on_ended: Callable[[Link], None]
     ) -> None:
