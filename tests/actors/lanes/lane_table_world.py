@@ -79,7 +79,15 @@ Body = Callable[[World], Awaitable[None]]
 
 def run_by(runner: Callable[..., None]) -> Callable[[Callable[..., Awaitable[None]]], Callable[[Path], None]]:
     """Make a test of a coroutine: ``runner`` gets a new folder and the coroutine."""
-    return lambda body: lambda tmp_path: runner(tmp_path, body)
+
+    def decorate(body: Callable[..., Awaitable[None]]) -> Callable[[Path], None]:
+        # Not a lambda: a mark would take that for its argument.
+        def test(tmp_path: Path) -> None:
+            runner(tmp_path, body)
+
+        return test
+
+    return decorate
 
 
 def run(folder: Path, body: Body, limit_s: float = 20) -> None:
