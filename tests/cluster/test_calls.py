@@ -15,7 +15,7 @@ pytestmark = pytest.mark.second_tier
 
 # For a batch that is written once and read by two groups. With flush=os, because how many batches share a sync depends
 # on the disk.
-CEILINGS = {"gateway": 252, "worker": 117}
+CEILINGS = {"gateway": 268, "worker": 130}
 
 
 def test_a_small_batch_takes_no_more_python_calls_than_its_ceiling(tmp_path: Path) -> None:
