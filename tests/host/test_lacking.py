@@ -122,6 +122,7 @@ def test_hidden_files_of_proc_have_defaults(linux: ModuleType, monkeypatch: pyte
     assert found == (32_768, 0)
 
 
+@pytest.mark.plain_build
 def test_an_actor_gets_its_name_without_hard_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "link", failing(errno.EPERM))
     lane_table = SimpleNamespace(path=tmp_path / "worker.sock", _pattern=tmp_path / "pattern")

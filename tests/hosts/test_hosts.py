@@ -44,7 +44,7 @@ def test_a_killed_sandbox_leaves_nothing(tmp_path: Path) -> None:
     code = f"from tests.hosts import sandbox; sandbox.enter({str(tmp_path)!r}, 'tests.hosts.controls')"
     with subprocess.Popen([sys.executable, "-c", code], cwd=ROOT) as process:
         try:
-            until((tmp_path / "host-5/log").exists, 60.0, "the last host boots")
+            until((tmp_path / "host-5/boot-id").exists, 60.0, "the last host boots")
             assert {name[:4] for name in sandbox.remains(tmp_path)} == {"loop", "proc"}
         finally:
             process.kill()
