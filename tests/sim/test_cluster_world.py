@@ -12,25 +12,31 @@ from tests.sim.cluster_world import MOVING, Report, chunks, run_chunk, run_seed,
 SEEDS = 256
 # One class has all faults of voters, and sixteen of its seeds may draw one of these only once.
 MORE_OF_VOTERS = 32
+# Some faults come in bursts, from few seeds. Further seeds run until each fault has come often enough.
+FURTHER_MAX = 512
 # What it takes more than a fault to come to.
 RARE = ("cut_accepted", "stranded_leader", "betrayed_leader")
+FAULTS = 70
 
 
 @pytest.mark.second_tier
 @pytest.mark.timeout(600)
 def test_no_seed_breaks_an_invariant() -> None:
     total = Report(0, 0)
+    usual = [*chunks(0, SEEDS), *chunks(SEEDS + 3, MORE_OF_VOTERS, MOVING)]
     with multiprocessing.get_context("fork").Pool(2) as pool:
-        for part in pool.imap(run_chunk, [*chunks(0, SEEDS), *chunks(SEEDS + 3, MORE_OF_VOTERS, MOVING)]):
+        for done, part in enumerate(pool.imap(run_chunk, usual + chunks(SEEDS, FURTHER_MAX)), 1):
             assert part.failed == []
             total.acks += part.acks
             total.group_acks += part.group_acks
             total.elections += part.elections
             total.faults.update({name: total.faults.get(name, 0) + count for name, count in part.faults.items()})
+            often = {name: count for name, count in total.faults.items() if name not in RARE}
+            if done >= len(usual) and len(often) >= FAULTS and min(often.values()) > 2:
+                break
     # Seeds in which nothing happens prove nothing.
     assert total.acks > 20 * SEEDS and total.elections > SEEDS and total.group_acks > SEEDS // 4
-    often = {name: count for name, count in total.faults.items() if name not in RARE}
-    assert len(often) == 70 and min(often.values()) > 2
+    assert len(often) == FAULTS and min(often.values()) > 2, often
 
 
 def test_one_seed_is_one_history() -> None:
