@@ -144,7 +144,9 @@ def requests(bootstrap: str, options: argparse.Namespace) -> Iterator[tuple[apis
         api, path = BY_NAME[name], tuple(array.split("."))
         if name in chosen and "usual" in options.shapes and (count > USUAL_COUNT or name == "Metadata"):
             usual = min(count, USUAL_COUNT)
-            yield api, f"usual {usual:,}", filled(api, path, usual, given)
+            # With the topic n0, this request would delete ten times the usual number of partitions.
+            small = {"strings": lambda at: f"n{at + 1}"} if name == "DeleteTopics" else {}
+            yield api, f"usual {usual:,}", filled(api, path, usual, given | small)
         if (name in chosen and "work" in options.shapes) or name in PREPARING:
             yield api, f"work {count:,}", filled(api, path, count, given)
     for api in map(BY_NAME.__getitem__, chosen):
