@@ -286,6 +286,9 @@ class Lane(Carried):
         if self._home is not None:
             self._home.discard(self)
         run_as(self.loop, self._tell_all, reason)
+        if self._enter is not None and self.loop.is_closed():
+            # The callbacks would form a cycle with the ended actor.
+            self.on_message, self.on_closed = _unexpected, None
 
     def _tell_all(self, reason: str) -> None:
         calls, self._calls = self._calls, None

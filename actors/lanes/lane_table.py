@@ -299,6 +299,8 @@ class SharedListener(LaneListener):
 
     def close(self, reason: str = "closed here") -> None:
         """Listen no more, and end every lane."""
+        # The actor's callback would form a cycle with the actor.
+        self._on_lane = Lane.close
         if self._lane_table.leave(self) and self.path.name != self._lane_table.path.name:
             # An actor of the same name may have started in another process.
             with contextlib.suppress(OSError):

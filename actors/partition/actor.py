@@ -109,6 +109,10 @@ class PartitionShell(LogShell[LeaderService]):
             self.openings.forget(self)
         super().abandon(done)
 
+    def detach(self) -> None:
+        super().detach()
+        self._early = self._opening = None
+
     @property
     def _path(self) -> Path:
         if self._early is not None:

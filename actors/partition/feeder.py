@@ -23,6 +23,7 @@ from logeion.wire.errors import StorageError
 
 from ..lanes.lane import Lane
 from ..messages import LogFetched
+from ..runtime.actor_scope import ignore
 from ..runtime.system import System
 from ..storage.cold import ColdReads
 
@@ -106,6 +107,10 @@ class Feeder:
     def forget(self, lane: Lane) -> None:
         """This lane is closed."""
         self._places.pop(lane, None)
+
+    def detach(self) -> None:
+        """Drop the references to the ended actor."""
+        self._on_error = ignore
 
     def close(self) -> None:
         """Read nothing more."""

@@ -16,6 +16,7 @@ from logeion.log.steps import Steps
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import KafkaError, NotEnoughReplicasError, StorageError
 
+from ..runtime.actor_scope import ignore
 from ..runtime.pacer import Line
 from ..runtime.system import System
 from .effects import Mail
@@ -80,6 +81,10 @@ class Inspections:
             self._line.call(call)
         else:
             call()
+
+    def detach(self) -> None:
+        """Drop the references to the ended actor."""
+        self._accept = self._refuse = ignore
 
     def close(self) -> None:
         """Give up the waiting batches. Their buffers do not return to the pool, because a thread may read one."""

@@ -212,6 +212,16 @@ class LeaderService:
         self.publisher.close()
         self.log.close(clean=clean)
 
+    def detach(self) -> None:
+        """See ``Shell.detach``."""
+        self._verification = None
+        self._alarm.close()
+        self._inspections.detach()
+        self.feeder.detach()
+        self.writer.detach()
+        self.syncer.detach()
+        self.upkeep.detach()
+
     # Lanes ----------------------------------------------------------------------------------------------------------
 
     def take_over(self, early: EarlyMessages) -> None:

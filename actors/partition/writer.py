@@ -21,6 +21,7 @@ from logeion.wire.markers import build_marker
 from ..lanes.stream import Frame
 from ..messages import WriteMarker
 from ..rules.refused_batches import Refusals
+from ..runtime.actor_scope import ignore
 from ..storage.room import Room
 from .effects import Mail, Refuse, Written
 from .transactions import Transactions
@@ -53,6 +54,10 @@ class Writer:
         self._new_batches = self._new_bytes = 0
         self._refusals = Refusals()
         self.transactions: Transactions = Transactions(log.producers, log.end_offset)
+
+    def detach(self) -> None:
+        """Drop the references to the ended actor."""
+        self._on_full = ignore
 
     def unsynced(self) -> tuple[int, int]:
         """How many batches and bytes were written since the last call."""

@@ -157,6 +157,13 @@ class FollowerService:
         self.syncer.close()
         self.log.close(clean=clean)
 
+    def detach(self) -> None:
+        """See ``Shell.detach``."""
+        self._alarm.close()
+        self._room_alarm.close()
+        self.syncer.detach()
+        self.upkeep.detach()
+
     # From Node ------------------------------------------------------------------------------------------------------
 
     def configure(self, configs: Mapping[str, str]) -> None:

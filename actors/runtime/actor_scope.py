@@ -26,7 +26,7 @@ class ActorScope:
         self.worked_before_s: float = 0.0
         # The callbacks that wait while the actor is paused; None if the actor is not paused.
         self.held: deque[tuple[Callable[..., object], tuple[Any, ...]]] | None = None
-        self._loop = loop
+        self._loop: AbstractEventLoop | None = loop
         self._on_exit = on_exit
         self._on_error = on_error
 
@@ -60,6 +60,15 @@ class ActorScope:
             self._on_error(error)
         except ActorExit as exit:
             self._on_exit(exit.status)
+
+    def detach(self) -> None:
+        """Drop the references to the ended actor."""
+        self._loop = None
+        self._on_exit = self._on_error = ignore
+
+
+def ignore(*arguments: object) -> None:
+    """Takes the place of an ended actor's callback (docs/decisions/0040)."""
 
 
 def frames_in(arguments: tuple[Any, ...]) -> list[Frame]:

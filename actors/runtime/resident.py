@@ -152,9 +152,15 @@ class Resident:
 
             def gone() -> None:
                 hung.cancel()
+                self.loop.process.call_soon(self._detach)
                 self._on_end(self, status)
 
             self.system.take_away(self._shell.abandon if self._shell is not None else _at_once, gone)
+
+    def _detach(self) -> None:
+        self.loop.scope.detach()
+        if self._shell is not None:
+            self._shell.detach()
 
 
 def _at_once(done: Callable[[], None]) -> None:

@@ -107,6 +107,7 @@ class Shell:
         self.config: Config = Config.decode(spec.config)
         self.system: System = system
         self.node_lane: Lane | None = None
+        self._kept: KeptLane | None = None
         self.serves: bool = False
         self._state = m.StateChanged(state="starting", epoch=spec.hello().epoch)
 
@@ -143,6 +144,10 @@ class Shell:
     def abandon(self, done: Callable[[], None]) -> None:
         """The actor has crashed in its worker: call ``done`` once nothing that is shared uses its files any more."""
         done()
+
+    def detach(self) -> None:
+        """Break the ended actor's cycles of references, so that its memory is freed at once (docs/decisions/0040)."""
+        self._kept = None
 
     def on_supervisor(self, message: m.AnyMessage) -> None:
         """Handle a message of the Supervisor. Only Node gets such messages."""

@@ -78,6 +78,9 @@ class Served(Protocol):
     def close(self) -> None:
         """Mark the log as cleanly closed. Raises ``StorageError``."""
 
+    def detach(self) -> None:
+        """See ``Shell.detach``."""
+
 
 S = TypeVar("S", bound=Served)
 
@@ -279,6 +282,12 @@ class LogShell(Shell, Generic[S]):
             done()
         else:
             self.serving.syncer.drain(done)
+
+    def detach(self) -> None:
+        super().detach()
+        if self.serving is not None:
+            self.serving.detach()
+            self.serving = None
 
     def _closed(self) -> None:
         if self.rounds is not None:

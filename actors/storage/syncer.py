@@ -12,6 +12,7 @@ from logeion.log.log import Log, SyncHandle
 from logeion.wire.errors import StorageError
 
 from ..lanes.lane import run_as
+from ..runtime.actor_scope import ignore
 from ..runtime.system import System
 from .shared_syncs import Job, SharedSyncs
 
@@ -269,6 +270,10 @@ class LogSyncer:
         self._stop()
         if not self._runs:
             drained()
+
+    def detach(self) -> None:
+        """Drop the references to the ended actor."""
+        self._done = ignore
 
     def close(self) -> None:
         """Begin no further sync, and block until the running sync has ended.

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import partial
 
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 
 from ..lanes.alarm import Alarm
+from ..runtime.actor_scope import ignore
 from ..runtime.pacer import Line
 from ..runtime.system import System
 from .compaction import Compaction
@@ -22,6 +24,10 @@ log: logging.Logger = logging.getLogger(__name__)
 RETENTION_CHECK_S = 300.0
 # The least time between two checks while the disk is short of room.
 SHORT_CHECK_S = 1.0
+
+
+def _for_compaction(room: Room) -> int:
+    return room.measure().for_compaction
 
 
 class Upkeep:
@@ -51,7 +57,7 @@ class Upkeep:
             now_ms=system.true_ms,
             sync=syncer.background,
             fatal=fatal,
-            room=lambda: self.room.measure().for_compaction,
+            room=partial(_for_compaction, self.room),
         )
         self._log = of
         self._loop = loop
@@ -115,6 +121,11 @@ class Upkeep:
         flush = self._log.config.flush
         if self._late is None and (flush == "interval" or (flush == "os" and self._log.unsynced)):
             self._sync_late()
+
+    def detach(self) -> None:
+        """Drop the references to the ended actor."""
+        self._alarm.close()
+        self._moved = ignore
 
     def close(self) -> None:
         """Stop all timers, and give up a compaction that is under way."""

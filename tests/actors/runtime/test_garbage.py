@@ -13,9 +13,13 @@ from logeion.actors.kinds import KINDS
 from logeion.actors.lanes.lane import dial, introduce, socket_path
 from logeion.actors.messages import Hello, leader_socket
 from logeion.actors.partition.actor import PartitionShell
+from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.runtime import garbage
 from logeion.actors.runtime.garbage import BLOCKS_MIN, GarbageCollector
+from logeion.actors.runtime.resident import Resident
 from logeion.actors.runtime.shell import shell_class
+from logeion.actors.runtime.specs import FollowerSpec
+from logeion.actors.storage.shell import LogShell
 from tests.actors.partition.test_leader import TOPIC, append, batch
 from tests.actors.runtime.test_resident import House
 
@@ -75,34 +79,37 @@ def test_a_large_process_that_serves_puts_a_full_collection_off(monkeypatch, cau
     assert full_collections() == before + 1
 
 
-def test_a_large_worker_frees_an_ended_leader_later_and_keeps_a_running_one(tmp_path, monkeypatch):
-    monkeypatch.setattr(garbage, "LARGE_BLOCKS", float("-inf"))
-    monkeypatch.setattr(garbage, "BLOCKS_MIN", 0)
-    monkeypatch.setattr(PartitionShell, "tells_node", False)
+def follower(spec, system):
+    """A follower without a leader, from the spec of a leader."""
+    fields = {name: getattr(spec, name) for name in FollowerSpec.__struct_fields__}
+    slice = msgspec.structs.replace(spec.slice, leader=-1, replicas=[1, 2])
+    return ReplicaShell(FollowerSpec(**fields | {"kind": "replica", "slice": slice}), system)
+
+
+@pytest.mark.parametrize("end", [Resident.crash, Resident.stop])
+def test_an_ended_leader_and_follower_are_freed_without_the_collector(tmp_path, monkeypatch, end):
+    gc.set_threshold(0)
+    monkeypatch.setattr(LogShell, "tells_node", False)
     introduce(Hello(actor="test", kind="gateway", node=1, pid=1))
     (tmp_path / "run").mkdir()
 
     async def run():
         house = House(tmp_path)
-        clock, look = started(serves_clients=True)
         leaders = [house.start(str(at), PartitionShell, topic_id=TOPIC, partition=at, epoch=1) for at in (0, 1)]
         await house.until(lambda: all(leader.serves for leader in leaders))
         lanes = [await dial(house.loop, socket_path(tmp_path / "run", leader_socket(TOPIC, at))) for at in (0, 1)]
         for lane in lanes:
             await lane.request(append(), [batch(b"first")], timeout_s=20)
-        gc.collect()
-        # Compiled classes have no weak references.
-        parts = [weakref.ref(part) for part in (leaders[0], leaders[0].shell, leaders[0].system)]
-        leaders.pop(0).crash()
-        await house.until(lambda: house.ended and lanes[0].closed)
-        look()
-        assert all(part() is not None for part in parts)
-        clock.time.return_value = 1e6
-        look()
-        assert [part() for part in parts] == [None] * 3
+        ending = [leaders.pop(0), house.start("2", follower, topic_id=TOPIC, partition=2)]
+        await house.until(lambda: ending[1].serves)
+        # Compiled classes have no weak references. Any part of a leader or follower would keep the log's store.
+        parts = [weakref.ref(part) for one in ending for part in (one, one.shell.serving.log.store)]
+        while ending:
+            end(ending.pop())
+        await house.until(lambda: all(part() is None for part in parts))
         assert (await lanes[1].request(append(), [batch(b"second")], timeout_s=20)).base_offset == 1
         leaders[0].crash()
-        await house.until(lambda: len(house.ended) == 2)
+        await house.until(lambda: len(house.ended) == 3)
         house.lane_table.close()
         house.pool.shutdown()
 

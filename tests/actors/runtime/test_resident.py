@@ -37,6 +37,7 @@ from logeion.actors.storage.shell import LogShell, Shared
 from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.log import Log
 from logeion.log.names import RECOVERY_POINT
+from logeion.log.opening import topic_id_in
 from logeion.wire.errors import StorageError
 from tests.actors.specs import leader_spec
 from tests.harness import async_polling
@@ -320,7 +321,8 @@ async def test_the_check_of_a_large_log_does_not_hold_up_the_neighbours(house: H
             await self.serve(lambda log: found.append(log.end_offset))
             self.system.exit(0)
 
-    house.start("orders-0", partial(Checking, shared=Shared(SharedSyncs(System(house.loop)))))
+    shell = partial(Checking, shared=Shared(SharedSyncs(System(house.loop))))
+    house.start("orders-0", shell, topic_id=topic_id_in(log.store.files, str(folder)))
     await house.until(lambda: house.ended)
     assert found == [1]
 
