@@ -24,6 +24,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from logeion import builds
 from logeion.launcher import spawn
 from tests.harness.broker import running_broker
 from tests.harness.ports import free_ports
@@ -328,6 +329,8 @@ def main() -> int:
     run.add_argument("arguments", nargs=argparse.REMAINDER, metavar="-- COMMAND…")
     options = parser.parse_args()
     if options.command == "fetch":
+        # ``archive_classes`` starts a node, and `make compile` may come later or run at the same time.
+        os.environ[builds.VARIABLE] = "plain"
         for name in options.what or FETCHERS:
             (FETCHERS | FRAMEWORKS)[name]()
         compile_programs()
