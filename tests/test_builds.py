@@ -132,6 +132,13 @@ def test_without_a_working_compiler_the_wheel_is_plain_and_says_why(tmp_path, cc
     assert loaded(unpacked(plain, tmp_path / "site")).endswith(f"{reason})\nfunction 1\n")
 
 
+def test_a_later_attempt_to_compile_replaces_the_reason_of_a_plain_wheel(tmp_path):
+    compiler.mark_plain(project(tmp_path) / "logeion", "LOGEION_BUILD=plain")
+    said = python(tmp_path, "-m", "logeion.builds", "--fetch", CC="no-such-cc")
+    assert said.startswith("build: plain (there is no ")
+    assert said.removeprefix("build: plain (") in loaded(tmp_path)
+
+
 @pytest.mark.second_tier
 def test_a_struct_in_a_compiled_module_is_refused(tmp_path):
     (project(tmp_path) / "actors/cold.py").write_text("import msgspec\nclass Base(msgspec.Struct): ...\n")

@@ -21,6 +21,7 @@ VARIABLE = "LOGEION_BUILD"
 PACKAGE: Path = Path(__file__).parent.parent
 FOLDER = "_compiled"
 RECORD = "build.json"
+NOT_COMPILED = "not compiled at the installation"
 LIBRARY = "logeion._compiled.hot__mypyc"
 SUFFIX: str = EXTENSION_SUFFIXES[0]
 # The folders that mypyc sees. It copies constants and types also out of modules that it does not compile.
@@ -86,7 +87,7 @@ def flaw(package: Path = PACKAGE) -> str:
     except (OSError, ValueError):
         return "nothing has been compiled"
     if "reason" in record:
-        return f"not compiled at the installation: {record['reason']}"
+        return f"{NOT_COMPILED}: {record['reason']}"
     if record.get("suffix") != SUFFIX:
         return "the compiled code is for another Python or processor"
     if record.get("sources") != fingerprint(package):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import os
 import subprocess
 import sys
@@ -22,7 +23,12 @@ def main() -> None:
         with tempfile.TemporaryDirectory(prefix="logeion-tools-") as folder:
             if options.fetch and builds.describe() != "compiled" and not compiler.obstacle():
                 _fetch(folder)
-            print("build:", compiler.build(builds.PACKAGE, Path("build/mypyc") if options.keep else None))
+            build = compiler.build(builds.PACKAGE, Path("build/mypyc") if options.keep else None)
+        # The installer builds a plain wheel first. Its reason is outdated now.
+        if builds.flaw().startswith(builds.NOT_COMPILED):
+            with contextlib.suppress(OSError):  # the installation may be read-only
+                compiler.mark_plain(builds.PACKAGE, build.reason)
+        print("build:", build)
     except builds.BuildError as error:
         sys.exit(f"error: {error}")
 
