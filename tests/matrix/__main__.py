@@ -127,7 +127,7 @@ def main() -> int:
                     python = python_of(part, options.python)
                     install(python, sdist, compiler=part != "plain")
                     passed = passes(part, python, Path(name), options.run)
-            except SetupError as error:
+            except (SetupError, subprocess.TimeoutExpired) as error:
                 print(error)
                 passed = False
             results.append((part, passed, time.monotonic() - began))
