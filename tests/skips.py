@@ -19,6 +19,7 @@ ALLOWED = (
     ("tests/life/", "test hosts need namespaces, veth, routing rules, TUN, FUSE and loop devices"),
     ("tests/log/test_files.py::", "no ext4 here"),
     # What a clone may lack.
+    ("tests/life/", "this clone has no commit"),
     ("tests/soak/test_upgrade.py::", "this clone has no commit"),
     # test_tansu.py runs the client's tests once more, against another broker. On Logeion none of them skips.
     ("tests/client/", "Tansu: "),

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import subprocess
 from collections.abc import Container, Iterable
 from pathlib import Path
 from typing import NoReturn
@@ -53,6 +54,11 @@ def require_file(path: Path, try_: str) -> Path:
     if not path.exists():
         missing(f"{path} is not there; try: {try_}")
     return path
+
+
+def require_commit(commit: str) -> None:
+    if subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT, capture_output=True).returncode:
+        missing(f"this clone has no commit {commit}; try: git fetch --unshallow")
 
 
 def require_root() -> None:

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import pytest
 
+from tests.harness.tools import require_commit
 from tests.hosts import sandbox
+from tests.life.steps import EARLIER
 
 pytestmark = pytest.mark.second_tier
 
 
 @pytest.mark.timeout(900)
 def test_everything_survives_upgrade_power_cut_replacement_recovery_and_restore(tmp_path):
+    require_commit(EARLIER)
     if obstacle := sandbox.obstacle():
         pytest.skip(obstacle)
     assert sandbox.enter(tmp_path, "tests.life.steps") == 0, f"the hosts' logs are {tmp_path}/host-*/log"

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.harness.tools import ROOT, marked
+from tests.harness.tools import marked, require_commit
 from tests.soak.upgrade import upgrade
 
 pytestmark = pytest.mark.second_tier
@@ -16,7 +15,6 @@ pytestmark = pytest.mark.second_tier
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("commit", marked(pytest.mark.release, ["243cca4", "a7d2373", "c6cf3d73"], but=["c6cf3d73"]))
 def test_an_upgrade_under_load_loses_nothing(tmp_path: Path, commit: str) -> None:
-    if subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT, capture_output=True).returncode:
-        pytest.skip(f"this clone has no commit {commit}; try: git fetch --unshallow")
+    require_commit(commit)
     # The command's rate takes both cores, and other tests run beside this one.
     assert upgrade(tmp_path, commit, per_second=100.0)
