@@ -22,6 +22,8 @@ class PortFile:
 
     ``shared``: several gateways listen on the port (SO_REUSEPORT). Then only the first gateway of a Supervisor's life
     proves by an exclusive bind that no other program has the port; the others, and all restarts, believe the file.
+    The others cannot start without the file, and a full disk has no block for its content. So a shared port's file is
+    empty, and is named ``kafka-port.<supervisor>.<port>``.
     """
 
     def __init__(self, path: Path, *, shared: bool) -> None:
@@ -50,20 +52,24 @@ class PortFile:
         return chosen
 
     def keep(self, port: int) -> None:
-        """Write down the bound port. On a full disk only other gateways miss the note: the command chose the port."""
+        """Write down the bound port. A port that is not shared can do without the file: the command chose it."""
         if self._read() == (port, self._supervisor):
+            return
+        if self.shared:
+            self._path.with_suffix(f".{self._supervisor}.{port}").touch()
             return
         new = self._path.with_suffix(f".{os.getpid()}")
         try:
             new.write_text(f"{port} {self._supervisor}\n", encoding="ascii")
             new.rename(self._path)
         except OSError as error:
-            if self.shared:
-                raise
             log.warning("%s: cannot be written: %s", self._path, error.strerror)
 
     def _read(self) -> tuple[int, int]:
         try:
+            if self.shared:
+                (file,) = self._path.parent.glob(f"{self._path.name}.{self._supervisor}.*")
+                return int(file.suffix[1:]), self._supervisor
             port, supervisor = self._path.read_text(encoding="ascii").split()
             return int(port), int(supervisor)
         except (OSError, ValueError):

@@ -160,6 +160,22 @@ def test_a_node_starts_serves_and_deletes_while_another_program_takes_all_space(
         clients.send("trimmed", 1)
 
 
+@pytest.mark.parametrize("kind", ["tmpfs", pytest.param("ext4", marks=pytest.mark.release)])
+def test_several_gateways_start_and_serve_reads_on_a_full_disk_with_a_spent_reserve(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    monkeypatch.setenv("LOGEION_NODE__GATEWAYS", "2")
+    with small_disk(tmp_path / "data", kind) as disk, running_broker(tmp_path) as broker:
+        create_topic(broker.bootstrap, "logs", 1, 1)
+        Clients(broker.bootstrap).send("logs", 1)
+        assert broker.stop() == 0
+        os.truncate(disk / reserve.NAME, 0)
+        take_the_rest(disk)
+        broker.start()
+        assert values(broker.bootstrap, "logs") == [bytes(RECORD)]
+        assert "Traceback" not in broker.tail(200)
+
+
 @pytest.mark.second_tier
 @pytest.mark.parametrize(
     "kind", ["xfs", *(pytest.param(kind, marks=pytest.mark.release) for kind in ("ext4", "btrfs"))]
