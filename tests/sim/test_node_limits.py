@@ -6,6 +6,8 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.gateway.port.node_limits import ANSWER_S, NodeLimits
+from logeion.actors.gateway.port.quotas import REQUEST_TIME
+from logeion.actors.gateway.port.throttle import REQUEST_PAUSE_S
 from logeion.actors.metadata.security import QuotaChanged
 from tests.sim.stage import Stage
 from tests.sim.test_scenarios_gateways import Client
@@ -86,3 +88,20 @@ def test_a_debt_at_one_gateway_holds_at_the_other_and_at_its_successor(kill: boo
     client.timeout_ms = 30_000
     client.produce()
     assert stage.engine.time - began > 4 and stage.truth.acked == 2
+
+
+def test_request_time_at_several_gateways_pauses_a_new_connection_at_most_a_second() -> None:
+    stage = Stage(gateways=3)
+    gateways, everyone = gateways_of(stage), (("user", None),)
+    change = m.AlterSecurity(changes=[[QuotaChanged(entity=everyone, key=REQUEST_TIME, value=100.0)]])
+    assert isinstance(stage.ask(stage.hosts[gateways[0].host].processes["controller"], change), m.SecurityAltered)
+    stage.pause(0.5)
+    for gateway in gateways:
+        buckets = limits_of(gateway).buckets
+        bucket = buckets.of_client({everyone: {REQUEST_TIME: 100.0}}, REQUEST_TIME, "ANONYMOUS", "")
+        gateway.run(buckets.take, bucket, 1000.0, gateway.loop.time(), REQUEST_PAUSE_S)
+    stage.pause(0.1)
+    client, began = Client(stage, gateways[0]), stage.engine.time
+    client.timeout_ms = 30_000
+    client.produce()
+    assert 0.5 < stage.engine.time - began < 1.5 and stage.truth.acked == 1

@@ -144,11 +144,13 @@ class Throttle:
             self._pause(key, bucket)
 
     def _pause(self, key: str, bucket: Bucket) -> None:
-        self._pauses[key] = bucket, bucket.free_at
         now = self._cluster.loop.time()
-        if bucket.free_at > now and self._timer is None:
+        # Each Gateway limits its own debt of request time, but the debts that several report add up.
+        end = min(bucket.free_at, now + REQUEST_PAUSE_S) if key == REQUEST_TIME else bucket.free_at
+        self._pauses[key] = bucket, end
+        if end > now and self._timer is None:
             self._clients.throttled += 1
-            self._timer = self._cluster.loop.call_later(min(bucket.free_at - now, LOOK_S), self._look, now)
+            self._timer = self._cluster.loop.call_later(min(end - now, LOOK_S), self._look, now)
 
     def _left_s(self) -> float:
         """The rest of the pause. A quota that was changed or removed has no pause."""
