@@ -103,7 +103,7 @@ def test_an_ended_leader_and_follower_are_freed_without_the_collector(tmp_path, 
         ending = [leaders.pop(0), house.start("2", follower, topic_id=TOPIC, partition=2)]
         await house.until(lambda: ending[1].serves)
         # Compiled classes have no weak references. Any part of a leader or follower would keep the log's store.
-        parts = [weakref.ref(part) for one in ending for part in (one, one.shell.serving.log.store)]
+        parts = [weakref.ref(part) for actor in ending for part in (actor, actor.shell.serving.log.store)]
         while ending:
             end(ending.pop())
         await house.until(lambda: all(part() is None for part in parts))
