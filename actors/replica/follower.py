@@ -347,7 +347,7 @@ class FollowerService:
             self.log.state.write()
         self._appends += end > before
         self._bytes += len(self._payload)
-        self._run(self.machine.written(end, now))
+        self._run(self.machine.written(end, now, short_sync=self.syncer.is_short))
         self.upkeep.written()
 
     def _cut(self, offset: int, below_watermark: bool) -> None:

@@ -2,8 +2,8 @@
 
 One fetch is outstanding, and says how far this log is. The leader answers with the following batches or with the point
 where the two logs diverge, or parks the fetch until there is news. The batches are appended as they came, and the next
-fetch leaves at once. The sync runs meanwhile; ``Persisted`` reports its end. The rules (F1 to F8 of
-docs/internals/replication.md):
+fetch leaves at once. The sync runs meanwhile; ``Persisted`` reports its end. If the sync is short, the fetch waits for
+it instead, and no ``Persisted`` is needed. The rules (F1 to F8 of docs/internals/replication.md):
 
 - Messages of another dial or another leader epoch are ignored (KAFKA-7786, KAFKA-13207).
 - On divergence the log is cut to where both logs agree as far as is known, which may take several rounds (KIP-279).
@@ -177,6 +177,7 @@ class ReplicaMachine:
         self._leader_watermark = self._leader_start = -1
         self._dialling = False
         self._fetching = self._syncing = False
+        # False while the next fetch waits until the whole log is synced.
         self._ready = not durable or synced_end >= end
         self._reported = -1
         # The pause between dials, and until when the pause does not grow. ``_well``: the next failure resets both.
@@ -310,14 +311,16 @@ class ReplicaMachine:
 
     # What became of effects -----------------------------------------------------------------------------------------
 
-    def written(self, end: int, now: float) -> list[Effect]:
-        """The payload is appended, and the log ends here now."""
+    def written(self, end: int, now: float, *, short_sync: bool = False) -> list[Effect]:
+        """The payload is appended, and the log ends here now. ``short_sync``: the next fetch may wait for the sync."""
         effects: list[Effect] = []
         if end <= self.end:
             # Not one whole batch: to ask for the same again at once would go on for ever.
             self._give_up(effects, now)
             return effects
         self.end, self._well = end, True
+        if short_sync and self.durable:
+            self._ready = False
         moved: list[Effect] = []
         self._take_watermark(moved)
         # The fetch goes first, so that the leader can send more while the watermark is recorded.
@@ -355,12 +358,12 @@ class ReplicaMachine:
         self._syncing = False
         self.synced_end = min(max(self.synced_end, end), self.end)
         effects: list[Effect] = []
+        if not self._ready and self.synced_end == self.end:
+            self._ready = True
+            self._fetch(effects, now)
         self._report(effects)
         if self.durable:
             self._ask_sync(effects)
-        if not self._ready and not self._syncing:
-            self._ready = True
-            self._fetch(effects, now)
         return effects
 
     def trimmed(self, log_start: int) -> None:

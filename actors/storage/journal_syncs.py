@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from functools import partial
-from typing import Protocol
+from typing import Final, Protocol
 
 from logeion.log.journal import MARK_BYTES, Entry, Journal, size_for
 from logeion.log.log import Log
@@ -26,7 +26,7 @@ PAUSE_S = 10.0
 # A journal ends at this age, so that the records of deleted topics and segments leave the disk.
 MAX_AGE_S = 30.0
 # The loop itself syncs a turn of at most this size, also while other actors have work: a thread would cost more.
-LOOP_BYTES = 262_144
+LOOP_BYTES: Final = 262_144
 
 
 class Member(Protocol):
@@ -50,7 +50,7 @@ class JournalSyncs:
 
     def __init__(self, system: System, pace: SyncPace) -> None:
         self._system = system
-        self._pace = pace
+        self.pace: SyncPace = pace
         self._journal: Journal | None = None
         # A directory that has a link, for the messages of errors.
         self._directory = ""
@@ -106,7 +106,7 @@ class JournalSyncs:
         self._system.loop.call_soon(self._turn, waits)
 
     def _turn(self, waits: int) -> None:
-        if waits and self._pace.others_busy():
+        if waits and self.pace.others_busy():
             # The other logs that are about to append come along.
             self._plan(waits - 1)
             return
@@ -128,8 +128,8 @@ class JournalSyncs:
             for member, _ in taken:
                 member.entry_unwritten()
             return
-        if size <= LOOP_BYTES and self._pace.is_quick():
-            self._ended(journal, taken, self._pace.timed(partial(self._sync, journal)))
+        if size <= LOOP_BYTES and self.pace.is_quick():
+            self._ended(journal, taken, self.pace.timed(partial(self._sync, journal)))
         else:
             self._hand_over(journal, taken)
 

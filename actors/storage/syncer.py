@@ -87,6 +87,11 @@ class LogSyncer:
         """Whether producers have to wait for a sync that seems to hang."""
         return self._runs and self._log.config.flush == "ack" and self._loop.time() > self._began + OVERDUE_S
 
+    @property
+    def is_short(self) -> bool:
+        """Whether the next sync should be one small entry in the journal, on a quick disk."""
+        return not self._runs and self._log.links.fits and self._journal.pace.is_quick()
+
     def allow_journal(self, allowed: bool) -> None:
         """Whether the cluster has finalised the feature level of the journal."""
         self._may_join = allowed

@@ -117,6 +117,26 @@ def test_it_asks_for_more_while_it_syncs_what_came_and_then_tells_that_it_has_it
     assert machine.synced(10, 0.0) == []
 
 
+def test_after_a_short_sync_the_next_fetch_is_the_only_message() -> None:
+    machine = follower()
+    fetching(machine)
+    machine.answered(1, answer(high_watermark=4), 500, 0.0)
+    assert machine.written(10, 0.0, short_sync=True) == [Commit(4), Sync()]
+    (fetch,) = machine.synced(10, 0.0)
+    assert isinstance(fetch, Fetch) and (fetch.message.offset, fetch.message.durable_end) == (10, 10)
+
+
+def test_a_fetch_that_waits_for_a_short_sync_goes_to_the_leader_that_came_meanwhile() -> None:
+    machine = follower()
+    fetching(machine)
+    machine.answered(1, answer(), 500, 0.0)
+    machine.written(10, 0.0, short_sync=True)
+    machine.slice_changed(part(8, leader=3), 0.0)
+    assert machine.connected(2, 0.0) == []
+    (fetch,) = machine.synced(10, 0.0)
+    assert isinstance(fetch, Fetch) and (fetch.dial, fetch.message.epoch, fetch.message.durable_end) == (2, 8, 10)
+
+
 def test_without_flush_what_is_written_is_what_it_has() -> None:
     machine = follower(durable=False)
     fetching(machine)
