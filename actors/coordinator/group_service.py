@@ -263,10 +263,7 @@ class GroupService:
     # Time
 
     def _arm(self) -> None:
-        deadline = self.machine.deadline
-        if deadline != self._alarm.at:
-            self._alarm.cancel()
-            self._alarm.set(deadline)
+        self._alarm.move(self.machine.deadline)
 
     def _ring(self) -> None:
         self._deciding.add(self._elapsed(self.now()))

@@ -29,6 +29,15 @@ class Alarm:
                 self._timer.cancel()
             self._timer, self.at = self._loop.call_at(at, self._ring), at
 
+    def move(self, at: float | None) -> None:
+        """Call ``due`` at this time instead, or never. An alarm that is due stays.
+
+        The loop runs timers last in a turn. So a timer that is replaced in every turn would never go off.
+        """
+        if at != self.at and self.at > self._loop.time():
+            self.cancel()
+            self.set(at)
+
     def cancel(self) -> None:
         """Stop the timer."""
         if self._timer is not None:

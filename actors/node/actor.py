@@ -17,6 +17,7 @@ from logeion.wire.errors import InvalidRequestError, NotControllerError
 
 from .. import messages as m
 from ..kinds import OWN_PROCESS, placed
+from ..lanes.alarm import Alarm
 from ..lanes.cluster_port import HostPort
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, socket_path
@@ -105,7 +106,7 @@ class NodeShell(Shell):
         self._lanes: dict[str, Lane] = {}
         # The AwaitReady requests: lane, request number, and how many nodes must be in the cluster.
         self._awaiting: list[tuple[Lane, int, int]] = []
-        self._timer: asyncio.TimerHandle | None = None
+        self._alarm = Alarm(self.loop, self._elapsed)
         self._ready = self._swept = False
         self._draining: dict[int, tuple[Lane, int]] = {}
         self._drains = count(1)
@@ -162,8 +163,7 @@ class NodeShell(Shell):
         self._stopped = True
         if self._http is not None:
             self._http.cancel()
-        if self._timer is not None:
-            self._timer.cancel()
+        self._alarm.close()
         self._controller_lane.close()
         if self._detours is not None:
             self._detours.close()
@@ -266,12 +266,8 @@ class NodeShell(Shell):
                     lane.tell(message)
 
     def _arm(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
         moments = [deadline for deadline in (self.machine.deadline, self.workers.deadline) if deadline is not None]
-        if moments:
-            self._timer = self.loop.call_at(min(moments), self._elapsed)
+        self._alarm.move(min(moments, default=None))
 
     def _elapsed(self) -> None:
         self.workers.elapsed(self.loop.time())
