@@ -7,6 +7,7 @@ turn of the loop, and the worker stays able to answer.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from typing import Protocol
@@ -16,8 +17,9 @@ from ..lanes.lane import run_as
 # Logs that no request has needed so long after their start are opened too, one in each pause: a damaged log is found
 # within minutes on a full node, and retention and compaction go on.
 UNUSED_S, PAUSE_S = 1.0, 0.02
-# So many logs are opened in one turn of the loop. Their first records then share a sync.
-TOGETHER = 16
+# So many logs are opened in one turn of the loop. Their first records then share a sync. If that takes longer than
+# ``TURN_S``, the next turn opens fewer.
+TOGETHER, TURN_S = 16, 0.008
 
 
 class Unopened(Protocol):
@@ -39,6 +41,7 @@ class Openings:
         self._unused: OrderedDict[Unopened, None] = OrderedDict()
         self._turning = False
         self._waiting = False
+        self._began = 0.0
 
     def need(self, actor: Unopened) -> None:
         """Open this log as soon as those before it are open."""
@@ -46,7 +49,7 @@ class Openings:
         self._needed.append(actor)
         if not self._turning:
             self._turning = True
-            self._loop.call_soon(self._turn)
+            self._loop.call_soon(self._turn, TOGETHER)
 
     def later(self, actor: Unopened) -> None:
         """Open this log in a quiet moment, if no request needs it before."""
@@ -59,13 +62,23 @@ class Openings:
         """This log needs no quiet moment any more."""
         self._unused.pop(actor, None)
 
-    def _turn(self) -> None:
-        for _ in range(min(TOGETHER, len(self._needed))):
+    def _turn(self, count: int) -> None:
+        # Each log opens in a task. These tasks run between the two callbacks.
+        self._loop.call_soon(self._begin)
+        count = min(count, len(self._needed))
+        for _ in range(count):
             actor = self._needed.popleft()
             run_as(actor.loop, actor.open_now)
+        self._loop.call_soon(self._end, count)
+
+    def _begin(self) -> None:
+        self._began = self._loop.time()
+
+    def _end(self, count: int) -> None:
         self._turning = bool(self._needed)
         if self._turning:
-            self._loop.call_soon(self._turn)
+            each_s = max((self._loop.time() - self._began) / count, TURN_S / TOGETHER)
+            self._turn(math.ceil(TURN_S / each_s))
 
     def _quiet(self) -> None:
         if self._unused and not self._turning and not self._busy():

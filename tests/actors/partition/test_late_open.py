@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -220,7 +222,8 @@ def test_a_leader_that_is_stopped_before_anybody_needs_it_leaves_the_log_alone(t
     in_world(tmp_path, body)
 
 
-def test_logs_that_are_needed_together_are_opened_a_few_in_each_turn_of_the_loop() -> None:
+@pytest.mark.parametrize(("each_s", "turns"), [(0.0, [16, 16, 8]), (0.0021, [16] + [4] * 6), (0.1, [16] + [1] * 24)])
+def test_logs_that_are_needed_together_are_opened_a_few_in_each_turn_of_the_loop(each_s, turns) -> None:
     async def run() -> None:
         loop, turn, opened = asyncio.get_running_loop(), [0], list[int]()
 
@@ -228,19 +231,14 @@ def test_logs_that_are_needed_together_are_opened_a_few_in_each_turn_of_the_loop
             turn[0] += 1
             loop.call_soon(count)
 
-        class One:
-            def __init__(self) -> None:
-                self.loop = loop
-
-            def open_now(self) -> None:
-                opened.append(turn[0])
-
-        several = Openings(loop, lambda: False)
+        # Other actors take a second in each turn. That time does not count.
+        timed_loop = Mock(call_soon=loop.call_soon, time=lambda: turn[0] + each_s * len(opened))
+        several = Openings(timed_loop, lambda: False)
         loop.call_soon(count)
-        for _ in range(5 * openings.TOGETHER):
-            several.need(One())
-        while len(opened) < 5 * openings.TOGETHER:
+        for _ in range(40):
+            several.need(Mock(loop=loop, open_now=lambda: loop.call_soon(lambda: opened.append(turn[0]))))
+        while len(opened) < 40:
             await asyncio.sleep(0)
-        assert len(set(opened)) == 5
+        assert list(Counter(opened).values()) == turns
 
     asyncio.run(asyncio.wait_for(run(), 10))
