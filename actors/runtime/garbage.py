@@ -29,6 +29,8 @@ TIME_SHARE = 0.0005
 LARGE_BLOCKS = 250_000
 # A large process puts a full collection off for so long, or until it has grown by so many blocks (about 600 MB).
 PUT_OFF_S, PUT_OFF_BLOCKS = 600.0, 8_000_000
+# How often a large process counts its youngest objects.
+COUNT_S = 0.2
 
 
 class GarbageCollector:
@@ -43,6 +45,7 @@ class GarbageCollector:
         self._inherited = self._alive = sys.getallocatedblocks()
         # When a full collection was last found needless, and when the next one may come.
         self._needless_at = self._not_before = loop.time()
+        self._counting = False
         gc.set_threshold(YOUNG, MIDDLE, OLD)
         if serves_clients:
             gc.callbacks.append(self._collected)
@@ -54,7 +57,23 @@ class GarbageCollector:
     def _collected(self, phase: str, info: dict[str, int]) -> None:
         """Keep Python from a full collection of its own while the process is large."""
         if phase == "stop" and info["generation"]:
-            gc.set_threshold(YOUNG, MIDDLE, NEVER if self._is_large() else OLD)
+            large = self._is_large()
+            gc.set_threshold(YOUNG, MIDDLE, NEVER if large else OLD)
+            if large and not self._counting and not self._loop.is_closed():
+                self._counting = True
+                self._loop.call_soon_threadsafe(self._count_young)
+
+    def _count_young(self) -> None:
+        """Python subtracts every freed object from its count of young ones.
+
+        So work that frees old objects while it makes new ones starts no collection, and the next one takes long.
+        """
+        # No other thread may run while the list exists: the list could hold a tuple that is about to be resized.
+        if next(map(len, map(gc.get_objects, (0,)))) > 2 * YOUNG:
+            gc.collect(1)
+        self._counting = gc.get_threshold()[2] == NEVER
+        if self._counting:
+            self._loop.call_later(COUNT_S, self._count_young)
 
     def _look(self) -> None:
         now, began = self._loop.time(), time.thread_time()

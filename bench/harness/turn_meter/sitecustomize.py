@@ -12,12 +12,15 @@ from functools import partial
 
 LONG_S = 0.005
 run_forever = asyncio.BaseEventLoop.run_forever
-collecting_s = 0.0
+collecting_s = collection_began = 0.0
 
 
 def collecting(phase: str, _: object) -> None:
-    global collecting_s
-    collecting_s += time.thread_time() * (1 if phase == "stop" else -1)
+    global collecting_s, collection_began
+    if phase == "start":
+        collection_began = time.thread_time()
+    else:
+        collecting_s += time.thread_time() - collection_began
 
 
 def measured(turn: Callable[[], None]) -> None:

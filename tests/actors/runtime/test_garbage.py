@@ -79,6 +79,20 @@ def test_a_large_process_that_serves_puts_a_full_collection_off(monkeypatch, cau
     assert full_collections() == before + 1
 
 
+def test_young_objects_do_not_pile_up_while_old_ones_are_freed(monkeypatch):
+    monkeypatch.setattr(garbage, "LARGE_BLOCKS", float("-inf"))
+    old = [[] for _ in range(20 * garbage.YOUNG)]
+    loop, _ = started(serves_clients=True)
+    loop.is_closed.return_value = False
+    gc.collect(1)
+    (count,) = loop.call_soon_threadsafe.call_args.args
+    new = [old.pop() or [] for _ in range(len(old))]
+    assert len(gc.get_objects(0)) > len(new) / 2, "Python itself starts no collection here"
+    count()
+    assert len(gc.get_objects(0)) < garbage.YOUNG
+    assert loop.call_later.call_args.args == (garbage.COUNT_S, count)
+
+
 def follower(spec, system):
     """A follower without a leader, from the spec of a leader."""
     fields = {name: getattr(spec, name) for name in FollowerSpec.__struct_fields__}
