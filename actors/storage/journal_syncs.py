@@ -50,7 +50,7 @@ class JournalSyncs:
 
     def __init__(self, system: System, pace: SyncPace) -> None:
         self._system = system
-        self.pace: SyncPace = pace
+        self._pace = pace
         self._journal: Journal | None = None
         # A directory that has a link, for the messages of errors.
         self._directory = ""
@@ -88,6 +88,10 @@ class JournalSyncs:
         """The actor of this log ends."""
         self._members.pop(member, None)
 
+    def is_quick(self) -> bool:
+        """Whether the disk is quick, and no sync is under way."""
+        return self._under_way is None and self._pace.is_quick()
+
     def add(self, member: Member) -> None:
         """Take this log's entry in the next turn."""
         self._waiting.append(member)
@@ -106,7 +110,7 @@ class JournalSyncs:
         self._system.loop.call_soon(self._turn, waits)
 
     def _turn(self, waits: int) -> None:
-        if waits and self.pace.others_busy():
+        if waits and self._pace.others_busy():
             # The other logs that are about to append come along.
             self._plan(waits - 1)
             return
@@ -128,8 +132,8 @@ class JournalSyncs:
             for member, _ in taken:
                 member.entry_unwritten()
             return
-        if size <= LOOP_BYTES and self.pace.is_quick():
-            self._ended(journal, taken, self.pace.timed(partial(self._sync, journal)))
+        if size <= LOOP_BYTES and self._pace.is_quick():
+            self._ended(journal, taken, self._pace.timed(partial(self._sync, journal)))
         else:
             self._hand_over(journal, taken)
 

@@ -90,7 +90,7 @@ class LogSyncer:
     @property
     def is_short(self) -> bool:
         """Whether the next sync should be one small entry in the journal, on a quick disk."""
-        return not self._runs and self._log.links.fits and self._journal.pace.is_quick()
+        return not self._runs and self._log.links.fits and self._journal.is_quick()
 
     def allow_journal(self, allowed: bool) -> None:
         """Whether the cluster has finalised the feature level of the journal."""

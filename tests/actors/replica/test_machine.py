@@ -137,6 +137,17 @@ def test_a_fetch_that_waits_for_a_short_sync_goes_to_the_leader_that_came_meanwh
     assert isinstance(fetch, Fetch) and (fetch.dial, fetch.message.epoch, fetch.message.durable_end) == (2, 8, 10)
 
 
+def test_a_fetch_waits_for_the_whole_of_a_short_sync_unless_the_topic_stops_syncing() -> None:
+    machine = follower()
+    fetching(machine)
+    machine.answered(1, answer(), 500, 0.0)
+    machine.written(10, 0.0, short_sync=True)
+    effects = machine.synced(5, 0.0)
+    assert Sync() in effects and not any(isinstance(effect, Fetch) for effect in effects)
+    (fetch,) = [effect for effect in machine.set_durable(False, 0.0) if isinstance(effect, Fetch)]
+    assert (fetch.message.offset, fetch.message.durable_end) == (10, 10)
+
+
 def test_without_flush_what_is_written_is_what_it_has() -> None:
     machine = follower(durable=False)
     fetching(machine)
