@@ -45,7 +45,7 @@ class GarbageCollector:
         self._inherited = self._alive = sys.getallocatedblocks()
         # When a full collection was last found needless, and when the next one may come.
         self._needless_at = self._not_before = loop.time()
-        self._counting = False
+        self._large = self._counting = False
         gc.set_threshold(YOUNG, MIDDLE, OLD)
         if serves_clients:
             gc.callbacks.append(self._collected)
@@ -57,7 +57,7 @@ class GarbageCollector:
     def _collected(self, phase: str, info: dict[str, int]) -> None:
         """Keep Python from a full collection of its own while the process is large."""
         if phase == "stop" and info["generation"]:
-            large = self._is_large()
+            large = self._large = self._is_large()
             gc.set_threshold(YOUNG, MIDDLE, NEVER if large else OLD)
             if large and not self._counting and not self._loop.is_closed():
                 self._counting = True
@@ -71,7 +71,7 @@ class GarbageCollector:
         # No other thread may run while the list exists: the list could hold a tuple that is about to be resized.
         if next(map(len, map(gc.get_objects, (0,)))) > 2 * YOUNG:
             gc.collect(1)
-        self._counting = gc.get_threshold()[2] == NEVER
+        self._counting = self._large
         if self._counting:
             self._loop.call_later(COUNT_S, self._count_young)
 
