@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 
 from logeion.wire.buffers import Buffer
 
-from ..messages import AnyMessage, Message, Suspect
+from ..messages import AnyMessage, Hello, Message, Suspect
 from .alarm import Alarm
 from .lane import Lane, LaneError, OnReply
 
@@ -21,6 +21,11 @@ PROBE_AFTER_S = 0.1
 
 # How long the answer to a probe is waited for; by then its lane has closed, or the peer was found alive.
 PROBE_S = 10.0
+# The reports about the actors of one process in ``PATIENCE_S``. In an overloaded worker thousands are late. If Node
+# pinged them all, it would read their answers too late, and kill them. Any one report has the worker pinged, too.
+REPORTS_MAX = 64
+# A look goes through all requests. So the next look waits at least this long for each of them.
+REST_S = 0.00002
 
 
 class Suspicion:
@@ -35,6 +40,9 @@ class Suspicion:
         # For each number: the deadline, the lane, and the probe to send first (None: suspect the peer without a probe).
         self._waiting: dict[int, tuple[float, Lane, Message | None]] = {}
         self._alarm = Alarm(loop, self._look)
+        # How many reports each process has had, and when these counts begin again.
+        self._reports: dict[int, int] = {}
+        self._reports_until = 0.0
 
     def begin(self, lane: Lane, probe: Message | None = None) -> int:
         """A request was sent on this lane; the result is for ``end``. ``probe`` is what to ask before suspecting."""
@@ -101,6 +109,14 @@ class Suspicion:
             if probe is not None:
                 self.call(lane, probe, on_reply=lambda reply: None, timeout_s=PROBE_S)
             elif lane.peer is not None:
-                self.tell(Suspect(actor=lane.peer.actor, incarnation=lane.peer.incarnation))
+                self._report(lane.peer, now)
         if self._waiting:
-            self._alarm.set(min([due for due, _, _ in self._waiting.values()]))
+            earliest = min([due for due, _, _ in self._waiting.values()])
+            self._alarm.set(max(earliest, now + REST_S * len(self._waiting)))
+
+    def _report(self, peer: Hello, now: float) -> None:
+        if now >= self._reports_until:
+            self._reports, self._reports_until = {}, now + PATIENCE_S
+        count = self._reports[peer.pid] = self._reports.get(peer.pid, 0) + 1
+        if count <= REPORTS_MAX:
+            self.tell(Suspect(actor=peer.actor, incarnation=peer.incarnation))

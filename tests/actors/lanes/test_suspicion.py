@@ -6,6 +6,7 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -115,3 +116,19 @@ def test_a_lane_that_has_closed_is_no_suspicion(tmp_path: Path) -> None:
         assert told == []
 
     with_peer(tmp_path, (), body)
+
+
+@pytest.mark.plain_build
+def test_thousands_of_late_actors_in_a_worker_neither_flood_node_nor_hide_another_worker() -> None:
+    async def run() -> None:
+        loop, told = asyncio.get_running_loop(), list[Suspect]()
+        suspicion, began = Suspicion(loop, told.append), loop.time()
+        for at, pid in enumerate([1] * 2_000 + [2]):
+            peer = Hello(actor=f"partition/orders-{at}", kind="partition", node=1, pid=pid)
+            suspicion.begin(Mock(closed=False, peer=peer))
+        await until(lambda: sum(suspect.actor == "partition/orders-2000" for suspect in told) >= 2)
+        periods = 1 + (loop.time() - began) / module.PATIENCE_S
+        assert module.REPORTS_MAX < len(told) <= (module.REPORTS_MAX + 1) * periods
+        suspicion.close()
+
+    waiting_clock.run(run())
