@@ -202,7 +202,7 @@ class QueueHistory:
             spans_epochs = self._may_span_epochs(min(first.asked_at, second.asked_at), second.told_at, partition)
             self.counts["pairs of locks across epochs" if spans_epochs else "pairs of locks compared"] += 1
             if second.told_at < min(first.until, second.until) and not spans_epochs:
-                yield "Q2, two live locks in one leader epoch"
+                yield "Q2, two live locks from one Queue"
 
     def _may_span_epochs(self, began: float, ended: float, partition: int) -> bool:
         """Whether a new leader epoch may lie between these two times."""

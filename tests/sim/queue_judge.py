@@ -5,7 +5,7 @@ reads ``__share_group_state`` and the dead letters by itself, and never looks in
 
 Q1  A record is finished only if a worker accepted or rejected it, its attempts are used up, or the log has dropped it.
     In the end all records are finished.
-Q2  A record never has two live locks in one leader epoch, and only the holder of a live lock can end that lock.
+Q2  A record never has two live locks from one Queue, and only the holder of a live lock can end that lock.
 Q3  A record is not delivered to a request that came after its acceptance or rejection was confirmed.
 Q4  A rejected or exhausted record has a whole dead letter before it is finished. No other record has one.
 Q5  What was confirmed is in the state log. That log takes nothing back, and is cut only below what it still needs.

@@ -235,6 +235,20 @@ def test_a_sync_of_the_journal_that_hangs_holds_up_only_the_logs_of_its_turn(wor
     assert reopen(after_power_cut(world), first).end_offset == JOINED + 1
 
 
+def test_a_sync_is_short_only_for_a_small_append_while_the_journal_is_free(world):
+    first, second = joined(world, 2)
+    first.produce()
+    assert first.syncer.is_short
+    world.system.waits_for_disk = False
+    world.system.loop.run()
+    world.system.waits_for_disk = True
+    second.produce()
+    assert second.log.links.fits and not second.syncer.is_short
+    world.go_on()
+    second.produce(b"L" * ENTRY_BYTES)
+    assert not second.syncer.is_short
+
+
 def test_a_cut_while_the_journal_is_synced_does_not_count_for_new_records(world):
     (replica,) = joined(world, 1)
     world.system.waits_for_disk = False
