@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 from unittest.mock import patch
 
+from bench.harness import report
 from logeion.actors.runtime.system import System
 from logeion.actors.storage import shared_syncs, sync_pace
 from logeion.actors.storage.syncer import LogSyncer
@@ -56,6 +57,7 @@ async def compare(folder: Path, count: int) -> None:
 
 
 def main() -> None:
+    print(report.build())
     # A slow sync must not move the next ones to threads.
     with (
         patch.object(sync_pace, "LOOP_S", math.inf),
