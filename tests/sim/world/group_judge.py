@@ -32,6 +32,8 @@ class Group:
 
     def __init__(self) -> None:
         self.generation = -1
+        # Whether that generation of a classic group has no members.
+        self.is_empty = False
         # Members of a consumer group (KIP-848), and the epoch of each.
         self.members: dict[str, int] = {}
         # What each of them holds, also what it still has to give up, and the epoch in which it got it.
@@ -121,7 +123,10 @@ class GroupJudge:
                 if isinstance(value, records.ClassicValue):
                     if value.generation < group.generation:
                         raise Violated(f"{record.key.group}: from generation {group.generation} to {value.generation}")
-                    group.generation = value.generation
+                    group.generation, group.is_empty = value.generation, not value.members
+                elif value is None and group.is_empty and not group.commits:
+                    # Such a group expires, as in Kafka. The next group of its name counts its generations anew.
+                    del self.groups[record.key.group]
             case records.MemberKey(member_id=member):
                 if isinstance(value, records.MemberValue):
                     group.members[member] = value.member_epoch
