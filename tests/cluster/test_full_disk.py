@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, OffsetSpec
 
 from logeion import connect
 from logeion.actors.runtime import reserve
@@ -115,6 +115,9 @@ def test_producers_leave_the_reserve_and_go_on_in_order_after_a_deletion(tmp_pat
         clients = Clients(broker.bootstrap)
         clients.offer("logs", 400)
         until(lambda: "No space left for records" in broker.tail(), WAIT_S, "a refusal")
+        # The leader logs a refusal before it writes the accepted batches of that turn. Its next answer follows both.
+        (answer,) = clients.admin.list_offsets({TopicPartition("logs", 0): OffsetSpec.max_timestamp()}).values()
+        answer.result(WAIT_S)
         assert MIB < shutil.disk_usage(disk).free <= 2 * MIB
         assert (disk / reserve.NAME).stat().st_size == MIB
         # All records are in the active segment, and the gateway now has its file open.
