@@ -22,8 +22,8 @@ from bench.harness import report
 from bench.harness.processes import cpu_seconds
 from bench.loads.load import quantile
 from bench.loads.numbered import Numbered
-from logeion.log import checkpoints, names
 from logeion.log.config import LogConfig
+from logeion.log.formats import checkpoints, names
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.compression import GZIP, LZ4, ZSTD, compress
 from logeion.wire.records import Record, build_batch

@@ -21,7 +21,7 @@ from bench.catchup import drop_cache
 from bench.harness import report
 from bench.loads.load import quantile
 from bench.loads.numbered import Numbered
-from logeion.log.names import RECOVERY_POINT
+from logeion.log.formats.names import RECOVERY_POINT
 from logeion.testing.inject import inject_actor_fault
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.polling import until

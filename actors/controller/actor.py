@@ -9,7 +9,7 @@ from itertools import count
 from pathlib import Path
 from typing import cast, get_args
 
-from logeion.log.store import is_full
+from logeion.log.disk.store import is_full
 from logeion.wire.errors import InvalidRequestError, KafkaStorageError, NotControllerError, StorageError
 
 from .. import messages as m

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from logeion.log.epochs import EpochCache
+from logeion.log.formats.epochs import EpochCache
 from logeion.wire.errors import ConfigError
 
 from ..metadata.image import (

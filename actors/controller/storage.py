@@ -16,12 +16,12 @@ from typing import assert_never
 
 import msgspec
 
-from logeion.log import names
+from logeion.log.checks.survey import Hole, Survey
 from logeion.log.config import LogConfig
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
+from logeion.log.disk.store import DamageError, Store, is_full
+from logeion.log.formats import names
 from logeion.log.log import Log
-from logeion.log.store import DamageError, Store, is_full
-from logeion.log.survey import Hole, Survey
 from logeion.wire.errors import CorruptMessageError, StorageError
 
 from ..messages.quorum import Entry, Snapshot, VoterId

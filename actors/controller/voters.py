@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 
 from ..metadata.image import ADDRESS, QUORUM, ConfigChanged, MetadataImage
 

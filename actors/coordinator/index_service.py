@@ -14,8 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from logeion.log.reading.view import Descriptors, LogView
 from logeion.log.steps import Steps
-from logeion.log.view import Descriptors, LogView
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import InvalidRequestError, KafkaError, NotCoordinatorError
 

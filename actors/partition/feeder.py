@@ -11,13 +11,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, final
 
-from logeion.log import index as indexes
+from logeion.log.checks.survey import damage_in_range
+from logeion.log.disk.segment import Segment
+from logeion.log.disk.store import DamageError, failed
+from logeion.log.disk.walk import Walk
+from logeion.log.formats import index as indexes
+from logeion.log.formats.names import INDEX, LOG
 from logeion.log.log import Log
-from logeion.log.names import INDEX, LOG
-from logeion.log.segment import Segment
-from logeion.log.store import DamageError, failed
-from logeion.log.survey import damage_in_range
-from logeion.log.walk import Walk
 from logeion.wire.buffers import FileRange
 from logeion.wire.errors import StorageError
 

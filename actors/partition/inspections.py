@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from logeion.log.admission import inspect, needs_inspection
+from logeion.log.batches.admission import inspect, needs_inspection
 from logeion.log.log import Log
 from logeion.log.steps import Steps
 from logeion.wire.batch import BatchHeader

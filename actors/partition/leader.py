@@ -12,11 +12,11 @@ from typing import assert_never
 from msgspec.structs import replace
 
 from logeion.log.config import LogConfig
+from logeion.log.disk.store import DamageError, is_full
 from logeion.log.log import Log
-from logeion.log.lookup import search
-from logeion.log.records_end import RECORDS_END, RecordsEnd
+from logeion.log.reading.lookup import search
+from logeion.log.reading.records_end import RECORDS_END, RecordsEnd
 from logeion.log.steps import Steps
-from logeion.log.store import DamageError, is_full
 from logeion.wire import errors
 from logeion.wire.batch import claims_transaction
 

@@ -23,7 +23,7 @@ from collections.abc import Hashable
 from operator import attrgetter
 from typing import Final, final
 
-from logeion.log.epochs import EpochCache
+from logeion.log.formats.epochs import EpochCache
 from logeion.wire import errors
 
 from ..messages import Advanced, Appended, FetchLog, PartitionAltered, Persisted, Slice, WriterOpened

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 from typing import Final, final
 
-from logeion.log.epochs import EpochCache
+from logeion.log.formats.epochs import EpochCache
 from logeion.wire.errors import (
     FencedLeaderEpochError,
     NotLeaderOrFollowerError,

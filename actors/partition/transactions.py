@@ -2,14 +2,14 @@
 
 A batch that opens a transaction after its marker would stay open for ever, or join the producer's next transaction. So
 the coordinator must confirm the transaction first, and no marker may come between that question and the append
-(KIP-890). ``logeion.log.producers`` has the rules for epochs and sequences.
+(KIP-890). ``logeion.log.transactions.producers`` has the rules for epochs and sequences.
 """
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
-from logeion.log.producers import ProducerStates
+from logeion.log.transactions.producers import ProducerStates
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import (
     InvalidProducerEpochError,

@@ -10,10 +10,10 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import final
 
-from logeion.log.admission import Inspected
-from logeion.log.files import Data
+from logeion.log.batches.admission import Inspected
+from logeion.log.disk.files import Data
+from logeion.log.disk.store import is_full
 from logeion.log.log import AppendInfo, Log
-from logeion.log.store import is_full
 from logeion.wire import errors
 from logeion.wire.batch import TRANSACTIONAL, BatchHeader, check_produced, read_header
 from logeion.wire.markers import build_marker

@@ -10,10 +10,10 @@ from collections.abc import Callable
 from itertools import islice
 from operator import attrgetter
 
-from logeion.log.store import failed
-from logeion.log.txn_index import Ended
-from logeion.log.view import SWEEP_S, ByteRange, Descriptor, Descriptors, LogView
-from logeion.log.walk import Walk
+from logeion.log.disk.store import failed
+from logeion.log.disk.walk import Walk
+from logeion.log.formats.txn_index import Ended
+from logeion.log.reading.view import SWEEP_S, ByteRange, Descriptor, Descriptors, LogView
 from logeion.wire.batch import CONTROL, LENGTH_OVERHEAD
 from logeion.wire.errors import OffsetOutOfRangeError, StorageError
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from itertools import islice
 
-from logeion.log import bodies
+from logeion.log.batches import bodies
 from logeion.log.config import LogConfig
 from logeion.wire.batch import BatchHeader, read_header, verify_crc
 from logeion.wire.errors import (

@@ -19,7 +19,7 @@ from typing import NamedTuple, NoReturn
 
 import msgspec
 
-from logeion.log.view import Descriptors, LogView
+from logeion.log.reading.view import Descriptors, LogView
 from logeion.wire import errors
 from logeion.wire.batch import iter_headers
 from logeion.wire.records import Record as LogRecord

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 from weakref import WeakValueDictionary
 
-from logeion.log.bodies import with_body
+from logeion.log.batches.bodies import with_body
 from logeion.log.config import RECORD_NAME, TOPIC_NAME, LogConfig
 from logeion.log.steps import aside, finish
 from logeion.schemas import Schema

@@ -12,8 +12,8 @@ from typing import Any, Final, Protocol
 from msgspec.structs import replace
 
 from logeion.log.config import LogConfig
+from logeion.log.disk.store import is_full
 from logeion.log.log import Log
-from logeion.log.store import is_full
 from logeion.wire.errors import CorruptMessageError, InvalidRequestError, StorageError, WireError
 
 from ..lanes.alarm import Alarm

@@ -20,7 +20,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, final
 
-from logeion.log.epochs import EpochCache
+from logeion.log.formats.epochs import EpochCache
 from logeion.wire.errors import OffsetOutOfRangeError
 
 from ..messages import FetchLog, FetchStands, LogFetched, LogReport, Peer, Persisted, Slice, Watermark

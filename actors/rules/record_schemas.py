@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from functools import partial
 
-from logeion.log.admission import refusal
-from logeion.log.bodies import UNREADABLE, check_count, with_body
+from logeion.log.batches.admission import refusal
+from logeion.log.batches.bodies import UNREADABLE, check_count, with_body
 from logeion.log.config import LogConfig
-from logeion.log.files import Data
+from logeion.log.disk.files import Data
 from logeion.log.steps import Steps
 from logeion.schemas.errors import PayloadError
 from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER

@@ -15,7 +15,7 @@ from functools import partial
 from typing import TypeVar
 
 from logeion import host
-from logeion.log.files import Data, Files
+from logeion.log.disk.files import Data, Files
 
 from . import reserve
 

@@ -19,8 +19,8 @@ from functools import cache
 from typing import TypeVar
 
 from logeion import host
-from logeion.log import journal
-from logeion.log.files import Files
+from logeion.log.disk import journal
+from logeion.log.disk.files import Files
 
 from ..settings.config import Config
 

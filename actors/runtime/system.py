@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import ClassVar, NoReturn
 
 from logeion.host import activity, parent_start, set_title
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 
 from ..lanes import cluster_port
 from ..lanes.cluster_tls import ClusterTls

@@ -23,7 +23,7 @@ from pathlib import Path
 from random import Random
 from typing import Final, final
 
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 
 from ..messages import Advanced
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from concurrent.futures import Executor
 
-from logeion.log.view import ByteRange
+from logeion.log.reading.view import ByteRange
 from logeion.wire.buffers import FileRange
 
 from ..runtime.system import System

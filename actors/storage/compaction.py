@@ -6,10 +6,10 @@ import asyncio
 import logging
 from collections.abc import Callable
 
-from logeion.log.compaction import compaction, is_due
+from logeion.log.cleaner.compaction import compaction, is_due
+from logeion.log.disk.store import DamageError
 from logeion.log.log import Log
 from logeion.log.steps import Claim, Steps
-from logeion.log.store import DamageError
 from logeion.wire.errors import StorageError
 
 from ..runtime.pacer import Line, Pacer

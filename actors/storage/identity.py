@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.wire.errors import ConfigError, StorageError
 
 NAME = "meta.properties"

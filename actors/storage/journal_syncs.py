@@ -10,9 +10,9 @@ from concurrent.futures import Executor, Future
 from functools import partial
 from typing import Final, Protocol
 
-from logeion.log.journal import MARK_BYTES, Entry, Journal, size_for
+from logeion.log.disk.journal import MARK_BYTES, Entry, Journal, size_for
+from logeion.log.disk.store import failed
 from logeion.log.log import Log
-from logeion.log.store import failed
 from logeion.wire.errors import StorageError
 
 from ..runtime import reserve

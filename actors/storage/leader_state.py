@@ -17,8 +17,8 @@ from typing import Final, final
 import fastcrc
 from msgspec.structs import astuple
 
-from logeion.log.files import Files
-from logeion.log.names import LEADER_STATE
+from logeion.log.disk.files import Files
+from logeion.log.formats.names import LEADER_STATE
 
 from ..messages import Advanced
 

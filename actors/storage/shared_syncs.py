@@ -12,8 +12,8 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, Future
 from typing import Protocol
 
-from logeion.log.redo import Journals
-from logeion.log.sync import SyncHandle
+from logeion.log.disk.redo import Journals
+from logeion.log.disk.sync import SyncHandle
 from logeion.wire.errors import StorageError
 
 from ..runtime.system import System

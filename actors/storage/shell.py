@@ -11,11 +11,12 @@ from concurrent.futures import Executor
 from functools import lru_cache
 from typing import Generic, NamedTuple, NoReturn, Protocol, TypeVar
 
-from logeion.log import held, names
+from logeion.log.checks import held
 from logeion.log.config import LogConfig
+from logeion.log.disk.store import DamageError, Store
+from logeion.log.formats import names
 from logeion.log.log import Log
-from logeion.log.opening import has_to_be_checked, topic_id_in
-from logeion.log.store import DamageError, Store
+from logeion.log.restart.opening import has_to_be_checked, topic_id_in
 from logeion.wire.errors import CorruptMessageError, KafkaStorageError, StorageError
 
 from ..lanes.errors import LaneError

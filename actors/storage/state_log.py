@@ -31,8 +31,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from logeion.log.reading.view import Descriptors, LogView
 from logeion.log.steps import Steps
-from logeion.log.view import Descriptors, LogView
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.errors import (
     InvalidProducerEpochError,

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable
 from functools import partial
 
-from logeion.log.journal import Entry
+from logeion.log.disk.journal import Entry
 from logeion.log.log import Log, SyncHandle
 from logeion.wire.errors import StorageError
 

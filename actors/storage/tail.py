@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from logeion.log.reading.view import LogView
 from logeion.log.steps import Steps
-from logeion.log.view import LogView
 from logeion.wire.batch import BatchHeader, iter_headers
 from logeion.wire.errors import RequestTimedOutError, UnknownServerError
 from logeion.wire.records import batch_records

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 
 from .claim import META, StartError, unusable
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 
-from logeion.log.names import LOG
+from logeion.log.formats.names import LOG
 from logeion.wire.errors import LogeionError, StorageError
 
 from ..controller.entries import entries_in, from_file, read_records, unpack_records

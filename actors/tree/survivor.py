@@ -10,11 +10,11 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from logeion.log import names
-from logeion.log.at_rest import LogAtRest
-from logeion.log.checkpoints import encode_topic_id
-from logeion.log.files import Files
-from logeion.log.redo import Journals
+from logeion.log.checks.at_rest import LogAtRest
+from logeion.log.disk.files import Files
+from logeion.log.disk.redo import Journals
+from logeion.log.formats import names
+from logeion.log.formats.checkpoints import encode_topic_id
 
 from ..controller.entries import pack_snapshot, read_records, unpack_records
 from ..controller.raft.effects import SaveSnapshot, SaveVote

@@ -20,7 +20,7 @@ from logeion.actors.gateway.state import GatewayState
 from logeion.actors.metadata.image import BrokerChanged, BrokerRegistered, PartitionChanged, TopicCreated
 from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.wire.apis import FetchPartition, FetchRequest, FetchTopic
 from tests.harness.fetch_fakes import Leader, Request, stalled_connection, state
 

@@ -38,7 +38,7 @@ from logeion.actors.runtime.system import System
 from logeion.actors.storage.shared_syncs import SharedSyncs
 from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.config import LogConfig
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.log.log import Log
 from logeion.wire.batch import check_produced
 from logeion.wire.errors import StorageError

@@ -15,7 +15,7 @@ import pytest
 
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
-from logeion.log.view import LogView
+from logeion.log.reading.view import LogView
 from logeion.wire.batch import BatchHeader, check_produced
 from logeion.wire.records import Record, build_batch
 

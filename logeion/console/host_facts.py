@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from logeion import builds, host
-from logeion.log.names import SET_ASIDE
+from logeion.log.formats.names import SET_ASIDE
 
 
 class HostFacts(msgspec.Struct, frozen=True, kw_only=True):

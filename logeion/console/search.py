@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from logeion.log.view import ByteRange
+from logeion.log.reading.view import ByteRange
 from logeion.wire.batch import BatchHeader, read_header, verify_crc
 from logeion.wire.errors import LogeionError, OversizedError
 from logeion.wire.records import Record, batch_records

@@ -16,28 +16,29 @@ from sortedcontainers import SortedDict
 from logeion.wire.batch import BatchHeader, iter_headers
 from logeion.wire.errors import FencedLeaderEpochError, LogeionError, StorageError, UnknownLeaderEpochError
 
-from . import checkpoints, gaps, names
-from .aborts import Aborts
-from .appender import Appender, AppendInfo
 from .config import LogConfig
-from .durability import Durability
-from .epochs import EpochCache
-from .files import Data, Files
-from .journal_links import JournalLinks
-from .opening import Opened, make_directory, recover, take_lock
-from .producers import ProducerStates
-from .redo import Journals
-from .replay import ProducerStateManager
-from .retention import Retention
-from .segment import Segment
-from .segments import Segments
-from .snapshots import Snapshots
-from .state_files import StateFiles
-from .store import Store
-from .sync import SyncHandle
-from .truncation import Truncation
-from .watermark import Watermark
-from .writer_lock import WriterLock
+from .disk import gaps
+from .disk.files import Data, Files
+from .disk.redo import Journals
+from .disk.segment import Segment
+from .disk.segments import Segments
+from .disk.store import Store
+from .disk.sync import SyncHandle
+from .formats import checkpoints, names
+from .formats.epochs import EpochCache
+from .restart.durability import Durability
+from .restart.opening import Opened, make_directory, recover, take_lock
+from .restart.replay import ProducerStateManager
+from .restart.snapshots import Snapshots
+from .transactions.aborts import Aborts
+from .transactions.producers import ProducerStates
+from .writer.appender import Appender, AppendInfo
+from .writer.journal_links import JournalLinks
+from .writer.retention import Retention
+from .writer.state_files import StateFiles
+from .writer.truncation import Truncation
+from .writer.watermark import Watermark
+from .writer.writer_lock import WriterLock
 
 __all__ = ["AppendInfo", "Log", "SyncHandle"]
 

@@ -14,7 +14,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from logeion.log.verify import verify
+from logeion.log.checks.verify import verify
 from tests.harness.cluster import LONG_SESSION, Cluster, running_cluster
 from tests.harness.command import run_logeion
 from tests.harness.polling import until

@@ -16,9 +16,9 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from logeion import connect
 from logeion.actors.runtime import reserve
-from logeion.log import redo
-from logeion.log.files import Files
-from logeion.log.store import Store
+from logeion.log.disk import redo
+from logeion.log.disk.files import Files
+from logeion.log.disk.store import Store
 from tests.harness.broker import running_broker
 from tests.harness.cluster import running_cluster
 from tests.harness.histories import create_topic

@@ -9,7 +9,7 @@ import pytest
 
 import logeion
 from logeion.actors.tree.worker import MANY
-from logeion.log import checkpoints, names
+from logeion.log.formats import checkpoints, names
 from tests.harness.broker import running_broker
 from tests.harness.command import ANSWER_S, gone, run_logeion
 from tests.harness.polling import until

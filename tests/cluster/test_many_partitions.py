@@ -10,7 +10,7 @@ from confluent_kafka.admin import AdminClient
 
 from logeion.actors.node.disk import clean_shutdown
 from logeion.actors.tree.worker import MANY
-from logeion.log.names import CLEAN_SHUTDOWN
+from logeion.log.formats.names import CLEAN_SHUTDOWN
 from tests.harness.broker import running_broker
 from tests.harness.histories import create_topic
 from tests.harness.polling import until

@@ -6,9 +6,9 @@ import pytest
 
 import logeion
 from logeion import testing
-from logeion.log.checkpoints import encode_topic_id
-from logeion.log.files import Files
-from logeion.log.store import Store
+from logeion.log.disk.files import Files
+from logeion.log.disk.store import Store
+from logeion.log.formats.checkpoints import encode_topic_id
 from tests.steering.conftest import Commands, eventually
 
 pytestmark = pytest.mark.second_tier

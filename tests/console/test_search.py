@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from logeion.console.search import search, shown
 from logeion.console.shapes import Found, Search, Shown
-from logeion.log.view import LogView
+from logeion.log.reading.view import LogView
 from logeion.wire.records import Record, build_batch
 
 

@@ -13,7 +13,7 @@ from logeion.actors.tree import command
 from logeion.certificates import LOOPBACK, Authority
 from logeion.cli.lifecycle.joining import Joining
 from logeion.console import probe
-from logeion.log.checkpoints import encode_topic_id
+from logeion.log.formats.checkpoints import encode_topic_id
 from tests.harness.in_process import run
 from tests.harness.served import Served
 

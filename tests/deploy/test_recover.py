@@ -17,7 +17,7 @@ from logeion.actors.controller.storage import DIRECTORY
 from logeion.actors.metadata.image import MetadataImage, TopicCreated
 from logeion.cli.main import cli
 from logeion.errors import ConfigError
-from logeion.log import names
+from logeion.log.formats import names
 from tests.client.transactions import committed
 from tests.harness.command import READY_S
 from tests.harness.in_process import run, values

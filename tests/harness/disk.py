@@ -13,7 +13,7 @@ import errno
 import os
 from collections.abc import Callable, Sequence
 
-from logeion.log.files import Data, Entry, Files
+from logeion.log.disk.files import Data, Entry, Files
 
 SECTOR = 512
 # The only directory that has others.

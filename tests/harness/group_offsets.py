@@ -12,7 +12,7 @@ from logeion.actors.coordinator.records import GroupRecord, OffsetKey, OffsetVal
 from logeion.actors.coordinator.stored import GroupStore
 from logeion.client.blocking.background import background
 from logeion.log.config import LogConfig
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.log.log import Log
 from logeion.wire.batch import read_header
 from logeion.wire.records import build_batch

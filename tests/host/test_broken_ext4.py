@@ -15,8 +15,8 @@ import pytest
 from logeion.actors.node.disk import clean_shutdown
 from logeion.actors.storage.shared_syncs import SharedSyncs
 from logeion.actors.storage.syncer import LogSyncer
-from logeion.log.files import Files
-from logeion.log.names import CLEAN_SHUTDOWN
+from logeion.log.disk.files import Files
+from logeion.log.formats.names import CLEAN_SHUTDOWN
 from logeion.wire.errors import StorageError
 from tests.harness.tools import missing, require_root, require_tool
 from tests.hosts.sandbox import run

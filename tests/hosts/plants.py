@@ -56,12 +56,12 @@ PLANTS = {
     ),
     "appends_a_repeated_batch": Plant(
         "disk_slow,power_one",
-        ("logeion/log/producers.py",),
+        ("logeion/log/transactions/producers.py",),
         "known = self._producers.get(header.producer_id)\n        if known is None:",
         "known = None\n        if known is None:",
     ),
     "forgets_the_producers_at_a_start": Plant(
-        "power_all,all_kill", ("logeion/log/replay.py",), "Replayed(producers,", "Replayed(ProducerStates(),"
+        "power_all,all_kill", ("logeion/log/restart/replay.py",), "Replayed(producers,", "Replayed(ProducerStates(),"
     ),
     "cuts_to_the_high_watermark_at_a_start": Plant(
         "power_all",
@@ -71,11 +71,13 @@ PLANTS = {
     ),
     "serves_records_above_the_high_watermark": Plant(
         "split_halves,power_all",
-        ("logeion/log/view.py",),
+        ("logeion/log/reading/view.py",),
         "self._slice(offset, max_bytes, end_segment, end_position)",
         "self._slice(offset, max_bytes, end_segment, 1 << 40)",
     ),
-    "does_not_apply_the_journal": Plant("power_all", ("logeion/log/opening.py",), "redo.links_among(listed)", "[]"),
+    "does_not_apply_the_journal": Plant(
+        "power_all", ("logeion/log/restart/opening.py",), "redo.links_among(listed)", "[]"
+    ),
     "never_fences_a_silent_host": Plant(
         "power_one", ("actors/controller/sessions.py",), "return gone + due", "return gone"
     ),

@@ -6,7 +6,7 @@ import errno
 
 import pytest
 
-from logeion.log.compaction import compaction
+from logeion.log.cleaner.compaction import compaction
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from logeion.actors.storage import syncer
-from logeion.log import journal
+from logeion.log.disk import journal
 from logeion.log.log import Log
 from tests.harness.disk import Crash
 from tests.harness.tools import marked

@@ -9,9 +9,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from logeion.log import checkpoints, durability, names
-from logeion.log.files import Data
+from logeion.log.disk.files import Data
+from logeion.log.formats import checkpoints, names
 from logeion.log.log import Log
+from logeion.log.restart import durability
 from logeion.wire.errors import MalformedError, StorageError
 from tests.harness.disk import Crash
 from tests.log.disk import HOST_CRASHES, DyingDisk, MemoryDisk

@@ -7,8 +7,8 @@ import errno
 
 import pytest
 
-from logeion.log import names
 from logeion.log.config import LogConfig
+from logeion.log.formats import names
 from logeion.log.log import Log
 from logeion.wire.errors import LogeionError, StorageError
 from tests.harness.disk import Crash

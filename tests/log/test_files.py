@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from logeion import host
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 
 pytestmark = pytest.mark.skipif(host.PORTABLE, reason="only Linux has these calls")
 

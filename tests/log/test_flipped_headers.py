@@ -7,8 +7,8 @@ import os
 import pytest
 
 from logeion.log.config import LogConfig
+from logeion.log.disk.store import DamageError
 from logeion.log.log import Log
-from logeion.log.store import DamageError
 from logeion.wire.batch import read_header
 from logeion.wire.records import Record, build_batch
 from tests.log.disk import MemoryDisk

@@ -9,11 +9,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from logeion.log.admission import NAMED_MAX
+from logeion.log.batches.admission import NAMED_MAX
 from logeion.log.config import LogConfig
-from logeion.log.epochs import EpochCache
+from logeion.log.formats.epochs import EpochCache
 from logeion.log.log import AppendInfo, Log
-from logeion.log.producers import ProducerStates
+from logeion.log.transactions.producers import ProducerStates
 from logeion.wire.batch import read_header, stamped
 from logeion.wire.errors import (
     CorruptMessageError,

@@ -10,10 +10,10 @@ import errno
 
 import pytest
 
-from logeion.log import checkpoints, names
-from logeion.log.epochs import EpochCache, extends
+from logeion.log.formats import checkpoints, names
+from logeion.log.formats.epochs import EpochCache, extends
 from logeion.log.log import Log
-from logeion.log.snapshots import SLOW_BATCHES
+from logeion.log.restart.snapshots import SLOW_BATCHES
 from logeion.wire.errors import MalformedError, StorageError
 from tests.log.disk import MemoryDisk
 from tests.log.world import DIRECTORY, NOW, TOPIC_ID, append, open_log, records_of

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from logeion.cli.node.log import log as command
-from logeion.log.verify import verify
+from logeion.log.checks.verify import verify
 from tests.log.world import append, open_log
 
 

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.log.records_end import HEADERS, RecordsEnd
+from logeion.log.reading.records_end import HEADERS, RecordsEnd
 from tests.log.test_transactions import COMPACTED, compact_all, end, leader, settle, write
 
 STEPS = st.tuples(

@@ -11,8 +11,8 @@ import pytest
 from logeion.actors.runtime.own_files import OwnFiles
 from logeion.actors.storage.open_logs import OpenLogs
 from logeion.log.config import LogConfig
+from logeion.log.formats.names import LOCK
 from logeion.log.log import Log
-from logeion.log.names import LOCK
 from logeion.wire.errors import StorageError
 from tests.log.world import NOW, append, records_of
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from logeion.log import mending, txn_index
+from logeion.log.checks.scrub import sound_batches
+from logeion.log.checks.survey import Survey
 from logeion.log.config import LogConfig
-from logeion.log.scrub import sound_batches
-from logeion.log.survey import Survey
+from logeion.log.formats import txn_index
+from logeion.log.repair import mending
 from tests.log.disk import MemoryDisk
 from tests.log.test_transactions import COMPACTED, INDEX, end, leader, write
 from tests.log.world import DIRECTORY, NOW, append, compact, open_log

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from logeion.log.log import Log
-from logeion.log.view import Descriptors, LogView
+from logeion.log.reading.view import Descriptors, LogView
 from logeion.wire.errors import StorageError
 from logeion.wire.records import read_records
 from tests.log.disk import HOST_CRASHES, MemoryDisk

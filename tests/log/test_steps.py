@@ -9,12 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from logeion.log import names
-from logeion.log.compacted_batch import rebuilt
-from logeion.log.compaction import compaction
+from logeion.log.cleaner.compacted_batch import rebuilt
+from logeion.log.cleaner.compaction import compaction
+from logeion.log.cleaner.offset_map import OffsetMap, digest
+from logeion.log.formats import names
 from logeion.log.log import Log
-from logeion.log.lookup import search
-from logeion.log.offset_map import OffsetMap, digest
+from logeion.log.reading.lookup import search
 from logeion.log.steps import Aside, finish
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.records import Record, batch_records, build_batch

@@ -11,12 +11,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.log import txn_index
-from logeion.log.dump import dump
+from logeion.log.checks.dump import dump
+from logeion.log.checks.verify import verify
+from logeion.log.formats import txn_index
+from logeion.log.formats.txn_index import Ended
 from logeion.log.log import Log
-from logeion.log.txn_index import Ended
-from logeion.log.verify import verify
-from logeion.log.view import ByteRange, Descriptors, LogView
+from logeion.log.reading.view import ByteRange, Descriptors, LogView
 from logeion.wire.batch import BatchHeader, iter_headers, read_header
 from logeion.wire.errors import (
     CorruptMessageError,

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from itertools import pairwise
 
-from logeion.log.compaction import QUIET_MS
+from logeion.log.cleaner.compaction import QUIET_MS
 from logeion.log.config import LogConfig
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.log.log import Log
 from logeion.wire.batch import read_header
 from logeion.wire.records import Record, build_batch

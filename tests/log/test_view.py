@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.log.log import Log
-from logeion.log.view import Descriptors, LogView
+from logeion.log.reading.view import Descriptors, LogView
 from logeion.wire.batch import iter_headers
 from logeion.wire.errors import OffsetOutOfRangeError, StorageError
 from logeion.wire.records import read_records

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from logeion.log.compaction import compaction
+from logeion.log.cleaner.compaction import compaction
 from logeion.log.config import LogConfig
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.log.log import AppendInfo, Log
-from logeion.log.lookup import Found, search
+from logeion.log.reading.lookup import Found, search
 from logeion.log.steps import finish
 from logeion.wire.batch import BatchHeader, check_produced, read_header, verify_crc
 from logeion.wire.errors import LogeionError

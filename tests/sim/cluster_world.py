@@ -33,7 +33,8 @@ import msgspec
 
 from logeion.actors.coordinator import index_service
 from logeion.actors.node.machine import local, removal
-from logeion.log import journal, journal_links
+from logeion.log.disk import journal
+from logeion.log.writer import journal_links
 from tests.sim.clients.population import PopulatedWorld
 from tests.sim.faults import hangs, unclean
 from tests.sim.faults.faults import Faults

@@ -12,7 +12,7 @@ from logeion.actors import messages as m
 from logeion.actors.metadata.image import LOSS, ConfigChanged
 from logeion.actors.node.machine.slices import Dirty
 from logeion.actors.partition.progress import Progress
-from logeion.log import names
+from logeion.log.formats import names
 from logeion.wire.batch import iter_headers
 from tests.sim.faults.bad_disk import restore, snapshot
 from tests.sim.stage import Stage

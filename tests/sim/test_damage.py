@@ -14,9 +14,9 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.controller.storage import DIRECTORY, VoterStorage
-from logeion.log import mending
 from logeion.log.config import LogConfig
-from logeion.log.store import DamageError, Store
+from logeion.log.disk.store import DamageError, Store
+from logeion.log.repair import mending
 from logeion.wire.batch import iter_headers
 from tests.harness.disk import Inode
 from tests.sim.stage import Stage

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from logeion.log import mending, names
 from logeion.log.config import LogConfig
-from logeion.log.store import Store
+from logeion.log.disk.store import Store
+from logeion.log.formats import names
+from logeion.log.repair import mending
 from logeion.wire.records import Record, build_batch
 from tests.sim.test_damage import BATCHES, Rotting
 from tests.sim.world.disk import ProcessFiles

@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors import messages as m
-from logeion.log import mending, names
 from logeion.log.config import LogConfig
-from logeion.log.store import Store
+from logeion.log.disk.store import Store
+from logeion.log.formats import names
+from logeion.log.repair import mending
 from tests.sim.faults.bad_disk import restore, snapshot
 from tests.sim.stage import Stage
 from tests.sim.test_damage import Rotting, distrust_disks

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from unittest import mock
 
-from logeion.log import journal
+from logeion.log.disk import journal
 from tests.sim.stage import Stage
 
 LOG = "/data/t-0"

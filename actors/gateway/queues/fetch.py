@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from logeion.log.view import ByteRange
+from logeion.log.reading.view import ByteRange
 from logeion.wire import apis, errors
 from logeion.wire.buffers import Buffer, FileRange
 from logeion.wire.errors import KafkaError

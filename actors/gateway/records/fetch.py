@@ -15,7 +15,7 @@ from collections.abc import Coroutine, Generator
 from functools import partial
 from typing import Final
 
-from logeion.log.view import ByteRange
+from logeion.log.reading.view import ByteRange
 from logeion.wire import errors
 from logeion.wire.apis import (
     FetchableTopicResponse,

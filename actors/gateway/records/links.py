@@ -12,7 +12,7 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from logeion.log.view import LogView
+from logeion.log.reading.view import LogView
 from logeion.wire import errors
 
 from ...lanes.lane import Lane, LaneClosed, LaneError, RefusedError

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.log.records_end import RECORDS_END
+from logeion.log.reading.records_end import RECORDS_END
 from logeion.wire import apis, errors
 
 from ...messages import FindOffset, OffsetFound

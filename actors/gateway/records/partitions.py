@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection
 
+from logeion.log.reading.view import LogView
 from logeion.log.steps import Steps
-from logeion.log.view import LogView
 from logeion.wire.errors import KafkaStorageError, NotLeaderOrFollowerError, RequestTimedOutError, for_code
 
 from ...messages import AnyMessage, DescribeLog, FindEpochEnd, FindOffset, Message, Traffic

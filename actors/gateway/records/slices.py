@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.log.view import ByteRange, LogView
+from logeion.log.reading.view import ByteRange, LogView
 from logeion.wire import errors
 from logeion.wire.apis import (
     AbortedTransaction,

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Final
 
-from logeion.log.view import Descriptors, LogView
+from logeion.log.reading.view import Descriptors, LogView
 from logeion.wire.batch import stamped
 
 from ...lanes.lane import LaneError, LaneTimeout

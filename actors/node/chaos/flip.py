@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import random
 
-from logeion.log import names
-from logeion.log.survey import Hole, Survey
+from logeion.log.checks.survey import Hole, Survey
+from logeion.log.formats import names
 from logeion.wire.batch import CRC_FROM
 from logeion.wire.errors import StorageError
 

@@ -15,8 +15,8 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from logeion.log.files import Files
-from logeion.log.names import CLEAN_SHUTDOWN
+from logeion.log.disk.files import Files
+from logeion.log.formats.names import CLEAN_SHUTDOWN
 
 from .directories import DISK, partitions
 

@@ -13,13 +13,13 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from logeion.log import redo
-from logeion.log.at_rest import LogAtRest
-from logeion.log.files import Files
-from logeion.log.names import DELETED, FAILED_LOG, SET_ASIDE, STRAY, UNCOMPARED
-from logeion.log.names import FAILED as SYNC_FAILED
-from logeion.log.opening import topic_id_in
-from logeion.log.store import Store
+from logeion.log.checks.at_rest import LogAtRest
+from logeion.log.disk import redo
+from logeion.log.disk.files import Files
+from logeion.log.disk.store import Store
+from logeion.log.formats.names import DELETED, FAILED_LOG, SET_ASIDE, STRAY, UNCOMPARED
+from logeion.log.formats.names import FAILED as SYNC_FAILED
+from logeion.log.restart.opening import topic_id_in
 from logeion.wire.errors import StorageError
 
 log: logging.Logger = logging.getLogger(__name__)

@@ -10,10 +10,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from logeion.log import held
-from logeion.log.files import Files
-from logeion.log.names import DELETED, STRAY
-from logeion.log.store import Store
+from logeion.log.checks import held
+from logeion.log.disk.files import Files
+from logeion.log.disk.store import Store
+from logeion.log.formats.names import DELETED, STRAY
 from logeion.wire.errors import StorageError
 
 from ...lanes.kept_lane import raise_errors

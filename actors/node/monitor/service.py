@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from logeion.console.search import search
 from logeion.console.shapes import Found, Search
-from logeion.log.view import ByteRange, LogView
+from logeion.log.reading.view import ByteRange, LogView
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import InvalidRequestError, LogeionError
 

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from concurrent.futures import Executor
 from typing import NamedTuple, TypeVar
 
+from logeion.log.checks.scrub import Scrub
+from logeion.log.checks.survey import Survey
 from logeion.log.config import LogConfig
-from logeion.log.scrub import Scrub
-from logeion.log.store import Store
-from logeion.log.survey import Survey
+from logeion.log.disk.store import Store
 
 from ...metadata.image import Key
 from ...runtime.system import System

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from functools import partial
 
-from logeion.log import checkpoints, held, mending, names
+from logeion.log.checks import held
+from logeion.log.checks.scrub import Scrub
+from logeion.log.checks.survey import Hole, Survey
 from logeion.log.config import LONG_MAX
-from logeion.log.opening import make_directory, take_lock
-from logeion.log.scrub import Scrub
-from logeion.log.survey import Hole, Survey
+from logeion.log.formats import checkpoints, names
+from logeion.log.repair import mending
+from logeion.log.restart.opening import make_directory, take_lock
 from logeion.wire.errors import StorageError
 
 from ... import messages as m

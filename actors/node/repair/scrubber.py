@@ -7,7 +7,7 @@ import errno
 import logging
 from collections.abc import Callable
 
-from logeion.log import checkpoints, names
+from logeion.log.formats import checkpoints, names
 from logeion.wire.errors import StorageError
 
 from ...metadata.image import Key

@@ -9,10 +9,10 @@ from typing import Any, TypeVar
 
 from logeion.console.metrics import counter, gauge
 from logeion.console.view import Metric
-from logeion.log import names
-from logeion.log.at_rest import LogAtRest
-from logeion.log.scrub import sound_batches
-from logeion.log.survey import Survey
+from logeion.log.checks.at_rest import LogAtRest
+from logeion.log.checks.scrub import sound_batches
+from logeion.log.checks.survey import Survey
+from logeion.log.formats import names
 from logeion.wire.errors import KafkaStorageError, StorageError
 
 from ... import messages as m

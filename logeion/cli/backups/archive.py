@@ -18,7 +18,7 @@ import msgspec
 from logeion.cli.kit.common import NOT_FOUND, CliError
 from logeion.client.acls import Acl
 from logeion.client.admin.access import Quota, User
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.volumes import contents
 from logeion.wire.batch import HEADER_SIZE, BatchHeader, read_header, verify_crc
 from logeion.wire.errors import ConfigError, CorruptMessageError

@@ -23,7 +23,7 @@ from logeion.cli.kit.common import CliError
 from logeion.cli.kit.terminal import note
 from logeion.client.frames.kinds import Kind, lost_column
 from logeion.client.frames.source import Span
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.volumes import contents
 
 # Readers of Parquet leave out the names that begin with "_" or ".".

@@ -20,16 +20,16 @@ from logeion.cli.kit.common import FAILED as FAILED_COMMAND
 from logeion.cli.kit.common import NOT_FOUND, CliError, confirm, output_option, print_json, yes_option
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import say, say_json
-from logeion.log import mending, refusals
-from logeion.log.at_rest import LogAtRest
+from logeion.log.checks.at_rest import LogAtRest
+from logeion.log.checks.dump import dump as dump_batches
+from logeion.log.checks.verify import Report
+from logeion.log.checks.verify import verify as verify_directory
 from logeion.log.config import LogConfig
-from logeion.log.dump import dump as dump_batches
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
+from logeion.log.disk.store import DamageError, Store
+from logeion.log.formats.names import DAMAGED, FAILED, QUORUM_STATE
 from logeion.log.log import Log
-from logeion.log.names import DAMAGED, FAILED, QUORUM_STATE
-from logeion.log.store import DamageError, Store
-from logeion.log.verify import Report
-from logeion.log.verify import verify as verify_directory
+from logeion.log.repair import mending, refusals
 from logeion.wire.errors import StorageError
 
 ONE_PARTITION = "name the directory of one partition, such as ./logeion-data/orders-0"

@@ -455,7 +455,7 @@ def test_a_full_disk_refuses_and_is_used_again_once_there_is_room(
     async def test() -> None:
         import errno
 
-        from logeion.log.files import Files
+        from logeion.log.disk.files import Files
 
         full = False
 

@@ -21,9 +21,9 @@ from logeion.actors.metadata.image import ClusterCreated, MetadataRecord, Produc
 from logeion.cli.node.log import log as cli
 from logeion.errors import StorageError
 from logeion.log.config import LogConfig
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
+from logeion.log.disk.store import is_full
 from logeion.log.log import Log
-from logeion.log.store import is_full
 from logeion.wire.batch import read_header
 from logeion.wire.records import Record, build_batch
 from tests.actors.controller.test_blank import deliver

@@ -21,7 +21,7 @@ from logeion.actors.partition.leader import LeaderService
 from logeion.actors.runtime.system import System
 from logeion.actors.settings.config import Config, NodeSection
 from logeion.log.config import LogConfig
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.log.log import Log
 from logeion.wire import apis
 from logeion.wire.records import Record, build_batch

@@ -20,7 +20,7 @@ from logeion.actors.lanes import kept_lane
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.wire.errors import CoordinatorLoadInProgressError, KafkaError
 from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, RECORDS
 from tests.actors.gateway.test_fetch import fetching, produced, producing, state

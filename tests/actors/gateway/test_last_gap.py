@@ -3,10 +3,10 @@
 from msgspec.structs import replace
 
 from logeion.actors.gateway.records.slices import last_gap
-from logeion.log import gaps
-from logeion.log.files import Files
-from logeion.log.store import Store
-from logeion.log.view import LogView
+from logeion.log.disk import gaps
+from logeion.log.disk.files import Files
+from logeion.log.disk.store import Store
+from logeion.log.reading.view import LogView
 from logeion.wire.batch import read_header
 from tests.actors.gateway.test_fetch import state
 

@@ -12,7 +12,7 @@ from logeion.actors.gateway.state import GatewayState
 from logeion.actors.metadata.image import TopicCreated, TopicDeleted
 from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.wire.errors import CoordinatorLoadInProgressError, NotEnoughReplicasError
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, partition
 from tests.harness.fetch_fakes import open_below, state

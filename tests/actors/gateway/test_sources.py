@@ -17,7 +17,7 @@ from logeion.actors.metadata.image import TopicDeleted
 from logeion.actors.metadata.security import Acl, AclChanged
 from logeion.actors.partition import publisher
 from logeion.actors.storage import bell, leader_state
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.wire import errors
 from tests.actors.gateway.gateway_world import partition
 from tests.actors.gateway.reading_world import EPOCH, HOUR_MS, NAME, TOPIC, Gateway, Node, batch, on_node

@@ -15,10 +15,10 @@ from logeion.actors.node.repair.copies import Copy
 from logeion.actors.node.repair.service import _lend
 from logeion.actors.storage import identity
 from logeion.errors import ConfigError, StorageError
-from logeion.log import names
-from logeion.log.checkpoints import encode_topic_id
 from logeion.log.config import LogConfig
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
+from logeion.log.formats import names
+from logeion.log.formats.checkpoints import encode_topic_id
 from tests.log.disk import MemoryDisk
 from tests.log.world import append, open_log
 

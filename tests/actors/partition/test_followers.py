@@ -15,7 +15,7 @@ from logeion.actors.partition.effects import (
     Sync,
     Tell,
 )
-from logeion.log.epochs import EpochCache
+from logeion.log.formats.epochs import EpochCache
 from tests.actors.partition.leader_world import (
     LEADER,
     altered,

@@ -10,7 +10,7 @@ from logeion.actors.partition.effects import (
     ProposeIsr,
     Resigned,
 )
-from logeion.log.epochs import EpochCache
+from logeion.log.formats.epochs import EpochCache
 from tests.actors.partition.leader_world import (
     LAG_S,
     altered,

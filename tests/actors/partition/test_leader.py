@@ -17,9 +17,9 @@ from logeion.actors.lanes.lane import Lane, RefusedError, dial, introduce
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.partition.leader import LeaderService
 from logeion.actors.runtime.system import System
-from logeion.log.compaction import is_due
+from logeion.log.cleaner.compaction import is_due
 from logeion.log.config import LogConfig
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 from logeion.wire.records import Record, build_batch

@@ -17,7 +17,7 @@ from logeion.actors.partition.effects import (
     Written,
 )
 from logeion.actors.partition.machine import Machine
-from logeion.log.epochs import EpochCache
+from logeion.log.formats.epochs import EpochCache
 from logeion.wire import errors
 from tests.actors.partition.leader_world import answers, append
 

@@ -16,8 +16,8 @@ from logeion.actors.messages import Hello, Message, WatchEnded
 from logeion.actors.partition.publisher import NOTICES, Publisher
 from logeion.actors.storage.bell import BellReader, slot_of
 from logeion.actors.storage.leader_state import decode
-from logeion.log.files import Files
-from logeion.log.names import LEADER_STATE
+from logeion.log.disk.files import Files
+from logeion.log.formats.names import LEADER_STATE
 from tests.harness.fetch_fakes import open_below, state
 
 pytestmark = pytest.mark.plain_build

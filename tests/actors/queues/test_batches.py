@@ -15,9 +15,9 @@ from logeion.actors.queues.batches import BETWEEN_MAX, Batches, joined
 from logeion.actors.queues.machine import QueueMachine
 from logeion.actors.rules.queue_settings import QueueSettings
 from logeion.actors.runtime.system import System
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.log.log import Log
-from logeion.log.view import LogView
+from logeion.log.reading.view import LogView
 from logeion.wire.batch import read_header
 from logeion.wire.markers import build_marker
 from logeion.wire.records import Record, build_batch, read_records

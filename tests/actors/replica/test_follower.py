@@ -12,7 +12,7 @@ import pytest
 from logeion.actors.lanes.lane import RefusedError, dial
 from logeion.actors.messages import DescribeLog, LogDescribed, Ping, Pong, TrimLog
 from logeion.actors.settings.config import ReplicaSection
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.wire.errors import StorageError
 from tests.actors.replica.replica_world import World, batch, running
 from tests.harness.async_polling import until

@@ -28,7 +28,7 @@ from logeion.actors.replica.machine import (
     Trim,
     Truncate,
 )
-from logeion.log.epochs import EpochCache
+from logeion.log.formats.epochs import EpochCache
 from tests.actors.partition.leader_world import only
 
 

@@ -35,9 +35,9 @@ from logeion.actors.runtime.thespian_traps import formatter
 from logeion.actors.storage.shared_syncs import SharedSyncs
 from logeion.actors.storage.shell import LogShell, Shared
 from logeion.actors.storage.syncer import LogSyncer
+from logeion.log.formats.names import RECOVERY_POINT
 from logeion.log.log import Log
-from logeion.log.names import RECOVERY_POINT
-from logeion.log.opening import topic_id_in
+from logeion.log.restart.opening import topic_id_in
 from logeion.wire.errors import StorageError
 from tests.actors.specs import leader_spec
 from tests.harness import async_polling

@@ -11,13 +11,15 @@ from click.testing import CliRunner
 
 from logeion.actors.node.disk import directories
 from logeion.cli.main import cli
-from logeion.log import held, mending, names
-from logeion.log.at_rest import LogAtRest
+from logeion.log.checks import held
+from logeion.log.checks.at_rest import LogAtRest
+from logeion.log.checks.dump import dump
+from logeion.log.checks.verify import verify
 from logeion.log.config import LogConfig
-from logeion.log.dump import dump
-from logeion.log.files import Files
-from logeion.log.store import Store
-from logeion.log.verify import verify
+from logeion.log.disk.files import Files
+from logeion.log.disk.store import Store
+from logeion.log.formats import names
+from logeion.log.repair import mending
 from logeion.wire.errors import StorageError
 from tests.actors.storage.test_journal import JOINED, after_power_cut, damaged, joined, produce, reopen
 from tests.log.disk import HOST_CRASHES, MemoryDisk

@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 
 from logeion.actors.storage.bell import SLOTS, BellReader, Ringer, slot_of
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 
 SOME = [1, 2, SLOTS - 1]
 

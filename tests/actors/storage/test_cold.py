@@ -9,8 +9,8 @@ from pathlib import Path
 
 from logeion.actors.runtime.system import System
 from logeion.actors.storage.cold import PIECE, ColdReads
-from logeion.log.files import Files
-from logeion.log.view import ByteRange
+from logeion.log.disk.files import Files
+from logeion.log.reading.view import ByteRange
 
 SIZE = 3 * 1024 * 1024
 

@@ -12,13 +12,15 @@ from hypothesis import strategies as st
 from logeion.actors.storage.journal_syncs import MAX_AGE_S, PAUSE_S
 from logeion.actors.storage.sync_pace import LATE_S
 from logeion.actors.storage.syncer import JOIN_AFTER, JOIN_PAUSE_S
-from logeion.log import journal, mending, names, redo
+from logeion.log.checks.dump import dump
+from logeion.log.checks.verify import verify
 from logeion.log.config import LogConfig
-from logeion.log.dump import dump
-from logeion.log.journal import ENTRY_BYTES
+from logeion.log.disk import journal, redo
+from logeion.log.disk.journal import ENTRY_BYTES
+from logeion.log.disk.store import DamageError, Store
+from logeion.log.formats import names
 from logeion.log.log import Log
-from logeion.log.store import DamageError, Store
-from logeion.log.verify import verify
+from logeion.log.repair import mending
 from logeion.wire.errors import StorageError
 from tests.log.disk import MemoryDisk
 from tests.log.sync_world import Served, SyncWorld

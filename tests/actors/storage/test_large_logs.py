@@ -9,7 +9,7 @@ import pytest
 
 from logeion.actors.messages import Configure, Message, TrimLog
 from logeion.actors.storage.shell import is_large
-from logeion.log.segments import REMOVALS_MAX
+from logeion.log.disk.segments import REMOVALS_MAX
 from tests.actors.partition.test_leader import running, serving
 from tests.log.world import append, open_log
 

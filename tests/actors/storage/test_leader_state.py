@@ -13,7 +13,7 @@ from logeion.actors.gateway.state import GatewayState
 from logeion.actors.messages import Advanced
 from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS
 from tests.actors.gateway.test_fetch import Leader, fetching, state
 from tests.harness.fetch_fakes import Request

@@ -15,7 +15,7 @@ from logeion.actors.runtime.system import System
 from logeion.actors.storage.shared_syncs import SharedSyncs
 from logeion.actors.storage.shell import LogShell, Shared
 from logeion.actors.storage.syncer import LogSyncer
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from tests.actors.specs import leader_spec
 from tests.log.world import append, open_log
 

@@ -15,7 +15,7 @@ from logeion.actors.settings.config import Config, NodeSection, StorageSection
 from logeion.actors.storage.compaction import Compaction
 from logeion.actors.storage.room import Room
 from logeion.log.config import LogConfig
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.log.log import Log
 from logeion.wire.batch import read_header
 from logeion.wire.records import Record, build_batch

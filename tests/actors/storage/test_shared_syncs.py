@@ -15,7 +15,7 @@ from logeion.actors.storage import shared_syncs
 from logeion.actors.storage.shared_syncs import SharedSyncs
 from logeion.actors.storage.sync_pace import SHUN
 from logeion.actors.storage.syncer import LogSyncer
-from logeion.log.files import Files
+from logeion.log.disk.files import Files
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 from tests.harness.disk import Crash

@@ -17,7 +17,7 @@ from logeion.actors.runtime.system import System
 from logeion.actors.storage.tail import Tail
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
-from logeion.log.view import LogView
+from logeion.log.reading.view import LogView
 from logeion.wire.batch import read_header
 from logeion.wire.errors import RequestTimedOutError
 from logeion.wire.records import Record, build_batch

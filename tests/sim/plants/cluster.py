@@ -39,13 +39,13 @@ from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.replica.machine import Commit, Fetch, ReplicaMachine
 from logeion.actors.storage.bell import Ringer
 from logeion.actors.storage.journal_syncs import JournalSyncs
-from logeion.log import redo
-from logeion.log.journal import Journal
-from logeion.log.journal_links import JournalLinks
+from logeion.log.disk import redo
+from logeion.log.disk.journal import Journal
+from logeion.log.disk.sync import SyncHandle
 from logeion.log.log import Log
-from logeion.log.recovery import Recovery
-from logeion.log.sync import SyncHandle
-from logeion.log.view import LogView
+from logeion.log.reading.view import LogView
+from logeion.log.restart.recovery import Recovery
+from logeion.log.writer.journal_links import JournalLinks
 from tests.sim import raft_world
 
 # The leader

@@ -13,8 +13,8 @@ from logeion.actors.partition.transactions import Transactions
 from logeion.actors.transactions import states
 from logeion.actors.transactions.machine import Answer, Mark, TransactionMachine
 from logeion.log.log import Log
-from logeion.log.producers import ProducerStates
-from logeion.log.view import LogView
+from logeion.log.reading.view import LogView
+from logeion.log.transactions.producers import ProducerStates
 from logeion.wire.errors import InvalidProducerEpochError
 
 # The coordinator

@@ -14,7 +14,7 @@ from logeion.actors.controller.raft import leader as raft_leader
 from logeion.actors.controller.raft.state import Stored, Voter
 from logeion.actors.controller.storage import DIRECTORY, VoterStorage
 from logeion.actors.messages import ChangeVoters, Recorded
-from logeion.log.sync import SyncHandle
+from logeion.log.disk.sync import SyncHandle
 from logeion.wire.errors import StorageError
 
 

@@ -10,8 +10,8 @@ import random
 from collections.abc import Callable, Sequence
 
 from logeion.actors.storage import bell
-from logeion.log.files import Data
-from logeion.log.names import LEADER_STATE, LOCK, STATE
+from logeion.log.disk.files import Data
+from logeion.log.formats.names import LEADER_STATE, LOCK, STATE
 from tests.harness.disk import Change, Crash, Device, Inode, MemoryFiles, apply, os_error, torn
 
 _STATE = f"/{STATE}"

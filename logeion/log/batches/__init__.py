@@ -1,0 +1,1 @@
+"""Checks and compression of single batches."""

@@ -1,0 +1,54 @@
+"""The body of a batch, which is its records: decompressed and compressed in steps, within the log's limits. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from logeion.wire.batch import HEADER_SIZE, BatchHeader
+from logeion.wire.compression import compress, decompress
+from logeion.wire.errors import CorruptMessageError, OversizedError, WireError
+
+from ..config import LogConfig
+from ..disk.files import Data
+from ..steps import Claim, Steps, T, aside
+
+# What reading raises for records that are malformed or past a limit.
+UNREADABLE = (CorruptMessageError, WireError)
+
+# A codec runs in a thread if it gets more bytes than this, or a higher level.
+SHORT_BYTES, SHORT_LEVEL = 32 * 1024, 9
+# A process has one decompressed body of more bytes than this at a time.
+LARGE_BYTES = 1024 * 1024
+
+
+def with_body(batch: Data, header: BatchHeader, config: LogConfig, use: Callable[[memoryview], Steps[T]]) -> Steps[T]:
+    """What ``use`` makes of the decompressed body. Raises one of ``UNREADABLE``."""
+    body, limit = memoryview(batch)[HEADER_SIZE : header.size], config.max_decompressed_bytes
+    if not header.codec:
+        return (yield from use(body))
+    unpack = partial(decompress, header.codec, body)
+    try:
+        plain = yield from aside(partial(unpack, min(limit, LARGE_BYTES)), long=len(body) > SHORT_BYTES)
+    except OversizedError:
+        pass
+    else:
+        return (yield from use(plain))
+    with Claim("a large body") as claim:
+        yield claim
+        return (yield from use((yield from aside(partial(unpack, limit)))))
+
+
+def check_count(header: BatchHeader, config: LogConfig) -> None:
+    """Raise ``OversizedError`` for a batch with more records than the log reads."""
+    limit = min(config.max_decoded_records, header.last_offset_delta + 1)
+    if header.count > limit:
+        raise OversizedError(f"a batch of {header.count} records; at most {limit} can be read")
+
+
+def compressed(codec: int, body: Data, level: int | None = None) -> Steps[Data]:
+    """The body as a batch of this codec holds it."""
+    if not codec:
+        return body
+    long = len(body) > SHORT_BYTES or (level or 0) > SHORT_LEVEL
+    return (yield from aside(partial(compress, codec, body, level), long=long))

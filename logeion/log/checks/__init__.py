@@ -1,0 +1,1 @@
+"""Finding damage and lost records, without opening the log for writing."""

@@ -1,0 +1,336 @@
+"""What a log's directory should hold, as its small files say, and which of its batches are sound.
+
+A CRC does not cover a batch's offset, length and leader epoch. So a sound batch also begins where the batch before it
+ends, and has the epoch that ``leader-epoch-checkpoint`` names. Nothing here takes the lock or changes a file.
+"""
+
+from __future__ import annotations
+
+import errno
+import re
+from bisect import bisect_right
+from collections.abc import Iterator
+from itertools import islice
+from typing import NamedTuple
+
+from logeion.wire.batch import HEADER_SIZE, LENGTH_OVERHEAD, BatchHeader
+from logeion.wire.errors import StorageError
+
+from ..config import LONG_MAX, LogConfig
+from ..disk import gaps
+from ..disk.store import Store, failed
+from ..disk.walk import Walk
+from ..formats import checkpoints, names
+from ..formats import index as indexes
+from ..formats.epochs import UNKNOWN, EpochCache
+
+INDEX_MAX = 1 << 30
+_DELTA = slice(23, 27)
+_TORN = "the batch is cut short"
+# An offset, a length and a leader epoch, and then the magic byte 2.
+_HEADER = re.compile(rb"\x00(?=.{15}\x02)", re.DOTALL)
+_SEARCH_BYTES = 1 << 20
+_LOWEST = -LONG_MAX - 1
+
+
+class Hole(NamedTuple):
+    """The offsets from ``start`` to ``end`` are lost. Their place is from byte ``position`` to ``stop`` of a segment.
+
+    ``end`` is ``LONG_MAX`` at the end of the log. ``epoch`` is that of a batch there whose CRC is right.
+    """
+
+    segment: int
+    position: int
+    stop: int
+    start: int
+    end: int
+    what: str
+    epoch: int | None = None
+
+    def __str__(self) -> str:
+        return f"{names.stem(self.segment)}{names.LOG} at byte {self.position}, offset {self.start}: {self.what}"
+
+
+class Survey:
+    """The log has had all offsets from ``start`` to ``certain``. All methods raise ``StorageError``."""
+
+    def __init__(self, store: Store, config: LogConfig, *, searches: bool = False) -> None:
+        """``searches``: look at every byte behind damage where no index helps. It is slow, and for operators."""
+        self.searches: bool = searches
+        self.store: Store = store
+        self.config: LogConfig = config
+        # A writer appends first, and tells of it later. So the small files are read first.
+        self.state: checkpoints.State | None = store.decoded(names.STATE, checkpoints.State.decode)
+        saved_end = store.decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0
+        point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
+        self.sizes: dict[str, int] = {entry.name: entry.size for entry in store.list()}
+        parts = [name for name in map(names.parse, self.sizes) if name is not None]
+        self.swaps: list[int] = [part.base for part in parts if part[1:] == (names.LOG, names.SWAP)]
+        self.snapshots: list[int] = [part.base for part in parts if part[1:] == (names.SNAPSHOT, "")]
+        bases = [part.base for part in parts if part[1:] == (names.LOG, "")]
+        rebooted = point is None or point.boot_id != store.files.boot_id()
+        # Whether the log was in use when the host crashed, and has not been opened since.
+        self.crashed: bool = rebooted and names.CLEAN_SHUTDOWN not in self.sizes
+        self.recovery_point: int = point.offset if point else 0
+        self.committed: int = self.state.high_watermark if self.state else 0
+        self.certain: int = max(saved_end, self.recovery_point if rebooted else self.committed)
+        deleted = store.decoded(names.LOG_START, checkpoints.decode_offset)
+        stated = self.state.log_start if self.state else 0
+        self.start: int = max(deleted or 0, stated)
+        # Whether the checkpoint of the log start, which has no CRC, contradicts the state file.
+        self.start_wrong: bool = names.LOG_START in self.sizes and self.state is not None
+        self.start_wrong &= deleted is None or deleted > stated
+        self.epochs: EpochCache | None = store.decoded(names.EPOCHS, EpochCache.decode, 1 << 24)
+        if bases and self.state is None:
+            # A power cut can take the state file. The first leader epoch then tells where the log began.
+            began = bases[0]
+            if self.epochs and self.epochs.entries and (point or saved_end):
+                began = min(self.epochs.entries[0][1], began)
+            elif self.recovery_point > began and config.flush == "ack":
+                began = 0  # the epochs were synced before the recovery point, so no power cut has taken them
+            self.start = max(self.start, began)
+        self.bases: list[int] = bases[max(bisect_right(bases, self.start) - 1, 0) :]
+        self.gaps_end: int = gaps.end(store, compact=config.compact)
+        # Whether batches have shown that the file of the leader epochs is wrong.
+        self.epochs_wrong: bool = self.epochs is None and names.EPOCHS in self.sizes
+
+    def epoch_at(self, offset: int) -> int:
+        """The leader epoch that the file names for this offset; -1 if it names none."""
+        return self.epochs.epoch_at(offset) if self.epochs else UNKNOWN
+
+    def refutes(self, offset: int, epoch: int) -> bool:
+        """Whether the small files speak against this epoch of a batch, although a power cut may have set them back."""
+        if not self.crashed:
+            return False
+        if self.state is not None and offset < self.committed and epoch > self.state.epoch:
+            return True
+        # Once the recovery point has moved, each sync covers the epochs. So this batch has a flipped bit, or it was
+        # never synced and never acknowledged.
+        named = self.epoch_at(offset)
+        synced = self.recovery_point > 0 and self.config.flush == "ack" and named != UNKNOWN
+        return synced and (epoch ^ named).bit_count() == 1
+
+    def is_compacted(self, offset: int) -> bool:
+        """Whether compaction is known to have come as far as this offset."""
+        return offset < self.gaps_end and (names.GAPS_END in self.sizes or names.CLEANER in self.sizes)
+
+    def size(self, base: int) -> int:
+        """The size of a segment when the directory was listed."""
+        return self.sizes.get(names.stem(base) + names.LOG, 0)
+
+    def following(self, base: int) -> int:
+        """The base offset of the next segment; ``LONG_MAX`` after the last one."""
+        number = bisect_right(self.bases, base)
+        return self.bases[number] if number < len(self.bases) else LONG_MAX
+
+    def bases_from(self, offset: int) -> list[int]:
+        """The segment that holds this offset, and the later ones."""
+        number = max(bisect_right(self.bases, offset) - 1, 0)
+        # A failed roll leaves an empty segment behind, and the segment before it goes on growing.
+        while number and not self.size(self.bases[number]):
+            number -= 1
+        return self.bases[number:]
+
+    def head(self) -> list[Hole]:
+        """The hole before the first segment, if there is one."""
+        missing = self.start < (self.bases[0] if self.bases else self.certain)
+        return [Hole(self.start, 0, 0, self.start, self.following(-1), "the segment is missing")] if missing else []
+
+    def walk(self, offset: int) -> Iterator[tuple[int, int, BatchHeader] | Hole]:
+        """Segment, position and header of the sound batches from about this offset on, and the holes between them."""
+        reached = 0
+        for base in self.bases_from(offset):
+            sieve = Sieve(self, base, reached)
+            for found in sieve.run(offset):
+                yield found if isinstance(found, Hole) else (base, *found)
+            reached = sieve.offset
+
+
+class Sieve:
+    """One pass over a segment that goes on behind damage. The segment before it has ended at ``reached``."""
+
+    def __init__(self, survey: Survey, base: int, reached: int = 0) -> None:
+        self._survey, self._store, self._base = survey, survey.store, base
+        self._end = survey.following(base)
+        self._limit = self._end if survey.size(self._end) else LONG_MAX
+        self._fd = self._size = self._epoch = -1
+        # The end of the last sound batch.
+        self.position: int = 0
+        self.offset: int = base if survey.size(base) else max(base, reached)
+
+    def run(self, offset: int = 0) -> Iterator[tuple[int, BatchHeader] | Hole]:
+        """Position and header of the sound batches from about this offset on, and the holes between them."""
+        store, name = self._store, names.stem(self._base) + names.LOG
+        self._fd = store.open_read(name)
+        try:
+            self._size = store.files.size(self._fd)
+            if offset > self._base and self._size:
+                self._seek(offset)
+            yield from self._sift()
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise failed(error, "read", store.path(name)) from error
+            yield self.rest("the disk cannot read it")
+        finally:
+            store.files.close(self._fd)
+
+    def rest(self, what: str, epoch: int | None = None) -> Hole:
+        """The hole from the last sound batch to the segment's end."""
+        return Hole(self._base, self.position, self._size, self.offset, self._end, what, epoch)
+
+    def _sift(self) -> Iterator[tuple[int, BatchHeader] | Hole]:
+        while self.position < self._size:
+            walk, what, epoch = self._walk(self.position), "", None
+            for position, header in walk:
+                if what := self._fault(position, header):
+                    epoch = header.leader_epoch
+                    break
+                self.position, self.offset, self._epoch = walk.position, walk.next_offset, header.leader_epoch
+                yield position, header
+            if self.position < self._size:
+                hole = self.rest(what or walk.fault.replace("torn", _TORN), epoch)
+                behind = self._behind()
+                if behind is None:
+                    yield hole
+                    return
+                self.position, self.offset = behind
+                yield hole._replace(stop=self.position, end=self.offset)
+        if self._ends_early():
+            yield self.rest("the records from here on are missing")
+
+    def _ends_early(self) -> bool:
+        survey = self._survey
+        if self._end < LONG_MAX:
+            return max(self.offset, survey.gaps_end) < self._end
+        return max(self.offset, survey.start) < survey.certain and (gaps.recorded(self._store) or 0) < survey.certain
+
+    def _walk(self, position: int) -> Walk:
+        return Walk(self._store.files, self._fd, position, self._size, next_offset=_LOWEST, check_from=_LOWEST)
+
+    def _at(self, position: int) -> BatchHeader | None:
+        """The batch at this position, if its CRC is right."""
+        return next((header for _, header in islice(self._walk(position), 1)), None)
+
+    def _fault(self, position: int, header: BatchHeader) -> str:
+        """What is wrong with the fields that the CRC does not cover."""
+        survey, offset, epoch = self._survey, header.base_offset, header.leader_epoch
+        if offset != self.offset:
+            after = self._at(position + header.size)
+            fits = header.next_offset <= (after.base_offset if after else self._end_behind_gap())
+            if not (fits and self.offset < offset <= survey.gaps_end):
+                return f"the batch there has offset {offset}"
+        named = survey.epoch_at(offset)
+        if epoch == named:
+            return ""
+        after = self._at(position + header.size)
+        later = after.leader_epoch if after else None
+        if named == UNKNOWN or (survey.crashed and offset >= survey.recovery_point):
+            if epoch not in (self._epoch, later) and survey.refutes(offset, epoch):
+                return f"the batch has leader epoch {epoch}, which no other file confirms"
+            in_order = self._epoch <= epoch and (later is None or not self._epoch <= later < epoch)
+            return "" if in_order else f"leader epoch {epoch} is out of order"
+        # One flipped bit changes one batch. If the file contradicts two neighbours alike, the file is wrong.
+        twice = later == epoch != survey.epoch_at(header.next_offset)
+        if twice or (survey.epochs_wrong and epoch == self._epoch):
+            survey.epochs_wrong = True
+            return ""
+        return f"the batch has leader epoch {epoch}, but {names.EPOCHS} says {named}"
+
+    def _end_behind_gap(self) -> int:
+        """How far the segment's last batch may reach if a gap lies before it."""
+        survey = self._survey
+        if min(self._limit, survey.gaps_end) < LONG_MAX or names.STATE not in survey.sizes:
+            return self._limit
+        # No file says where the gaps end, but compaction leaves them only among committed records.
+        return max(survey.certain, survey.committed)
+
+    def _behind(self) -> tuple[int, int] | None:
+        """Position and offset of the next batch whose offset is confirmed: by the damaged header, or by what follows.
+
+        The damaged header and the index say where to look. A search could find a batch inside a record's value.
+        """
+        head = self._store.files.read_exactly(self._fd, HEADER_SIZE, self.position)
+        length = int.from_bytes(head[8:LENGTH_OVERHEAD])
+        lengths = (length, *(length ^ (1 << bit) for bit in range(32)))
+        places = {self.position, *(self.position + LENGTH_OVERHEAD + length for length in lengths)}
+        places.update(place for _, place in indexes.OFFSET_ENTRY.iter_unpack(self._index()))
+        predicted = (self.position + LENGTH_OVERHEAD + length, self.offset + int.from_bytes(head[_DELTA]) + 1)
+        for place in sorted(place for place in places if self.position <= place < self._size):
+            header = self._at(place)
+            if header is None or not self.offset < header.base_offset < self._limit:
+                continue
+            after = self._at(place + header.size)
+            follows = after.base_offset if after else self._end if self._end < LONG_MAX else self._survey.certain
+            sparse = header.next_offset < follows <= self._survey.gaps_end
+            if (place, header.base_offset) == predicted or follows == header.next_offset or sparse:
+                return place, header.base_offset
+        return self._search() if self._survey.searches else None
+
+    def _search(self) -> tuple[int, int] | None:
+        """The first batch from which sound batches lead to the end of the file, or to the end of the synced records.
+
+        Batches inside a record's value do not reach the end of the file, because the record's headers follow them.
+        """
+        checked = self.position + 1
+        for at in range(checked, self._size, _SEARCH_BYTES):
+            data = self._store.files.read_exactly(self._fd, _SEARCH_BYTES + HEADER_SIZE, at)
+            for match in _HEADER.finditer(data):
+                place, offset = at + match.start(), int.from_bytes(data[match.start() : match.start() + 8])
+                if place < checked or not self.offset < offset < self._limit:
+                    continue
+                walk = Walk(self._store.files, self._fd, place, self._size, next_offset=offset, check_from=offset)
+                if any(walk.position == self._size or self._ends_synced(header) for _, header in walk):
+                    return place, offset
+                checked = walk.position
+        return None
+
+    def _ends_synced(self, header: BatchHeader) -> bool:
+        survey = self._survey
+        return header.next_offset == survey.certain and header.leader_epoch == survey.epoch_at(header.base_offset)
+
+    def _index(self) -> bytes:
+        try:
+            data = self._store.read(names.stem(self._base) + names.INDEX, INDEX_MAX) or b""
+        except StorageError:
+            return b""  # the index only shortens a search
+        return data[: len(data) - len(data) % indexes.OFFSET_ENTRY.size]
+
+    def _seek(self, offset: int) -> None:
+        data, entry = self._index(), indexes.OFFSET_ENTRY
+        found = indexes.floor(
+            lambda size, at: data[at : at + size], entry, len(data) // entry.size, offset - self._base
+        )
+        if found and (header := self._at(found[1])) and header.last_offset == self._base + found[0]:
+            self.position, self.offset = found[1], header.base_offset
+
+
+def damage_at_start(store: Store, config: LogConfig) -> str:
+    """Damage that recovery would take for the trace of a crash, or would not see. The log would then be shorter than
+    what its replica has acknowledged, and as a leader it would have the followers cut theirs."""
+    survey = Survey(store, config)
+    if survey.start_wrong:
+        return f"{names.LOG_START} contradicts {names.STATE}"
+    for hole in survey.head():
+        return str(hole)
+    if survey.swaps and not survey.size(survey.bases[-1]):
+        return ""  # the last batches lie in segments that a compaction is replacing
+    for found in survey.walk(survey.recovery_point if survey.crashed else LONG_MAX):
+        if isinstance(found, Hole):
+            inside = found.stop < survey.size(found.segment) and (config.flush == "ack" or not survey.crashed)
+            # Only after a crash of the host does recovery check CRCs. Otherwise it would keep a whole, damaged batch.
+            kept = not survey.crashed and found.what != _TORN
+            return str(found) if inside or kept or found.start < survey.certain or found.epoch is not None else ""
+    return ""
+
+
+def damage_in_range(store: Store, walk: Walk, offset: int, epochs: EpochCache, *, compact: bool) -> str:
+    """What is wrong with the batches that a leader is about to send from ``offset`` on. Raises ``OSError`` too."""
+    gaps_end = 0
+    for position, header in walk:
+        first = header.base_offset
+        if first > max(offset, gaps_end) and first > (gaps_end := gaps.end(store, compact=compact)):
+            return f"at byte {position}: offset {first} follows offset {offset - 1}"
+        if epochs.epoch_at(first) not in (header.leader_epoch, UNKNOWN):
+            return f"at byte {position}: offset {first} was not written in leader epoch {header.leader_epoch}"
+        offset = header.next_offset
+    return walk.fault and f"at byte {walk.position}: {walk.fault}"

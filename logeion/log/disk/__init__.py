@@ -1,0 +1,1 @@
+"""File operations, segments and the journal."""

@@ -1,0 +1,33 @@
+"""Where a log may lack offsets. Compaction leaves gaps; any other gap means that records are lost.
+
+The file ``gaps-end`` has an offset above all gaps. It is synced before a gap is made, or copied from a leader.
+"""
+
+from __future__ import annotations
+
+from ..config import LONG_MAX
+from ..formats import checkpoints, names
+from .store import Store
+
+
+def recorded(store: Store) -> int | None:
+    """The offset in the file; None without a sound file. Raises ``StorageError``."""
+    return store.decoded(names.GAPS_END, checkpoints.decode_synced_end)
+
+
+def end(store: Store, *, compact: bool) -> int:
+    """The offset from which on the log has no gap. An older release, or Kafka, has not written it down."""
+    known = recorded(store)
+    if known is None:
+        signs = (store.files.exists(store.path(name)) for name in (names.CLEANER, names.GAPS_END))
+        return LONG_MAX if compact or any(signs) else 0
+    return max(known, store.decoded(names.CLEANER, checkpoints.decode_offset) or 0)
+
+
+def allow(store: Store, below: int, log_end: int) -> None:
+    """Allow gaps below this offset. The first call allows those that the log may have already."""
+    known = recorded(store)
+    if known is None or known < below:
+        offset = max(below, log_end) if known is None else below
+        store.replace(names.GAPS_END, checkpoints.encode_synced_end(offset), durable=True)
+        store.sync_names()

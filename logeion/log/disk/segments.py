@@ -1,0 +1,205 @@
+"""All segments of one log: which there are, which of them grows, and what becomes of the files of removed ones.
+
+Files change by append and rename only, because readers have them open. So the files of a removed segment are *put
+aside* under another name, and removed some time later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from sortedcontainers import SortedDict
+
+from logeion.wire.errors import OffsetOutOfRangeError, StorageError
+
+from ..formats import names
+from .files import Data
+from .segment import Placed, Segment
+from .store import Store
+
+# One call of retention puts aside at most so many segments, and removes at most so many files.
+REMOVALS_MAX = 64
+
+
+class Segments:
+    """The segments ``by_base``, oldest first. Only the newest one, ``active``, grows. ``size`` is that of all together.
+
+    The log has the offsets from ``start`` up to ``end``; the first segments may hold deleted records below ``start``.
+    ``unsynced`` are the sealed segments whose bytes or indexes may not be on the device yet, oldest first.
+    ``generation`` rises when bytes are replaced or removed on which a sync or a compaction under way relies: the result
+    of that work must not count then.
+    """
+
+    def __init__(self, store: Store, found: SortedDict[int, Segment], start: int, end: int, synced: int) -> None:
+        """All records below ``synced`` are on the device."""
+        self.store: Store = store
+        self.start: int = min(start, end)
+        self.end: int = end
+        self.by_base: SortedDict[int, Segment] = found
+        self.active: Segment = found.peekitem(-1)[1]
+        self.size: int = sum(segment.size for segment in found.values())
+        self.generation: int = 0
+        sealed: Iterable[Segment] = list(found.values())[:-1]
+        self.unsynced: list[Segment] = [segment for segment in sealed if self.end_of(segment) > synced]
+        # Files put aside, and when to remove them; None until the next ``purge`` sets the time.
+        self._aside: list[tuple[int | None, str]] = []
+        self._half_made: Segment | None = None
+
+    def end_of(self, segment: Segment) -> int:
+        """The offset at which the next segment begins; the log's end for the last one."""
+        number = self.by_base.bisect_right(segment.base)
+        return int(self.by_base.peekitem(number)[0]) if number < len(self.by_base) else self.end
+
+    def position_of(self, offset: int) -> tuple[int, int]:
+        """See ``Log.position_of``."""
+        if offset == self.end:
+            return self.active.base, self.active.size
+        if not self.start <= offset < self.end:
+            raise OffsetOutOfRangeError(f"offset {offset} is not in {self.start}..{self.end}")
+        for number in range(self.by_base.bisect_right(offset) - 1, len(self.by_base)):
+            segment = self.by_base.peekitem(number)[1]
+            found = segment.locate(offset)
+            if found is not None:
+                return segment.base, found[0]
+        return self.active.base, self.active.size
+
+    # Growing
+
+    def append(self, buffers: list[Data], batches: list[Placed], index_interval: int) -> int:
+        """Append to the active segment; returns the bytes written. Raises ``StorageError``; all is then as before."""
+        if self._half_made is not None:
+            self._remove_half_made()
+        before = self.active.size
+        self.active.append(buffers, batches, index_interval)
+        written = self.active.size - before
+        self.size += written
+        self.end = batches[-1].last_offset + 1
+        return written
+
+    def begin(self, base: int) -> None:
+        """Begin a new active segment after the old one is sealed. Raises ``StorageError``; all is then as before."""
+        old, new = self.active, Segment(self.store, base)
+        try:
+            new.open_for_append(create=True)
+        except StorageError:
+            self._half_made = new
+            self._remove_half_made()
+            raise
+        self.by_base[base] = self.active = new
+        # The old segment's log file stays open until it is synced, so that none of its write errors is missed.
+        old.close_indexes()
+        self.unsynced.append(old)
+
+    def begin_anew(self, base: int) -> None:
+        """Begin the first segment of a log that has none left. Raises ``StorageError``."""
+        segment = Segment(self.store, base)
+        segment.open_for_append(create=True)
+        self.by_base[base] = self.active = segment
+
+    def _remove_half_made(self) -> None:
+        """Remove the files of a segment that could not be created completely, before the old segment grows further.
+
+        Otherwise a start could take the empty segment for the active one, at an offset that the old segment also has.
+        """
+        half = self._half_made
+        if half is not None:
+            for suffix in names.SEGMENT_FILES:
+                self.store.unlink(half.name + suffix)
+            self._half_made = None
+
+    # Syncing
+
+    def outdate(self) -> None:
+        """Let no sync and no compaction that is under way count."""
+        self.generation += 1
+
+    def note_synced(self, sealed: int) -> None:
+        """The first ``sealed`` segments of ``unsynced`` are on the device."""
+        for segment in self.unsynced[:sealed]:
+            segment.close()
+        del self.unsynced[:sealed]
+
+    def note_written(self, segment: Segment) -> None:
+        """A sealed segment has been written again and needs a sync."""
+        if segment not in self.unsynced:
+            self.unsynced.append(segment)
+            self.unsynced.sort(key=lambda segment: segment.base)
+
+    # Shrinking
+
+    def set_range(self, start: int, end: int) -> None:
+        """Let the log have these offsets. The caller sees to the files."""
+        self.start, self.end = start, end
+
+    def drop_first(self) -> Segment:
+        """Put the oldest segment aside; returns it."""
+        return self._drop(0)
+
+    def drop_last(self) -> Segment:
+        """Put the newest segment aside; the one before it becomes active, but is not opened. Returns the old one."""
+        dropped = self._drop(-1)
+        if self.by_base:
+            self.active = self.by_base.peekitem(-1)[1]
+            if self.active in self.unsynced:
+                self.unsynced.remove(self.active)
+        return dropped
+
+    def _drop(self, at: int) -> Segment:
+        segment: Segment = self.by_base.popitem(at)[1]
+        segment.close()
+        self.size -= segment.size
+        if segment in self.unsynced:
+            self.unsynced.remove(segment)
+            self.outdate()
+        self._put_aside(segment)
+        return segment
+
+    def cut(self, position: int, last_offset: int) -> None:
+        """Cut the active segment, which must be open, and its indexes to ``position`` bytes."""
+        self.size -= self.active.size - position
+        self.active.cut(position, last_offset)
+
+    def replace(self, group: Sequence[Segment], new: Segment) -> None:
+        """Let ``new`` stand for a group of neighbours whose files it has replaced."""
+        for segment in group:
+            segment.close()
+            self.size -= segment.size
+            del self.by_base[segment.base]
+        self.by_base[new.base] = new
+        self.size += new.size
+        for segment in group[1:]:
+            self._put_aside(segment)
+
+    # Files put aside
+
+    def _put_aside(self, segment: Segment) -> None:
+        for suffix in names.SEGMENT_FILES:
+            if self.store.put_aside(segment.name + suffix, names.DELETED):
+                self.remove_later(segment.name + suffix + names.DELETED)
+        if segment.abort_count is not None:
+            # A power cut must not bring records back without the entries that say they were aborted.
+            self.store.sync_names()
+            self.store.unlink(segment.name + names.TXN_INDEX)
+
+    def remove_later(self, name: str) -> None:
+        """Remove this file ``file.delete.delay.ms`` after the next ``purge``: readers may have it open."""
+        self._aside.append((None, name))
+
+    @property
+    def has_aside(self) -> bool:
+        """Whether files wait for ``purge``."""
+        return bool(self._aside)
+
+    def purge(self, now_ms: int, delay_ms: int) -> bool:
+        """Remove the files that were put aside long enough ago. Returns whether it has reached ``REMOVALS_MAX``."""
+        waiting: list[tuple[int | None, str]] = []
+        left = REMOVALS_MAX
+        for deadline, name in self._aside:
+            due = now_ms + delay_ms if deadline is None else deadline
+            if due <= now_ms and left:
+                self.store.unlink(name)
+                left -= 1
+            else:
+                waiting.append((due, name))
+        self._aside = waiting
+        return not left

@@ -1,0 +1,1 @@
+"""Reads and searches for consumers."""

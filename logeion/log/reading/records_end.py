@@ -1,0 +1,79 @@
+"""Where the records of a log end. Markers and aborted records take offsets, but no consumer has to read them."""
+
+from __future__ import annotations
+
+from itertools import islice, takewhile
+
+from logeion.wire.errors import StorageError
+
+from ..log import Log
+
+# The special timestamp by which a Gateway asks a leader for this offset.
+RECORDS_END = -101
+# One call of ``search`` ends after about this many batch headers.
+HEADERS = 1_000
+
+
+class RecordsEnd:
+    """Searches backwards from the high watermark. The log must not be cut meanwhile, so it must be a leader's.
+
+    A search that cannot go on ends where it is: a lag is then too large, but never too small.
+    """
+
+    __slots__ = ("_aborted", "_found", "_from", "_log", "_offset", "searched_at")
+
+    def __init__(self, log: Log) -> None:
+        self._log = log
+        self._from = self._offset = 0
+        self._found = True
+        # Whether each producer's next marker above ``_offset`` aborts.
+        self._aborted: dict[int, bool] = {}
+        self.searched_at: float = 0.0
+
+    @property
+    def offset(self) -> int:
+        """No record lies between this offset and the high watermark. Records of open transactions count."""
+        return self._offset if self._from == self._log.high_watermark else self._log.high_watermark
+
+    @property
+    def is_exact(self) -> bool:
+        """Whether no further search would lower ``offset``."""
+        return self._found and self._from == self._log.high_watermark
+
+    def search(self, now: float) -> int:
+        """Read a bounded part of the log; returns ``offset``. The next call goes on from there."""
+        log, left, self.searched_at = self._log, HEADERS, now
+        if self._from != log.high_watermark:
+            self._from = self._offset = log.high_watermark
+            self._found, self._aborted = False, {}
+        try:
+            while left > 0 and not self._found:
+                # Opening the files for a step costs as much as some headers do.
+                left -= self._step_back() + 10
+        except StorageError:
+            self._found = True  # readers and the scrubber report damage
+        return self._offset
+
+    def _step_back(self) -> int:
+        """Go back to the index entry before ``_offset``. Returns the number of headers that were read."""
+        log, end = self._log, self._offset
+        number = log.segments.bisect_left(end) - 1
+        if end <= log.start_offset or number < 0:
+            self._found = True
+            return 0
+        segment = log.segments.peekitem(number)[1]
+        start = segment.floor_position(end - 1)
+        batches = list(islice(takewhile(lambda item: item[1].base_offset < end, segment.walk(start)), HEADERS))
+        if len(batches) == HEADERS or (start and not batches):
+            self._found = True  # the index is too sparse, or wrong
+            return len(batches)
+        for position, header in reversed(batches):
+            if header.is_control:
+                marker = segment.marker(position, header)
+                self._aborted[header.producer_id] = marker is not None and not marker.commit
+            elif header.count and not (header.is_transactional and self._aborted.get(header.producer_id)):
+                self._offset, self._found = min(header.next_offset, end), True
+                break
+        else:
+            self._offset = batches[0][1].base_offset if start else segment.base
+        return len(batches)

@@ -1,0 +1,260 @@
+"""What of a log is on the device, and how the next start gets to know it.
+
+Bytes may be *in doubt*: the page cache has them as clean, but they may not be on the device.
+After a failed sync Linux marks the pages clean, and reports the error only once, to a process that has the file open.
+This process may die before it has written ``storage-failed``, for example because it is killed while the sync hangs.
+The next process then reads the bytes from the page cache, and its own sync succeeds without writing them.
+
+So the small file ``synced-end`` says up to which offset the log is known to be on the device. After a process crash all
+bytes above it are *in doubt*. Before the first sync that would confirm them, the same bytes are written once more to
+the same place. Readers see no change, so the rule holds that files change by append and rename only. After a host crash
+nothing is in doubt, because the page cache was read from the device.
+
+With flush=os and flush=interval no record waits for a sync, and the synced end may lie far behind. Then nothing is
+written again, but the doubt stays, also through a clean shutdown, until the topic is set to flush=ack.
+"""
+
+from __future__ import annotations
+
+from logeion.wire.errors import StorageError
+
+from ..checks import held
+from ..disk.segment import Segment
+from ..disk.segments import Segments
+from ..disk.store import Store, is_out_of_files
+from ..formats import checkpoints, epochs, names
+
+# The log grows by about this much between two recovery points. A start has to read what was appended after the last.
+CHECKPOINT_BYTES = 64 * 1024 * 1024
+# ``synced-end`` is updated each time the log has grown by this many bytes; an update costs 10 µs. After a crash, a
+# start writes at most this much again, besides what was in flight or in a journal.
+SAVE_BYTES = 64 * 1024
+_PIECE = 1024 * 1024
+
+
+class Durability:
+    """Keeps ``synced_end``, ``recovery_point``, the range of offsets in ``doubt``, and the files that tell a start.
+
+    A power cut loses no record below ``synced_end``. The segments on the device have all below ``stored_end``, and the
+    journal has the rest. A start reads the log from ``recovery_point`` on. ``saved_end`` is the offset that the file
+    ``synced-end`` has. ``failed`` is set, for good, once a sync has failed or a half-done change has left files that do
+    not match the memory.
+    """
+
+    def __init__(self, store: Store, boot_id: str, *, synced: int, certain: int, end: int, saved_end: int) -> None:
+        """As recovery found it: all below ``synced`` is on the device, from ``certain`` to ``end`` all is in doubt."""
+        self._store = store
+        self._boot_id = boot_id
+        self.synced_end: int = min(synced, certain)
+        self.stored_end: int = self.synced_end
+        self.recovery_point: int = synced
+        self.doubt: tuple[int, int] | None = (certain, end) if certain < end else None
+        self.saved_end: int = saved_end
+        # The records below this offset were there at the start. Any of them may have been acknowledged.
+        self._found_end = end
+        self.failed: StorageError | None = None
+        # The topic id and partition of a replicated log, and whether the log has its note (see ``held``).
+        self.replica: tuple[str, int] | None = None
+        self._noted = False
+        # The small files that may have been written without a sync, because the recovery point was 0.
+        self._loose: set[str] = set() if synced else {names.METADATA, names.EPOCHS}
+        self._rolls = bool(synced)
+        self.unsynced_records: int = 0
+        self._since_point = 0
+        # The first sync ends the doubt. Otherwise the doubt would grow with each of many quick restarts.
+        self._since_saved = 0 if self.doubt is None else SAVE_BYTES
+
+    def note_written(self, size: int, records: int) -> None:
+        """The log has grown by so many bytes and records."""
+        self.unsynced_records += records
+        self._since_point += size
+        self._since_saved += size
+
+    def note_held(self, durable_end: int) -> None:
+        """Write the note of a replicated log, before the log confirms its first record."""
+        if self._noted or self.replica is None or not durable_end:
+            return
+        try:
+            held.note(self._store, self.replica)
+            self._noted = True
+        except StorageError as error:
+            self._store.warn(str(error))  # the next record brings another attempt
+
+    def note_durable(self, end: int) -> None:
+        """All below ``end`` is on the device, in the segments or in the journal."""
+        self.synced_end = max(self.synced_end, end)
+        self.note_held(end)
+
+    def note_all_stored(self) -> None:
+        """The segments on the device have all that the journal had."""
+        self.stored_end = self.synced_end
+
+    def note_synced(self, end: int, log_end: int, *, sealed: bool) -> None:
+        """The segments are synced up to ``end``, ``sealed``: closed segments too. Raises ``StorageError``."""
+        self.unsynced_records = log_end - max(self.synced_end, end)
+        self.stored_end = max(self.stored_end, end)
+        self.note_durable(end)
+        if self._since_point >= CHECKPOINT_BYTES or sealed:
+            self.write_recovery_point(self.stored_end)
+            self._since_point = 0
+        if self._since_saved >= SAVE_BYTES:
+            self.raise_saved_end()
+            self._since_saved = 0
+
+    def write_recovery_point(self, offset: int) -> None:
+        """Tell the next start that all records below ``offset`` are on the device; synced before this returns."""
+        for name in sorted(self._loose):
+            # As a new file: the pages of the old one may look clean after a failed sync.
+            data = self._store.read(name, checkpoints.LIMIT)
+            if data is not None:
+                self._store.replace(name, data, durable=True)
+            self._loose.discard(name)
+        self._write_recovery_point(offset, durable=True)
+
+    def begin(self) -> None:
+        """Write the recovery point of a new log, without a sync: if a host crash takes it, the next start checks the
+        whole log, as it does with this point."""
+        self._write_recovery_point(0, durable=False)
+
+    def before_roll(self) -> None:
+        """Make the recovery point durable before there is a second segment: without it, a start after a host crash
+        cannot tell a lost record from one that was compacted away. Raises ``StorageError``."""
+        if not self._rolls:
+            self.write_recovery_point(self.recovery_point)
+            self._store.sync_names()
+            self._rolls = True
+
+    def write_epochs(self, data: bytes) -> None:
+        """Write the leader epochs. A start can do without them as long as the recovery point is 0. Until then they are
+        written without a sync, so that many logs can be created and led at once. Raises ``StorageError``."""
+        store, durable = self._store, self.recovery_point > 0
+        if not durable:
+            self._loose.add(names.EPOCHS)
+        if durable or not epochs.extends(data, store.read(names.EPOCHS, 1 << 24) or b""):
+            store.replace(names.EPOCHS, data, durable=durable)
+            return
+        # In place: ext4 writes a file to the device at once if that file replaces another one.
+        fd = store.open_write(names.EPOCHS)
+        try:
+            store.write(fd, names.EPOCHS, [data], 0)
+        finally:
+            store.files.close(fd)
+
+    def _write_recovery_point(self, offset: int, *, durable: bool) -> None:
+        point = checkpoints.RecoveryPoint(offset=offset, boot_id=self._boot_id)
+        self._store.replace(names.RECOVERY_POINT, checkpoints.encode_json(point), durable=durable)
+        self.recovery_point = offset
+
+    def cut(self, end: int) -> None:
+        """Take note that the log ends at ``end`` now: records appended after the cut are not on the device yet.
+
+        Raises ``StorageError``: a synced end that is too high must not stay in its file.
+        """
+        self.synced_end = min(self.synced_end, end)
+        self.stored_end = min(self.stored_end, end)
+        self.recovery_point = min(self.recovery_point, end)
+        self._found_end = min(self._found_end, end)
+        if self.doubt is not None:
+            self.doubt = (self.doubt[0], min(self.doubt[1], end)) if self.doubt[0] < end else None
+        self.lower_saved_end(end)
+
+    def lower_saved_end(self, end: int) -> None:
+        """To be called before a cut: a log that ends below ``synced-end`` is damaged. Raises ``StorageError``."""
+        if self.saved_end > end:
+            self._save_end(end)
+
+    def raise_saved_end(self) -> None:
+        """Raise ``synced-end`` to the offset up to which the segments are on the device now."""
+        certain = min(self.stored_end, self.doubt[0]) if self.doubt is not None else self.stored_end
+        if certain <= self.saved_end:
+            return
+        try:
+            self._save_end(certain)
+        except StorageError as error:
+            # If the synced end is too low, the next start only writes some bytes again without need.
+            self._store.warn(str(error))
+
+    def _save_end(self, end: int) -> None:
+        # In place, like the state file. A power cut may bring back a lower offset, but must not bring back a higher.
+        fd = self._store.open_write(names.SYNCED_END, create=self.saved_end < 0)
+        try:
+            self._store.write(fd, names.SYNCED_END, [checkpoints.encode_synced_end(end)], 0)
+            if end < self.saved_end:
+                self._store.sync(fd, names.SYNCED_END)
+        finally:
+            self._store.files.close(fd)
+        self.saved_end = end
+
+    # Doubt
+
+    def confirm_no_doubt(self) -> None:
+        """Confirm nothing that is in doubt: the log begins to answer for what is on the device (flush=ack)."""
+        if self.doubt is not None:
+            self.synced_end = self.stored_end = min(self.stored_end, self.doubt[0])
+
+    def dispel(self, segments: Segments) -> None:
+        """Write the bytes in doubt again, so that the next sync covers them.
+
+        Raises ``StorageError``; the doubt then stays.
+        """
+        if self.doubt is None:
+            return
+        begin, end = self.doubt
+        by_base = segments.by_base
+        for number in range(max(by_base.bisect_right(begin) - 1, 0), len(by_base)):
+            segment: Segment = by_base.peekitem(number)[1]
+            if segment.base >= end:
+                break
+            found = segment.locate(begin) if begin > segment.base else (0, None)
+            if found is not None:
+                write_again(segment, names.LOG, found[0])
+            if segment is not segments.active:
+                # The active segment's indexes are not synced before it is sealed.
+                write_again(segment, names.INDEX, 0)
+                write_again(segment, names.TIME_INDEX, 0)
+                segments.note_written(segment)
+        self.doubt = None
+
+    # Failure
+
+    @property
+    def lost(self) -> bool:
+        """Whether the log is fenced for good. After a lack of descriptors the next start can use it."""
+        return self.failed is not None and not is_out_of_files(self.failed)
+
+    def fail(self, error: StorageError) -> None:
+        """Fence the log in memory: only a new start can bring files and memory together again."""
+        self.failed = self.failed or error
+
+    def fail_sync(self, error: StorageError) -> None:
+        """Fence the log, here and for later starts: see ``Log.note_sync_failed``."""
+        if self.lost:
+            return
+        self.fail(error)
+        # If the sync of an accept-cut fails, the marker stays: the next attempt must keep as much as this one.
+        if is_out_of_files(error) or self._store.files.exists(self._store.path(names.FAILED)):
+            return
+        # Until the first sync after a start, acknowledged records may lie above ``synced_end``.
+        end = max(self.synced_end, self._found_end)
+        self.failed = StorageError(
+            f"{error}; the log takes no more records, and only those before offset {end} can be kept: "
+            "replace this replica, or use `logeion log accept-cut`",
+            error.path,
+        )
+        marker = checkpoints.Failure(cause=str(error), synced_end=end, boot_id=self._boot_id)
+        try:
+            self._store.replace(names.FAILED, checkpoints.encode_json(marker), durable=False)
+            self._store.sync_names()
+        except StorageError:
+            pass  # the disk is failing; the marker may still be in the page cache, which survives this process
+
+
+def write_again(segment: Segment, suffix: str, position: int) -> None:
+    """Make the next sync cover these bytes of a segment's file. Raises ``StorageError``."""
+    store, name = segment.store, segment.name + suffix
+    fd = store.open_write(name)
+    try:
+        while data := segment.read(position, _PIECE, suffix):
+            position += store.write(fd, name, [data], position)
+    finally:
+        store.files.close(fd)

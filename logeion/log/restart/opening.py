@@ -1,0 +1,174 @@
+"""The steps of opening a log: lock the directory, look for a failed sync, apply the journal, and recover."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from logeion.wire.errors import MalformedError, StorageError
+
+from ..checks.survey import Hole, Survey, damage_at_start
+from ..config import LogConfig
+from ..disk import redo
+from ..disk.files import Entry, Files
+from ..disk.store import DamageError, Store, failed
+from ..formats import checkpoints, names
+from .recovery import Recovered, Recovery
+
+
+class Opened(NamedTuple):
+    """``failure`` is the failed sync whose cut the operator accepts. The entries of ``links`` are not synced yet."""
+
+    found: Recovered
+    boot_id: str
+    failure: checkpoints.Failure | None
+    links: list[names.Link]
+
+
+def recover(
+    store: Store,
+    config: LogConfig,
+    *,
+    now_ms: int,
+    topic_id: str | None,
+    accept_cut: bool,
+    replicated: bool,
+    journals: redo.Journals,
+) -> Opened:
+    """See ``Log.open``. The caller has the lock."""
+    if store.is_new:
+        # Only now: another process may have made a log here before this one got the lock.
+        store.is_blank = [entry.name for entry in store.list()] == [names.LOCK]
+    failure = _failure(store)
+    if failure is not None and not accept_cut:
+        path = store.path(names.FAILED)
+        raise StorageError(
+            f"{store.directory} must not be used: a sync failed here ({failure.cause}), so the newest records may not "
+            "be on the device; replace the replica, or give up these records: "
+            f"logeion log accept-cut {store.directory}",
+            path,
+        )
+    _check_topic_id(store, topic_id)
+    try:
+        boot_id = store.files.boot_id()
+    except OSError as error:
+        raise failed(error, "read the boot id for", store.directory) from error
+    _refuse_marked(store)
+    links, listed = _apply_journal(store, config, journals, failure, replicated=replicated)
+    failure = failure and _failure(store)
+    if replicated and failure is None and not store.is_blank and (damage := damage_at_start(store, config)):
+        raise DamageError(store.path(damage), store.directory)
+    found = Recovery(store, config, boot_id=boot_id, now_ms=now_ms).run(listed, sync_failed=failure is not None)
+    if not found.synced and found.saved_end <= 0 and not found.clean:
+        # No sync is known. The process that made this log may have crashed before its first one.
+        store.is_new = store.names_dirty = True
+        store.id_dirty = topic_id is not None
+    return Opened(found, boot_id, failure, links)
+
+
+def has_to_be_checked(files: Files, directory: str) -> bool:
+    """Whether opening this log takes long, because much of its data is read: the log was in use when the host crashed,
+    or Logeion has never opened it."""
+    store = Store(files, directory)
+    try:
+        point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
+        if point is not None and point.boot_id == files.boot_id():
+            return False
+        return files.exists(directory) and not files.exists(store.path(names.CLEAN_SHUTDOWN))
+    except (OSError, StorageError):
+        return False  # opening the log says what is wrong
+
+
+def _apply_journal(
+    store: Store, config: LogConfig, journals: redo.Journals, failure: checkpoints.Failure | None, *, replicated: bool
+) -> tuple[list[names.Link], list[Entry]]:
+    """Returns the links that stay until the log's first sync, and the directory's entries as they are afterwards.
+
+    After a crash of the process that sync is shared.
+    """
+    listed = store.list()
+    links = redo.links_among(listed)
+    if not links:
+        return [], listed
+    sync = failure is not None or has_to_be_checked(store.files, store.directory)
+    applied = redo.apply(store, links, journals, sync=sync, whole=failure is None, listed=listed)
+    if not applied.synced:
+        return links, store.list() if applied.grown else listed
+    redo.save_end(store, applied)
+    if not replicated:
+        # Recovery would take a hole for a torn write, and cut off the acknowledged records behind it.
+        survey = Survey(store, config)
+        holes = (
+            damage
+            for damage in survey.walk(survey.recovery_point)
+            if isinstance(damage, Hole) and damage.start < applied.end
+        )
+        if (hole := next(holes, None)) is not None:
+            if failure is None:
+                raise DamageError(store.path(str(hole)), store.directory)
+            # An operator has asked for a cut, but could not know of this one. The journal has the records behind it.
+            store.keep([link.name for link in links], store.directory + names.CUT)
+    redo.remove(store, links)
+    return [], store.list()
+
+
+def make_directory(store: Store, create: bool = True) -> None:
+    """Make the log's directory if it is missing. Raises ``StorageError``."""
+    if store.files.exists(store.directory):
+        return
+    if not create:
+        raise StorageError(f"there is no log in {store.directory}", store.directory)
+    try:
+        store.files.mkdir(store.directory)
+    except OSError as error:
+        raise failed(error, "make", store.directory) from error
+    # The first sync of the log makes the directory durable, and all that is in it.
+    store.is_new = store.names_dirty = True
+
+
+def take_lock(store: Store) -> int:
+    """The lock of this directory. Raises ``StorageError``."""
+    path = store.path(names.LOCK)
+    try:
+        return store.files.lock(path)
+    except BlockingIOError as error:
+        raise StorageError(f"{store.directory} is in use by another process, which has locked {path}", path) from error
+    except OSError as error:
+        raise failed(error, "lock", path) from error
+
+
+def _refuse_marked(store: Store) -> None:
+    mark = store.read(names.DAMAGED, checkpoints.LIMIT)
+    if mark is not None:
+        cause = mark.decode(errors="replace").strip()
+        raise DamageError(f"{store.directory} waits for its repair: {cause}", store.path(names.DAMAGED))
+
+
+def _failure(store: Store) -> checkpoints.Failure | None:
+    data = store.read(names.FAILED, checkpoints.LIMIT)
+    return None if data is None else checkpoints.decode_failure(data)
+
+
+def topic_id_in(files: Files, directory: str) -> str | None:
+    """The id of the topic whose log lies in this directory; None if that cannot be read."""
+    try:
+        return checkpoints.decode_topic_id(files.read_file(f"{directory}/{names.METADATA}", checkpoints.LIMIT))
+    except (OSError, MalformedError):
+        return None
+
+
+def _check_topic_id(store: Store, topic_id: str | None) -> None:
+    path = store.path(names.METADATA)
+    data = store.read(names.METADATA, checkpoints.LIMIT)
+    if topic_id is not None and data == checkpoints.encode_topic_id(topic_id):
+        return
+    if not data or checkpoints.is_torn_topic_id(data):
+        if topic_id is not None:
+            store.replace(names.METADATA, checkpoints.encode_topic_id(topic_id), durable=not store.is_blank)
+        return
+    try:
+        found = checkpoints.decode_topic_id(data)
+    except MalformedError as error:
+        hint = f"if the log is this topic's, stop the node and run: logeion log accept-loss {store.directory}"
+        raise StorageError(f"{path}: {error}; the topic id of this log is unknown; {hint}", path) from None
+    if topic_id is not None and found != topic_id:
+        raise StorageError(f"{store.directory} belongs to topic id {found}, not to {topic_id} (KIP-516)", path)

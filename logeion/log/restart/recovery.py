@@ -1,0 +1,408 @@
+"""Recovery: makes a log ready for appending, in whatever state a crash left its directory.
+
+After a crash of the process only, the page cache is intact. The last segment is read from its last index entry, header
+by header, and an incomplete last batch is cut off (SIGKILL can interrupt a large write). Of the other segments only
+names and sizes are read, so the cost does not depend on the size of the log.
+
+After a crash of the host (the boot id differs) all data above the recovery point is suspect. Each batch's CRC is
+checked, the log is cut at the first bad batch, and the indexes are written anew. The same check follows a
+failed sync, because the page cache may have dropped the pages that never reached the device.
+
+A crash cannot damage data *below* the recovery point, nor any data if only the process crashed. Such damage is reported
+as an error, never cut off.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from sortedcontainers import SortedDict
+
+from logeion.wire.batch import BatchHeader
+from logeion.wire.errors import MalformedError, StorageError
+
+from ..config import LogConfig
+from ..disk.files import Entry
+from ..disk.segment import Segment
+from ..disk.store import DamageError, Store, T, failed
+from ..disk.swap import finish_swap
+from ..disk.walk import Walk
+from ..formats import checkpoints, names, txn_index
+from ..formats import index as indexes
+from ..formats.epochs import EpochCache
+from .replay import Replayed, replay
+
+
+@dataclass
+class Recovered:
+    """The result of recovery. ``segments`` by base offset; the last one is open for appending."""
+
+    segments: SortedDict[int, Segment]
+    next_offset: int
+    synced: int
+    log_start: int
+    state: checkpoints.State | None
+    epochs: EpochCache
+    replayed: Replayed
+    snapshots: list[int]
+    clean: bool
+    host_crash: bool
+    # The offset in ``synced-end`` (-1 without the file), and the offset from which on data is in doubt.
+    saved_end: int
+    certain: int
+
+
+@dataclass
+class _Listing:
+    segments: dict[int, dict[str, int]] = field(default_factory=dict)
+    snapshots: list[int] = field(default_factory=list)
+    swaps: list[int] = field(default_factory=list)
+    leftovers: list[str] = field(default_factory=list)
+
+
+class Recovery:
+    """The recovery of one directory. ``run`` may be interrupted at any point: the next start gets the same result."""
+
+    def __init__(self, store: Store, config: LogConfig, *, boot_id: str, now_ms: int) -> None:
+        self._store = store
+        self._config = config
+        self._boot_id = boot_id
+        self._now_ms = now_ms
+        self._epochs_seen: list[tuple[int, int]] = []
+
+    def run(self, listed: list[Entry], *, sync_failed: bool = False) -> Recovered:
+        """Recover the log, whose directory has these entries. Raises ``StorageError`` that names the file at fault."""
+        store = self._store
+        listing = self._look(listed)
+        if listing.swaps:
+            for base in listing.swaps:
+                finish_swap(store, base)
+            listing = self._look(store.list())
+        for name in listing.leftovers:
+            store.unlink(name)
+        start_checkpoint = self._log_start()
+        state = self._state()
+        segments = self._segments(listing)
+        if not segments:
+            segment = Segment(store, start_checkpoint)
+            segment.open_for_append(create=True)
+            segments[start_checkpoint] = segment
+        point = self._recovery_point()
+        last: Segment = segments.peekitem(-1)[1]
+        clean = self._clean(last)
+        host_crash = point is None or point.boot_id != self._boot_id
+        trusted = point.offset if point is not None else segments.peekitem(0)[0]
+        saved_end = self._synced_end()
+        if (host_crash or sync_failed) and not clean:
+            if not host_crash or last.base < trusted:
+                self._drop_failed_roll(segments)
+            check_from = trusted if host_crash else max(trusted, saved_end)
+            next_offset = self._check_all(segments, check_from, rolled=point is not None)
+        else:
+            next_offset = self._check_tail(segments, listing)
+        last = segments.peekitem(-1)[1]
+        if last.fd < 0:
+            last.open_for_append()
+        snapshots = [base for base in listing.snapshots if base <= next_offset]
+        for base in listing.snapshots:
+            if base > next_offset:
+                store.unlink(names.stem(base) + names.SNAPSHOT)
+        log_start = max(segments.peekitem(0)[0], start_checkpoint, state.log_start if state else 0)
+        suspect_from = trusted if host_crash and not clean else None
+        if point is None or point.boot_id == self._boot_id:
+            # ``synced-end`` is missing if an older release wrote the log, or if Logeion has never opened it. Then only
+            # data above the recovery point of a log that was not closed cleanly is in doubt.
+            assumed = next_offset if clean or point is None else trusted
+            certain = min(saved_end if saved_end >= 0 else assumed, next_offset)
+        else:
+            certain = next_offset
+        if sync_failed:
+            # The failed sync may have lost any page of its segments, for example if they were just copied here.
+            certain = min(certain, segments.peekitem(max(segments.bisect_right(trusted) - 1, 0))[0])
+        epochs = self._epochs(segments, next_offset, suspect_from)
+        replayed = replay(store, segments, snapshots, next_offset, state.high_watermark if state else 0, self._now_ms)
+        return Recovered(
+            segments=segments,
+            next_offset=next_offset,
+            synced=next_offset if clean else min(trusted, next_offset),
+            log_start=log_start,
+            state=state,
+            epochs=epochs,
+            snapshots=snapshots,
+            clean=clean,
+            host_crash=host_crash,
+            saved_end=saved_end,
+            certain=certain,
+            replayed=replayed,
+        )
+
+    # The directory -------------------------------------------------------------------------------------------------
+
+    def _look(self, listed: list[Entry]) -> _Listing:
+        listing = _Listing()
+        swapping: list[tuple[int, str]] = []
+        for entry in listed:
+            name = entry.name
+            if name in names.SINGLE:
+                continue
+            parts = names.parse(name)
+            if parts is None:
+                self._single(name, listing)
+                continue
+            if not entry.regular:
+                path = self._store.path(name)
+                raise StorageError(f"{path} is not a regular file; move it out of the log directory", path)
+            if parts.state == names.SWAP:
+                if parts.kind == names.LOG:
+                    listing.swaps.append(parts.base)
+                else:
+                    swapping.append((parts.base, name))
+            elif parts.state:
+                listing.leftovers.append(name)
+            elif parts.kind == names.SNAPSHOT:
+                listing.snapshots.append(parts.base)
+            else:
+                listing.segments.setdefault(parts.base, {})[parts.kind] = entry.size
+        # New indexes without a ``.log.swap`` file come from a compaction that was interrupted before it counted.
+        listing.leftovers += [name for base, name in swapping if base not in listing.swaps]
+        return listing
+
+    def _single(self, name: str, listing: _Listing) -> None:
+        path = self._store.path(name)
+        if names.is_known(name):
+            return
+        if name == names.UNCOMPARED or names.is_known(name.removesuffix(names.TEMPORARY)):
+            listing.leftovers.append(name)
+        elif names.looks_like_segment(name):
+            raise StorageError(
+                f"foreign file {path}: the name is similar to a segment's, but not valid; "
+                "move the file out of the log directory",
+                path,
+            )
+        else:
+            self._store.warn(f"foreign file {path} is ignored")
+
+    def _segments(self, listing: _Listing) -> SortedDict[int, Segment]:
+        segments: SortedDict[int, Segment] = SortedDict()
+        for base, sizes in listing.segments.items():
+            if names.LOG not in sizes:
+                for kind in sizes:
+                    self._store.unlink(names.stem(base) + kind)
+                continue
+            segments[base] = Segment(
+                self._store,
+                base,
+                size=sizes[names.LOG],
+                index_size=sizes.get(names.INDEX, 0),
+                time_size=sizes.get(names.TIME_INDEX, 0),
+            )
+            if names.TXN_INDEX in sizes:
+                segments[base].abort_count = sizes[names.TXN_INDEX] // txn_index.ENTRY.size
+            elif names.INDEX not in sizes:
+                # The index of aborted transactions may have been deleted with the others. A replay writes it again.
+                while listing.snapshots and listing.snapshots[-1] > base:
+                    self._store.unlink(names.stem(listing.snapshots.pop()) + names.SNAPSHOT)
+        return segments
+
+    # Small files -----------------------------------------------------------------------------------------------------
+
+    def _log_start(self) -> int:
+        data = self._store.read(names.LOG_START, checkpoints.LIMIT)
+        if data is None:
+            return 0
+        try:
+            return checkpoints.decode_offset(data)
+        except MalformedError as error:
+            path = self._store.path(names.LOG_START)
+            raise DamageError(
+                f"{path}: {error}; only this file says which records were deleted: replace this replica", path
+            ) from None
+
+    def _overwritten(self, name: str, decode: Callable[[bytes], T], instead: str) -> T | None:
+        """What a file says that is written in place without a sync; None if it is missing, empty or torn."""
+        data = self._store.read(name, checkpoints.LIMIT)
+        try:
+            return decode(data) if data else None
+        except MalformedError as error:
+            self._store.warn(f"{self._store.path(name)}: {error}; {instead}")
+            return None
+
+    def _state(self) -> checkpoints.State | None:
+        return self._overwritten(names.STATE, checkpoints.State.decode, "the high watermark will be determined again")
+
+    def _synced_end(self) -> int:
+        end = self._overwritten(names.SYNCED_END, checkpoints.decode_synced_end, "the recovery point is used instead")
+        return -1 if end is None else end
+
+    def _recovery_point(self) -> checkpoints.RecoveryPoint | None:
+        data = self._store.read(names.RECOVERY_POINT, checkpoints.LIMIT)
+        if data is None:
+            return None
+        try:
+            return checkpoints.decode_recovery_point(data)
+        except MalformedError as error:
+            self._store.warn(f"{self._store.path(names.RECOVERY_POINT)}: {error}; the whole log is checked instead")
+            return None
+
+    def _clean(self, last: Segment) -> bool:
+        marker = self._store.decoded(names.CLEAN_SHUTDOWN, checkpoints.decode_clean_shutdown)
+        return marker is not None and marker.segment == last.base and marker.size == last.size
+
+    # Segments --------------------------------------------------------------------------------------------------------
+
+    def _note_epoch(self, header: BatchHeader) -> None:
+        if not self._epochs_seen or self._epochs_seen[-1][0] != header.leader_epoch:
+            self._epochs_seen.append((header.leader_epoch, header.base_offset))
+
+    def _check_all(self, segments: SortedDict[int, Segment], trusted: int, *, rolled: bool) -> int:
+        """Check every CRC from ``trusted`` on, after a host crash or a failed sync; returns the end of the intact log.
+
+        ``rolled``: above the recovery point segments follow each other without a gap, because compaction stays below
+        it. A gap then means that data is lost.
+        """
+        first = max(segments.bisect_right(trusted) - 1, 0)
+        suspects = list(segments.values())[first:]
+        end: int = suspects[0].base
+        for number, segment in enumerate(suspects):
+            if number and (segment.base != end if rolled else segment.base < end):
+                self._drop(segments, suspects[number:])
+                return end
+            if not (segment.size or segment.index_count or segment.time_count):
+                # Mostly a new log: the segment and its indexes are empty, so there is nothing to check.
+                end = segment.base
+                continue
+            walk = segment.rebuild_indexes(
+                self._config.index_interval_bytes, check_from=trusted, on_batch=self._note_epoch
+            )
+            end = walk.next_offset
+            if walk.fault or walk.position < segment.size:
+                if end < trusted:
+                    path = self._store.path(segment.name + names.LOG)
+                    raise DamageError(
+                        f"{path} is damaged at byte {walk.position}, below the recovery point {trusted}: {walk.fault}; "
+                        "restore the file from a replica",
+                        path,
+                    )
+                self._cut(segment, walk)
+                self._drop(segments, suspects[number + 1 :])
+                return end
+        return end
+
+    def _check_tail(self, segments: SortedDict[int, Segment], listing: _Listing) -> int:
+        """Check the last segment from its last index entry on, after a process crash or a clean stop."""
+        for base, sizes in listing.segments.items():
+            segment = segments.get(base)
+            if segment is None or (names.INDEX in sizes and names.TIME_INDEX in sizes):
+                continue
+            walk = segment.rebuild_indexes(self._config.index_interval_bytes)
+            self._store.warn(f"{self._store.path(segment.name)} had no index; the index was written again")
+            if base != segments.peekitem(-1)[0] and (walk.fault or walk.position < segment.size):
+                path = self._store.path(segment.name + names.LOG)
+                raise DamageError(
+                    f"{path} is damaged at byte {walk.position}: {walk.fault or 'cut short'}; restore the file from "
+                    "a replica, or move it out of the log directory if it does not belong there",
+                    path,
+                )
+        self._drop_failed_roll(segments)
+        last: Segment = segments.peekitem(-1)[1]
+        walk = walk_tail(self._store, last, self._note_epoch)
+        if walk is None:
+            self._store.warn(
+                f"{self._store.path(last.name + names.INDEX)} does not match the log; the index was written again"
+            )
+            walk = last.rebuild_indexes(self._config.index_interval_bytes, on_batch=self._note_epoch)
+        if walk.fault and walk.fault != "torn":
+            path = self._store.path(last.name + names.LOG)
+            raise DamageError(
+                f"{path} is damaged at byte {walk.position}: {walk.fault}; a crash cannot cause this, so nothing was "
+                "deleted: restore the file from a replica",
+                path,
+            )
+        if walk.position < last.size:
+            self._cut(last, walk)
+        return walk.next_offset
+
+    def _drop_failed_roll(self, segments: SortedDict[int, Segment]) -> None:
+        """Drop an empty last segment if the segment before it has grown past its base offset: a roll had failed."""
+        last: Segment = segments.peekitem(-1)[1]
+        if not last.size and len(segments) > 1:
+            tail = walk_tail(self._store, segments.peekitem(-2)[1], lambda header: None)
+            if tail is not None and tail.next_offset > last.base:
+                self._drop(segments, [last])
+
+    def _cut(self, segment: Segment, walk: Walk) -> None:
+        """Cut the bytes after the last good batch off the segment, in place: no reader has seen them."""
+        was_open = segment.fd >= 0
+        if not was_open:
+            segment.open_for_append()
+        self._store.cut(segment.fd, segment.name + names.LOG, walk.position)
+        segment.size = walk.position
+
+    def _drop(self, segments: SortedDict[int, Segment], doomed: list[Segment]) -> None:
+        for segment in reversed(doomed):
+            segment.close()
+            for suffix in names.ALL_SEGMENT_FILES:
+                self._store.unlink(segment.name + suffix)
+            del segments[segment.base]
+
+    # Caches ----------------------------------------------------------------------------------------------------------
+
+    def _epochs(self, segments: SortedDict[int, Segment], next_offset: int, suspect_from: int | None) -> EpochCache:
+        data = self._store.read(names.EPOCHS, 1 << 24)
+        try:
+            cache = EpochCache.decode(data) if data is not None else EpochCache()
+            known = data is not None
+        except MalformedError as error:
+            self._store.warn(
+                f"{self._store.path(names.EPOCHS)}: {error}; the leader epochs are read from the log instead"
+            )
+            cache, known = EpochCache(), False
+        if not known and segments.peekitem(-1)[1].size + len(segments) > 1:
+            for segment in segments.values():
+                for _position, header in segment.walk(0):
+                    if header.leader_epoch > cache.latest:
+                        cache.assign(header.leader_epoch, header.base_offset)
+        cache.truncate_end(next_offset if suspect_from is None else min(suspect_from, next_offset))
+        for epoch, start in self._epochs_seen:
+            if epoch > cache.latest and start < next_offset:
+                cache.assign(epoch, start)
+        return cache
+
+
+def walk_tail(store: Store, last: Segment, on_batch: Callable[[BatchHeader], None]) -> Walk | None:
+    """Read the last segment from its last index entry to its end; None if its indexes do not match the log.
+
+    Updates the segment's newest timestamp, and the number of bytes since its last index entry.
+    """
+    position, relative = 0, -1
+    try:
+        if last.index_count:
+            size = indexes.OFFSET_ENTRY.size
+            with last.reading(names.INDEX) as fd:
+                data = store.files.read_exactly(fd, size, (last.index_count - 1) * size)
+            relative, position = indexes.OFFSET_ENTRY.unpack(data)
+            if position >= last.size:
+                return None
+        indexed = last.newest()
+    except (OSError, StorageError, struct.error):
+        return None
+    since = 0
+    with last.reading() as fd:
+        walk = Walk(store.files, fd, position, last.size, next_offset=last.base)
+        try:
+            for at, header in walk:
+                if at == position and relative >= 0 and header.last_offset - last.base != relative:
+                    return None
+                on_batch(header)
+                last.note_newest(header.max_timestamp, header.last_offset)
+                since += header.size
+        except OSError as error:
+            raise failed(error, "read", store.path(last.name + names.LOG)) from error
+    if walk.fault and walk.position == position and relative >= 0:
+        return None
+    if indexed[0] >= 0 and indexed[1] >= walk.next_offset:
+        return None
+    last.since_index = since
+    return walk

@@ -1,0 +1,134 @@
+"""Producers and transactions after a start or a truncation: the newest snapshot, then the batch headers after it."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from sortedcontainers import SortedDict
+
+from logeion.wire.batch import TRANSACTIONAL, BatchHeader
+from logeion.wire.errors import MalformedError
+
+from ..disk.segment import Segment
+from ..disk.segments import Segments
+from ..disk.store import Store
+from ..formats import names
+from ..formats.producer_snapshot import REMEMBERED
+from ..formats.txn_index import Ended
+from ..transactions.aborts import Aborts
+from ..transactions.producers import ProducerStates
+from ..transactions.stability import Stability
+from .snapshots import Snapshots
+
+
+class Replayed(NamedTuple):
+    """The result of a replay; ``batches`` follow the newest snapshot."""
+
+    producers: ProducerStates
+    aborts: Aborts
+    stability: Stability
+    batches: int
+
+
+class ProducerStateManager:
+    """What a log's batches say about producers and their transactions, and the ``snapshots`` that shorten a replay."""
+
+    producers: ProducerStates
+    aborts: Aborts
+    stability: Stability
+
+    def __init__(self, segments: Segments, replayed: Replayed, snapshots: list[int], now_ms: int) -> None:
+        self._segments = segments
+        self.producers, self.aborts, self.stability, batches = replayed
+        self.snapshots: Snapshots = Snapshots(segments.store, snapshots, batches, now_ms)
+
+    def write_snapshot(self, offset: int) -> None:
+        """Write the producers' state as of this offset. Raises ``StorageError``."""
+        self.aborts.sync()
+        self.snapshots.write(offset, self.producers.encode_snapshot(), self._segments.by_base)
+
+    def rebuild(self, high_watermark: int, now_ms: int) -> None:
+        """Replay the log after a cut. Raises ``StorageError``."""
+        segments = self._segments
+        self.producers, self.aborts, self.stability, _ = replay(
+            segments.store, segments.by_base, self.snapshots.offsets, segments.end, high_watermark, now_ms
+        )
+
+
+def replay(
+    store: Store, segments: SortedDict[int, Segment], snapshots: list[int], end: int, high_watermark: int, now_ms: int
+) -> Replayed:
+    """The state as of ``end``. The indexes of aborted transactions are brought in line. Raises ``StorageError``.
+
+    Snapshots that cannot be read are removed, from ``snapshots`` too. A producer that is found in a batch header counts
+    as having appended now: the header says when the batch was made, not when it arrived.
+    """
+    start, producers = _newest_snapshot(store, snapshots, end)
+    batches, ended = _apply(producers, _headers(segments, start, end), high_watermark, now_ms)
+    aborts = Aborts(store, segments)
+    aborts.rewrite(start, [marker for marker in ended if not marker.commit])
+    # A snapshot does not name the transactions that ended just before it. A committed one may be read at once, as its
+    # coordinator writes a lost marker again. An aborted one must wait: its entry is lost with its marker.
+    stability = Stability()
+    stability.note([abort for abort in aborts.ending_from(high_watermark) if abort.last_offset < start], high_watermark)
+    stability.note(ended, high_watermark)
+    return Replayed(producers, aborts, stability, batches)
+
+
+def _newest_snapshot(store: Store, snapshots: list[int], end: int) -> tuple[int, ProducerStates]:
+    for offset in sorted((snapshot for snapshot in snapshots if snapshot <= end), reverse=True):
+        name = names.stem(offset) + names.SNAPSHOT
+        try:
+            return offset, ProducerStates.decode_snapshot(store.read(name, 1 << 30) or b"")
+        except MalformedError:
+            store.unlink(name)
+            snapshots.remove(offset)
+    return 0, ProducerStates()
+
+
+def _headers(segments: SortedDict[int, Segment], start: int, end: int) -> Iterator[tuple[Segment, int, BatchHeader]]:
+    if start >= end:
+        return
+    for segment in list(segments.values())[max(segments.bisect_right(start) - 1, 0) :]:
+        found = segment.locate(start) if start > segment.base else (0, None)
+        for position, header in segment.walk(found[0]) if found is not None else ():
+            if header.base_offset >= end:
+                return
+            if header.base_offset >= start:
+                yield segment, position, header
+
+
+def _apply(
+    producers: ProducerStates, headers: Iterator[tuple[Segment, int, BatchHeader]], high_watermark: int, now_ms: int
+) -> tuple[int, list[Ended]]:
+    """Returns the number of batches, and the transactions that were aborted or end above the high watermark."""
+    batches = 0
+    ended: list[Ended] = []
+    # Outside of transactions only the last batches of a producer count. The one that appended longest ago comes first.
+    last: dict[int, deque[BatchHeader]] = {}
+
+    def catch_up(producer: int) -> None:
+        for batch in last.pop(producer, ()):
+            producers.note(batch, batch.base_offset, now_ms)
+
+    for segment, position, header in headers:
+        batches += 1
+        producer = header.producer_id
+        if producer < 0:
+            continue
+        if not header.attributes & TRANSACTIONAL:
+            kept = last[producer] = last.pop(producer) if producer in last else deque(maxlen=REMEMBERED)
+            kept.append(header)
+            continue
+        catch_up(producer)
+        if not header.is_control:
+            producers.note(header, header.base_offset, now_ms)
+            continue
+        done = producers.note_marker(header, segment.marker(position, header), header.base_offset, now_ms)
+        if done is not None and (not done.commit or done.last_offset >= high_watermark):
+            ended.append(done)
+    for producer in list(last):
+        catch_up(producer)
+    return batches, ended

@@ -1,0 +1,138 @@
+"""The writer's side of the indexes of aborted transactions (``txn_index``).
+
+One rule makes them safe: **a producer snapshot is written only when all entries below its offset are on the device.**
+A start or a truncation replays the log from a snapshot, and writes all entries above that snapshot again. So an abort
+waits for no sync of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+
+from sortedcontainers import SortedDict
+
+from ..disk.segment import Segment
+from ..disk.store import Store
+from ..formats import txn_index
+from ..formats.names import TXN_INDEX
+from ..formats.txn_index import ENTRY, Ended
+
+
+class Aborts:
+    """The aborted transactions of one log. All methods raise ``StorageError``.
+
+    ``last_offset`` is that of the newest abort marker, or -1. ``surplus``: the active segment's index may have entries
+    whose markers were not written.
+    """
+
+    __slots__ = ("_segments", "_store", "_unsynced", "last_offset", "surplus")
+
+    def __init__(self, store: Store, segments: SortedDict[int, Segment]) -> None:
+        self._store = store
+        self._segments = segments
+        # For each index that needs a sync: its last entries, which may not be on the device.
+        self._unsynced: dict[Segment, list[Ended]] = {}
+        self.last_offset: int = -1
+        self.surplus: bool = False
+
+    def ending_from(self, offset: int) -> Iterator[Ended]:
+        """The aborted transactions whose markers are at or above ``offset``, in the order of the markers."""
+        if offset > self.last_offset:
+            return
+        for segment in list(self._from(offset)):
+            if segment.abort_count:
+                yield from txn_index.ending_from(partial(_read, segment), segment.abort_count, offset)
+
+    def prepare(self, segment: Segment, aborted: Sequence[Ended]) -> None:
+        """Write entries before their markers, so that a marker never lacks its entry. ``confirm`` makes them count."""
+        self.surplus = True
+        self._unsynced.setdefault(segment, [])
+        self._write(segment, segment.abort_count or 0, aborted)
+
+    def confirm(self, segment: Segment, aborted: Sequence[Ended]) -> None:
+        """The markers of these prepared entries are in the segment."""
+        self.surplus = False
+        segment.abort_count = (segment.abort_count or 0) + len(aborted)
+        self._unsynced.setdefault(segment, []).extend(aborted)
+        if aborted:
+            self.last_offset = aborted[-1].last_offset
+
+    def sync(self) -> None:
+        """Put all entries on the device. They are written again first, so a failed sync may be repeated."""
+        if not self._unsynced:
+            return
+        for segment, entries in self._unsynced.items():
+            if self._segments.get(segment.base) is segment:
+                self._write(segment, (segment.abort_count or 0) - len(entries), entries, sync=True)
+        self._store.sync_names()
+        self._unsynced.clear()
+        self.surplus = False
+
+    def rewrite(self, start: int, aborted: Sequence[Ended]) -> None:
+        """Replace all entries from offset ``start`` on by those that a replay of the log has found."""
+        by_base: dict[int, list[Ended]] = {}
+        for abort in aborted:
+            by_base.setdefault(next(self._from(abort.last_offset)).base, []).append(abort)
+        for segment in self._from(start):
+            entries = by_base.get(segment.base, [])
+            if segment.abort_count:
+                segment.abort_count = _count_below(segment, start)
+            if entries or segment.abort_count is not None:
+                self.prepare(segment, entries)
+                self.confirm(segment, entries)
+        newest = next((segment for segment in reversed(self._segments.values()) if segment.abort_count), None)
+        self.last_offset = -1 if newest is None else _entry(newest, (newest.abort_count or 0) - 1).last_offset
+
+    def _from(self, offset: int) -> Iterator[Segment]:
+        """The segment that holds this offset, and the later ones."""
+        first = max(self._segments.bisect_right(offset) - 1, 0)
+        return (self._segments[base] for base in self._segments.islice(first))
+
+    def _write(self, segment: Segment, kept: int, entries: Sequence[Ended], *, sync: bool = False) -> None:
+        """Let ``entries`` follow the first ``kept`` entries, and end the file there."""
+        store, name = self._store, segment.name + TXN_INDEX
+        fd = store.open_write(name, create=segment.abort_count is None)
+        segment.abort_count = segment.abort_count or 0
+        try:
+            # The cut comes last: a Gateway may be reading the entries that are written again.
+            if entries:
+                store.write(fd, name, [txn_index.encode(entries)], kept * ENTRY.size)
+            store.cut(fd, name, (kept + len(entries)) * ENTRY.size)
+            if sync:
+                store.sync(fd, name)
+        finally:
+            store.files.close(fd)
+
+
+def _read(segment: Segment, size: int, at: int) -> bytes:
+    return segment.read(at, size, TXN_INDEX)
+
+
+def _entry(segment: Segment, number: int) -> Ended:
+    return txn_index.decode(_read(segment, ENTRY.size, number * ENTRY.size).ljust(ENTRY.size, b"\0"))[0]
+
+
+def _count_below(segment: Segment, offset: int) -> int:
+    """How many entries lie below a snapshot's ``offset``.
+
+    A host crash may have left any bytes behind these entries, so the last one must match a marker in the log.
+    """
+    count = (segment.abort_count or 0) if offset > segment.base else 0
+    while count:
+        entry = _entry(segment, count - 1)
+        if entry.first_offset < entry.last_offset < offset and _has_marker(segment, entry):
+            break
+        count -= 1
+    return count
+
+
+def _has_marker(segment: Segment, entry: Ended) -> bool:
+    found = segment.locate(entry.last_offset)
+    if found is None:
+        return False
+    position, header = found
+    if not header.is_control or (header.base_offset, header.producer_id) != (entry.last_offset, entry.producer_id):
+        return False
+    marker = segment.marker(position, header)
+    return marker is not None and not marker.commit

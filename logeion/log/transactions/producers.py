@@ -1,0 +1,182 @@
+"""A partition's state of its producers (KIP-98, KIP-360): their epochs, last batches and open transactions.
+
+Pure: no I/O, no clock. ``ProducerStates`` decides, the log writes.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from logeion.wire.batch import TRANSACTIONAL, BatchHeader
+from logeion.wire.errors import (
+    InvalidProducerEpochError,
+    InvalidTxnStateError,
+    OutOfOrderSequenceNumberError,
+    TransactionCoordinatorFencedError,
+)
+from logeion.wire.markers import Marker
+
+from ..formats import producer_snapshot
+from ..formats.producer_snapshot import MAX_SEQUENCE, REMEMBERED, Producer, ProducerBatch
+from ..formats.txn_index import Ended
+
+_UNKNOWN: Final = Producer(-1, (), -1)
+
+
+def next_sequence(sequence: int, by: int = 1) -> int:
+    """The sequence ``by`` records later: after 2^31-1 comes 0."""
+    return (sequence + by) & MAX_SEQUENCE
+
+
+class ProducerStates:
+    """All producers of a partition, the one that appended longest ago first."""
+
+    def __init__(self) -> None:
+        self._producers: dict[int, Producer] = {}
+        # The first offset of each open transaction by its producer, the oldest first.
+        self._open: dict[int, int] = {}
+
+    def __len__(self) -> int:
+        return len(self._producers)
+
+    def __contains__(self, producer_id: int) -> bool:
+        return producer_id in self._producers
+
+    def get(self, producer_id: int) -> Producer | None:
+        """One producer's state."""
+        return self._producers.get(producer_id)
+
+    def items(self) -> list[tuple[int, Producer]]:
+        """All producers by id, the one that appended longest ago first."""
+        return list(self._producers.items())
+
+    def first_open(self) -> int | None:
+        """The first offset of the oldest transaction that has no marker."""
+        return next(iter(self._open.values())) if self._open else None
+
+    def in_transaction(self) -> list[Producer]:
+        """The producers that have an open transaction."""
+        return [self._producers[producer_id] for producer_id in self._open]
+
+    def check(self, header: BatchHeader) -> ProducerBatch | None:
+        """Whether this batch may be appended: None, or the earlier batch that it repeats.
+
+        Raises ``InvalidProducerEpochError`` for an epoch below the producer's, ``OutOfOrderSequenceNumberError`` for a
+        gap, and for a repetition of a batch older than the last five. An unknown producer may begin at any sequence:
+        its state may have expired. A sequence of -1 is not checked. Raises ``InvalidTxnStateError`` for a batch without
+        a transaction while one is open.
+        """
+        known = self._producers.get(header.producer_id)
+        if known is None:
+            return None
+        if header.producer_epoch < known.epoch:
+            raise _old_epoch(header, known)
+        if known.transaction_start >= 0 and not header.is_transactional:
+            raise InvalidTxnStateError(
+                f"producer {header.producer_id} has an open transaction, but this batch is not transactional"
+            )
+        first = header.base_sequence
+        if first < 0:
+            return None
+        if header.producer_epoch > known.epoch or not known.batches:
+            if first != 0:
+                raise OutOfOrderSequenceNumberError(
+                    f"producer {header.producer_id} began epoch {header.producer_epoch} at sequence {first}, not at 0"
+                )
+            return None
+        expected = next_sequence(known.batches[-1].last_sequence)
+        if first == expected:
+            return None
+        for batch in known.batches:
+            if batch.first_sequence == first and batch.last_sequence == next_sequence(first, header.last_offset_delta):
+                return batch
+        raise OutOfOrderSequenceNumberError(
+            f"producer {header.producer_id} epoch {known.epoch} sent sequence {first}, expected {expected}"
+        )
+
+    def note(self, header: BatchHeader, first_offset: int, now_ms: int) -> Producer | None:
+        """Remember an appended batch without checking it; returns the state before, for ``restore``."""
+        before = self._producers.pop(header.producer_id, None)
+        known = before or _UNKNOWN
+        first, start, delta = header.base_sequence, known.transaction_start, header.last_offset_delta
+        if header.attributes & TRANSACTIONAL:
+            first = max(first, 0)
+            if start < 0:
+                start = self._open[header.producer_id] = first_offset
+        batch = ProducerBatch(first, (first + delta) & MAX_SEQUENCE, first_offset, first_offset + delta)
+        epoch = header.producer_epoch
+        batches = (*known.batches[1 - REMEMBERED :], batch) if known.epoch == epoch else (batch,)
+        self._producers[header.producer_id] = Producer(epoch, batches, now_ms, known.coordinator_epoch, start)
+        return before
+
+    def check_marker(self, header: BatchHeader, marker: Marker | None) -> None:
+        """Raise ``InvalidProducerEpochError`` or ``TransactionCoordinatorFencedError`` for a marker of an old epoch."""
+        known = self._producers.get(header.producer_id, _UNKNOWN)
+        if header.producer_epoch < known.epoch:
+            raise _old_epoch(header, known)
+        if marker is not None and marker.coordinator_epoch < known.coordinator_epoch:
+            raise TransactionCoordinatorFencedError(
+                f"the marker for producer {header.producer_id} has coordinator epoch {marker.coordinator_epoch}, "
+                f"but an earlier marker had {known.coordinator_epoch}"
+            )
+
+    def note_marker(self, header: BatchHeader, marker: Marker | None, offset: int, now_ms: int) -> Ended | None:
+        """Remember an appended control batch without checking it; returns the transaction that it ends, if any."""
+        producer_id, epoch = header.producer_id, header.producer_epoch
+        before = self._producers.pop(producer_id, _UNKNOWN)
+        batches = before.batches if before.epoch == epoch else ()
+        if marker is None:
+            self._producers[producer_id] = replace(before, epoch=epoch, batches=batches, last_append_ms=now_ms)
+            return None
+        self._producers[producer_id] = Producer(epoch, batches, now_ms, marker.coordinator_epoch)
+        start = self._open.pop(producer_id, None)
+        if start is None:
+            return None
+        return Ended(producer_id, start, offset, next(iter(self._open.values()), offset + 1), marker.commit)
+
+    def restore(self, producer_id: int, before: Producer | None) -> None:
+        """Undo the last ``note`` or ``note_marker`` of this producer: its batch was not written."""
+        self._producers.pop(producer_id, None)
+        if before is not None:
+            self._producers[producer_id] = before
+        if self._open.get(producer_id, -1) != (before or _UNKNOWN).transaction_start:
+            self._find_open()
+
+    def _find_open(self) -> None:
+        starts = [
+            (state.transaction_start, producer_id)
+            for producer_id, state in self._producers.items()
+            if state.transaction_start >= 0
+        ]
+        self._open = {producer_id: start for start, producer_id in sorted(starts)}
+
+    def expire(self, before_ms: int) -> int:
+        """Forget the producers that last appended before this time and have no open transaction; returns how many."""
+        silent = [
+            producer_id
+            for producer_id, state in self._producers.items()
+            if state.last_append_ms < before_ms and state.transaction_start < 0
+        ]
+        for producer_id in silent:
+            del self._producers[producer_id]
+        return len(silent)
+
+    def encode_snapshot(self) -> bytes:
+        """The bytes of a ``.snapshot`` file."""
+        return producer_snapshot.encode(self._producers)
+
+    @classmethod
+    def decode_snapshot(cls, data: bytes) -> ProducerStates:
+        """The states of a snapshot file; raises ``MalformedError`` if length, version or CRC are wrong."""
+        states = cls()
+        states._producers = producer_snapshot.decode(data)
+        states._find_open()
+        return states
+
+
+def _old_epoch(header: BatchHeader, known: Producer) -> InvalidProducerEpochError:
+    return InvalidProducerEpochError(
+        f"producer {header.producer_id} sent epoch {header.producer_epoch}, but its epoch is {known.epoch}"
+    )

@@ -1,0 +1,304 @@
+"""Appends to a log: a leader's, which gives batches their offsets, and a follower's, which keeps the leader's.
+
+Hot path: a leader stamps sixteen bytes into each batch and writes all batches of a drained mailbox in one call. A large
+batch is never copied. No batch is decoded or rebuilt unless the topic's configuration needs it. A failed write leaves
+the log as it was.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from hashlib import blake2b
+from typing import Final, final
+
+from logeion.wire.batch import CONTROL, BatchHeader, stamped, verify_crc
+from logeion.wire.errors import CorruptMessageError, KafkaError, LogeionError, StorageError, WireError
+from logeion.wire.markers import Marker, read_marker
+
+from ..batches.admission import admit
+from ..config import LogConfig
+from ..disk import gaps
+from ..disk.files import Data
+from ..disk.segment import Placed
+from ..disk.segments import Segments
+from ..formats.index import MAX_RELATIVE, OFFSET_ENTRY
+from ..formats.producer_snapshot import Producer
+from ..formats.txn_index import Ended
+from ..restart.durability import Durability
+from ..restart.replay import ProducerStateManager
+from ..transactions.producers import ProducerStates
+from .journal_links import JournalLinks
+from .state_files import StateFiles
+from .watermark import Watermark
+
+# Up to this size one copy costs less than a write of several pieces. The journal's entry uses the same copy.
+JOINED_BYTES: Final = 8_192
+
+
+@final
+@dataclass(init=False)
+class AppendInfo:
+    """The place of one batch in the log; ``append_time_ms`` is -1 unless the topic has LogAppendTime.
+
+    ``duplicate`` means that the log already had the batch. The producer still gets its answer only when the high
+    watermark passes ``last_offset``, as for any other batch. ``changed``: the log has written other bytes than it got.
+    """
+
+    first_offset: int
+    last_offset: int
+    append_time_ms: int
+    duplicate: bool
+    changed: bool
+
+    def __init__(
+        self,
+        first_offset: int,
+        last_offset: int,
+        append_time_ms: int = -1,
+        duplicate: bool = False,
+        changed: bool = False,
+    ) -> None:
+        self.first_offset = first_offset
+        self.last_offset = last_offset
+        self.append_time_ms = append_time_ms
+        self.duplicate = duplicate
+        self.changed = changed
+
+
+class _Run:
+    """The batches of one write: their bytes, their places, and the producer states to restore if the write fails."""
+
+    __slots__ = ("buffers", "ended", "next_offset", "placed", "position", "slots", "undo")
+
+    def __init__(self, position: int, next_offset: int) -> None:
+        self.buffers: list[Data] = []
+        self.placed: list[Placed] = []
+        self.undo: list[tuple[int, Producer | None]] = []
+        self.ended: list[Ended] = []
+        self.slots: list[int] = []
+        self.position: int = position
+        self.next_offset: int = next_offset
+
+    def add(self, buffers: list[Data], first: int, header: BatchHeader) -> None:
+        """Add a batch whose first offset is ``first``."""
+        self.buffers += buffers
+        last, size = first + header.last_offset_delta, header.size
+        self.placed.append(Placed(last, self.position, size, header.max_timestamp))
+        self.position += size
+        self.next_offset = last + 1
+
+    def note_marker(
+        self, producers: ProducerStates, header: BatchHeader, marker: Marker | None, offset: int, now_ms: int
+    ) -> None:
+        """Let a control batch of this run end its producer's transaction."""
+        self.undo.append((header.producer_id, producers.get(header.producer_id)))
+        ended = producers.note_marker(header, marker, offset, now_ms)
+        if ended is not None:
+            self.ended.append(ended)
+
+    def take_back(self, producers: ProducerStates) -> None:
+        """The write has failed: restore the producers' states."""
+        for producer_id, before in reversed(self.undo):
+            producers.restore(producer_id, before)
+
+
+class Appender:
+    """Writes batches to the active segment, begins new segments, and tells the log's other parts of each write."""
+
+    def __init__(
+        self,
+        segments: Segments,
+        durability: Durability,
+        links: JournalLinks,
+        producer_state: ProducerStateManager,
+        watermark: Watermark,
+        state: StateFiles,
+    ) -> None:
+        self._segments = segments
+        self._durability = durability
+        self._links = links
+        self._producer_state = producer_state
+        self._watermark = watermark
+        self._state = state
+
+    def append_produced(
+        self, batches: list[tuple[Data, BatchHeader]], config: LogConfig, now_ms: int, *, inspected: bool
+    ) -> list[AppendInfo | LogeionError]:
+        """See ``Log.append_many``."""
+        segments, producers = self._segments, self._producer_state.producers
+        results: list[AppendInfo | LogeionError] = []
+        run = _Run(segments.active.size, segments.end)
+        for batch in batches:
+            view, sent = batch
+            control, marker, duplicate = sent.attributes & CONTROL != 0 and sent.producer_id >= 0, None, None
+            try:
+                if control:
+                    # No setting of the topic may keep a transaction from ending.
+                    header, append_time, marker = sent, -1, read_marker(view, sent)
+                    producers.check_marker(header, marker)
+                else:
+                    view, header, append_time = admit(view, sent, config, now_ms, inspected=inspected)
+                    duplicate = producers.check(sent) if sent.producer_id >= 0 else None
+            except (KafkaError, WireError) as error:
+                results.append(error)
+                continue
+            if duplicate is not None:
+                if duplicate.last_offset >= segments.end:
+                    # The first copy is in this same run: if its write fails, both fail.
+                    run.slots.append(len(results))
+                results.append(AppendInfo(duplicate.first_offset, duplicate.last_offset, -1, True))
+                continue
+            try:
+                if self._must_roll(run, header, config, now_ms):
+                    self._write(run, config, now_ms)
+                    self.roll()
+                    run = _Run(0, segments.end)
+            except StorageError as error:
+                self._fail(run, results, error)
+                return results + [error] * (len(batches) - len(results))
+            first, changed = run.next_offset, view is not batch[0]
+            run.slots.append(len(results))
+            results.append(AppendInfo(first, first + header.last_offset_delta, append_time, False, changed))
+            if control:
+                run.note_marker(producers, header, marker, first, now_ms)
+            elif header.producer_id >= 0:
+                run.undo.append((header.producer_id, producers.note(header, first, now_ms)))
+            run.add(stamped(view, first, self._state.epoch), first, header)
+        try:
+            self._write(run, config, now_ms)
+        except StorageError as error:
+            self._fail(run, results, error)
+        return results
+
+    def _fail(self, run: _Run, results: list[AppendInfo | LogeionError], error: StorageError) -> None:
+        # The run was written before the roll failed, so its batches keep their results.
+        if run.placed and run.next_offset <= self._segments.end:
+            return
+        run.take_back(self._producer_state.producers)
+        for slot in run.slots:
+            results[slot] = error
+
+    def append_fetched(
+        self, whole: memoryview, headers: list[tuple[int, BatchHeader]], latest: int, config: LogConfig, now_ms: int
+    ) -> None:
+        """See ``Log.append_fetched`` and docs/internals/replication.md, F2. ``latest`` is the log's last epoch."""
+        segments, producers, state = self._segments, self._producer_state.producers, self._state
+        expected, gaps_end = segments.end, 0
+        markers: dict[int, Marker | None] = {}
+        for at, header in headers:
+            verify_crc(whole, header, at)
+            if header.base_offset < expected or header.leader_epoch < latest:
+                raise CorruptMessageError(
+                    f"the leader sent offset {header.base_offset} of epoch {header.leader_epoch} "
+                    f"after offset {expected - 1} of epoch {latest}"
+                )
+            if header.base_offset > expected:
+                gaps_end = header.base_offset
+            expected, latest = header.next_offset, header.leader_epoch
+            if header.attributes & CONTROL and header.producer_id >= 0:
+                markers[at] = read_marker(whole[at:], header)
+        if gaps_end:
+            gaps.allow(segments.store, gaps_end, segments.end)
+        run, epochs_changed = _Run(segments.active.size, segments.end), False
+        try:
+            for at, header in headers:
+                if self._must_roll(run, header, config, now_ms):
+                    self._write(run, config, now_ms)
+                    # A new segment begins at the log's end, even if compaction left a gap there: after a host crash a
+                    # gap between segments means lost data.
+                    self.roll(header.base_offset if header.last_offset - segments.end > MAX_RELATIVE else None)
+                    run = _Run(0, segments.end)
+                if at in markers:
+                    run.note_marker(producers, header, markers[at], header.base_offset, now_ms)
+                elif header.producer_id >= 0:
+                    run.undo.append((header.producer_id, producers.note(header, header.base_offset, now_ms)))
+                epochs_changed |= state.epochs.assign(header.leader_epoch, header.base_offset)
+                run.add([whole[at : at + header.size]], header.base_offset, header)
+            if epochs_changed:
+                state.write_epochs()
+            self._write(run, config, now_ms)
+        except StorageError:
+            run.take_back(producers)
+            state.epochs.truncate_end(segments.end)
+            raise
+        if latest > state.epoch:
+            state.note_epoch(latest)
+
+    def _write(self, run: _Run, config: LogConfig, now_ms: int) -> None:
+        if not run.placed:
+            return
+        segments, producer_state = self._segments, self._producer_state
+        records = run.next_offset - segments.end
+        if run.position - segments.active.size <= JOINED_BYTES:
+            run.buffers = [b"".join(run.buffers)]
+        if run.ended or producer_state.aborts.surplus:
+            written = self._write_with_markers(run, config)
+        else:
+            written = segments.append(run.buffers, run.placed, config.index_interval_bytes)
+        run.undo.clear()
+        self._durability.note_written(written, records)
+        if self._links.journal is not None:
+            self._links.note(run.buffers, written)
+        if config.flush != "ack":
+            self._durability.note_held(segments.end)
+        self._watermark.note_appended(run.placed)
+        if producer_state.snapshots.is_due_after(len(run.placed), written, len(producer_state.producers), now_ms):
+            try:
+                producer_state.write_snapshot(segments.end)
+            except StorageError as error:
+                segments.store.warn(str(error))
+
+    def _write_with_markers(self, run: _Run, config: LogConfig) -> int:
+        segments, aborts = self._segments, self._producer_state.aborts
+        aborted = [marker for marker in run.ended if not marker.commit]
+        indexed = bool(aborted) or aborts.surplus
+        if indexed:
+            aborts.prepare(segments.active, aborted)
+        written = segments.append(run.buffers, run.placed, config.index_interval_bytes)
+        if indexed:
+            aborts.confirm(segments.active, aborted)
+        self._producer_state.stability.note(run.ended, self._watermark.offset)
+        return written
+
+    def roll(self, base: int | None = None) -> None:
+        """See ``Log.roll``. The new segment begins at ``base``, by default at the log's end."""
+        old = self._segments.active
+        if not old.size:
+            return
+        begin = self._segments.end if base is None else base
+        self._durability.before_roll()
+        old.seal()
+        self._producer_state.write_snapshot(begin)
+        self._segments.begin(begin)
+        self._links.leave()
+
+    def _must_roll(self, run: _Run, header: BatchHeader, config: LogConfig, now_ms: int) -> bool:
+        """Whether this batch, after those of the run, belongs into a new segment: size, age, or a full index."""
+        segment = self._segments.active
+        if not segment.size and not run.placed:
+            return False
+        if run.position + header.size > config.segment_bytes:
+            return True
+        # A producer's batch has base offset 0; a batch from the leader already has its final offset.
+        if max(run.next_offset, header.base_offset) + header.last_offset_delta - segment.base > MAX_RELATIVE:
+            return True
+        if (segment.index_count + len(run.placed) + 1) * OFFSET_ENTRY.size > config.segment_index_bytes:
+            return True
+        if segment.size:
+            began = segment.first_timestamp()
+            reached = max(header.max_timestamp, now_ms if config.log_append_time else -1)
+            return began >= 0 and reached - began > self._longest_ms(config)
+        return False
+
+    def _longest_ms(self, config: LogConfig) -> int:
+        """How long the active segment may grow: ``segment.ms``, or a compacted topic's ``max.compaction.lag.ms``.
+
+        A part of ``segment.jitter.ms`` is subtracted, so that partitions with equal load do not all roll at once.
+        """
+        longest = min(config.segment_ms, config.max_compaction_lag_ms) if config.compact else config.segment_ms
+        if not config.segment_jitter_ms:
+            return longest
+        # The part is a hash of the segment's name: evenly spread like a random number, but the same after a restart.
+        name = f"{self._segments.store.directory.rpartition('/')[2]}/{self._segments.active.base}".encode()
+        share = int.from_bytes(blake2b(name, digest_size=8).digest(), "big")
+        return longest - share % min(config.segment_jitter_ms, longest)

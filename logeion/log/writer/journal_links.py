@@ -1,0 +1,134 @@
+"""A log's side of the journal: its links, and the appends that its next entry will hold."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from logeion.wire.errors import StorageError
+
+from ..disk import redo
+from ..disk.files import Data
+from ..disk.journal import ENTRY_BYTES, Entry, Journal
+from ..disk.segments import Segments
+from ..disk.store import failed
+from ..formats import names
+from ..restart.durability import Durability
+
+
+class JournalLinks:
+    """At most one link gets entries, in ``journal``. The others are *spent*, and stay until their segment is synced.
+
+    ``spent`` has the offset up to which each of them may have entries.
+    """
+
+    def __init__(
+        self, segments: Segments, durability: Durability, found: Sequence[names.Link], journals: redo.Journals
+    ) -> None:
+        """``found`` are the links whose entries the start has applied, but not synced."""
+        self._store = segments.store
+        self._segments = segments
+        self._durability = durability
+        self._journals = journals
+        self.spent: dict[names.Link, int] = dict.fromkeys(found, segments.end)
+        self.journal: Journal | None = None
+        self._link: names.Link | None = None
+        # The offset after the last entry of that link.
+        self._end = 0
+        # What was appended since the last sync began: from which offset, and at which position. -1: it is not kept.
+        self._appended: list[bytes] = []
+        self._offset = -1
+        self._position = self._size = 0
+        # The generation of the segments when the last entry was made.
+        self._generation = 0
+
+    @property
+    def all(self) -> list[names.Link]:
+        """The links in the log's directory."""
+        return [*self.spent] if self._link is None else [*self.spent, self._link]
+
+    def join(self, journal: Journal, segment: int) -> None:
+        """Use this journal for this segment, after the segment's next sync. Raises ``StorageError``."""
+        self.leave()
+        self._link, self.journal, self._end = journal.link(self._store, segment), journal, 0
+
+    def leave(self) -> None:
+        """Write no further entries."""
+        if self._link is not None and self.journal is not None:
+            self.spent[self._link] = self._end
+            self.journal.left(self._link)
+            self._link = self.journal = None
+            self.begin(-1, 0)
+
+    def give_up(self) -> None:
+        """Write no further entries. The link stays until the segment is synced, or if it cannot be removed."""
+        self.leave()
+        try:
+            self.remove_spent(self._durability.stored_end)
+        except StorageError as error:
+            self._store.warn(str(error))
+
+    def remove_spent(self, stored_end: int) -> None:
+        """Remove the links whose entries all lie below this offset, up to which the segments are on the device.
+
+        A power cut may bring a link back until the directory is synced. Raises ``StorageError``.
+        """
+        for link in [link for link, end in self.spent.items() if end <= stored_end]:
+            path = self._store.path(link.name)
+            try:
+                # Not ``Store.unlink``: the next record need not wait for a sync of the directory.
+                self._store.files.unlink(path)
+            except FileNotFoundError:
+                pass
+            except OSError as error:
+                raise failed(error, "remove", path) from error
+            del self.spent[link]
+
+    def void(self) -> None:
+        """Before a cut: bring all entries to the device in their segments, and remove the links for good.
+
+        The entries are written again: a sync that runs in a thread may have failed, and left their pages as clean.
+        Raises ``StorageError``.
+        """
+        self.leave()
+        if self.spent:
+            redo.apply(self._store, list(self.spent), self._journals, sync=True)
+        # Also without a link: an earlier process may have removed one, and a power cut would bring it back.
+        redo.remove(self._store, list(self.spent))
+        self.spent.clear()
+        self._durability.note_all_stored()
+
+    # Entries
+
+    def begin(self, offset: int, position: int) -> None:
+        """A sync begins that covers all before this offset. The next append goes to this position."""
+        self._appended = []
+        self._offset, self._position, self._size = offset, position, 0
+
+    def note(self, buffers: list[Data], size: int) -> None:
+        """These bytes were appended to the segment."""
+        self._size += size
+        if self._size <= ENTRY_BYTES:
+            self._appended.append(b"".join(buffers))
+
+    @property
+    def fits(self) -> bool:
+        """Whether one entry would make the whole log durable."""
+        durability = self._durability
+        follows = self._link is not None and self._offset == durability.synced_end and 0 < self._size <= ENTRY_BYTES
+        if not follows or self._store.names_dirty or self._segments.unsynced:
+            return False
+        return durability.doubt is None and durability.failed is None
+
+    def entry(self) -> Entry:
+        """The entry for all that was appended. ``fits`` must hold."""
+        assert self._link is not None
+        end = self._segments.end
+        entry = Entry(self._link.number, self._position, end, b"".join(self._appended))
+        self._end, self._generation = end, self._segments.generation
+        self.begin(end, self._position + self._size)
+        return entry
+
+    def note_synced(self, entry: Entry) -> None:
+        """The journal has the last entry on the device. That does not count if the log was cut meanwhile."""
+        if self._generation == self._segments.generation and self._durability.failed is None:
+            self._durability.note_durable(entry.end)

@@ -1,0 +1,96 @@
+"""The files ``partition-state`` and ``leader-epoch-checkpoint``, and the leader epochs that they hold."""
+
+from __future__ import annotations
+
+from logeion.wire.errors import FencedLeaderEpochError, StorageError
+
+from ..disk.segments import Segments
+from ..disk.store import failed
+from ..formats import checkpoints, names
+from ..formats.epochs import EpochCache
+from ..restart.durability import Durability
+from .watermark import Watermark
+from .writer_lock import WriterLock
+
+
+class StateFiles:
+    """``epoch`` is the newest leader epoch that the log has seen; ``epochs`` says where each epoch begins."""
+
+    def __init__(
+        self,
+        segments: Segments,
+        durability: Durability,
+        lock: WriterLock,
+        watermark: Watermark,
+        epochs: EpochCache,
+        epoch: int,
+    ) -> None:
+        self._store = segments.store
+        self._segments = segments
+        self._durability = durability
+        self._lock = lock
+        self._watermark = watermark
+        self.epochs: EpochCache = epochs
+        self.epoch: int = max(epoch, epochs.latest)
+        self._fd = -1
+
+    def begin_epoch(self, epoch: int) -> None:
+        """See ``Log.become_leader``."""
+        if epoch < self.epoch:
+            raise FencedLeaderEpochError(f"leader epoch {epoch} cannot begin: the log already has epoch {self.epoch}")
+        if self.epochs.assign(epoch, self._segments.end):
+            self.write_epochs()
+        self.epoch = epoch
+        self.write()
+
+    def note_epoch(self, epoch: int) -> None:
+        """A follower has appended a batch of this newer leader epoch."""
+        self.epoch = epoch
+
+    def write_epochs(self) -> None:
+        """Write the leader-epoch checkpoint. Its name is on the device with the next sync at the latest, its content
+        before the recovery point passes offset 0: a start after a host crash reads the epochs above that point from the
+        records."""
+        self._durability.write_epochs(self.epochs.encode())
+
+    def write(self) -> None:
+        """Write epoch, high watermark and log start, in place and without sync.
+
+        They must survive a crash of the process, not of the host. After a host crash an older state may come back. Its
+        offsets are lower, which does no harm. Only after a cut they may be higher: see ``write_lower``.
+        """
+        try:
+            self._put(self._segments.start)
+        except StorageError as error:
+            # The file then has an older state, which a start can handle.
+            self._store.warn(str(error))
+
+    def write_lower(self) -> None:
+        """Write and sync the state after a cut below the high watermark or log start, before new records are appended.
+
+        Otherwise a power cut could bring back the old, higher offsets. New records below the old log start would then
+        be hidden, and those below the old high watermark would count as committed. Raises ``StorageError``.
+        """
+        self.announce_start(self._segments.start)
+
+    def announce_start(self, offset: int) -> None:
+        """Sync a higher log start before records go: a log that begins later is damaged. Raises ``StorageError``."""
+        self._put(offset)
+        self._store.sync(self._fd, names.STATE)
+
+    def _put(self, start: int) -> None:
+        if self._lock.resting:
+            self._lock.check_usable()
+        state = checkpoints.encode_state(self.epoch, self._watermark.offset, start)
+        if self._fd < 0:
+            self._fd = self._store.open_write(names.STATE, create=True)
+        try:
+            self._store.files.pwritev(self._fd, [state], 0)
+        except OSError as error:
+            raise failed(error, "write", self._store.path(names.STATE)) from error
+
+    def close(self) -> None:
+        """Close the state file until the next write."""
+        if self._fd >= 0:
+            self._store.files.close(self._fd)
+        self._fd = -1

@@ -1,0 +1,155 @@
+"""Removal of the newest records: truncation to the leader's log, and a reset of the whole log to another offset."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from logeion.wire.errors import StorageError
+
+from ..config import LogConfig
+from ..disk.segment import Segment
+from ..disk.segments import Segments
+from ..disk.store import failed
+from ..formats import checkpoints, names
+from ..restart.durability import Durability
+from ..restart.recovery import walk_tail
+from ..restart.replay import ProducerStateManager
+from .journal_links import JournalLinks
+from .state_files import StateFiles
+from .watermark import Watermark
+
+
+@dataclass
+class Truncation:
+    """Cuts a log in an order that survives a crash at any step. The log is of no use after a ``StorageError``."""
+
+    _segments: Segments
+    _durability: Durability
+    _links: JournalLinks
+    _producer_state: ProducerStateManager
+    _watermark: Watermark
+    _state: StateFiles
+    # Whether the next cut meets a file that has a second name, and so must not be cut in place.
+    _kept: bool = False
+
+    def set_aside(self, offset: int) -> str:
+        """See ``Log.set_aside``."""
+        by_base, store = self._segments.by_base, self._segments.store
+        bases = by_base.islice(max(by_base.bisect_right(offset) - 1, 0))
+        self._kept, directory = True, store.directory + names.CUT
+        store.keep([names.stem(base) + names.LOG for base in bases], directory)
+        return directory
+
+    def truncate(self, offset: int, config: LogConfig, now_ms: int) -> None:
+        """See ``Log.truncate``.
+
+        A batch that spans ``offset`` is removed as a whole. Records at or above the high watermark are cut off in
+        place, because no reader can have seen them. If records below it must go, the part of the segment that stays is
+        copied to a new file, so that readers of the old file are not disturbed. Later segments are removed first: a
+        crash in between leaves a prefix of the log.
+        """
+        segments, store, durability = self._segments, self._segments.store, self._durability
+        if offset >= segments.end:
+            if self._state.epochs.truncate_end(offset):
+                self._state.write_epochs()
+            return
+        if offset <= segments.start or offset <= segments.by_base.peekitem(0)[0]:
+            self.reset(offset, now_ms)
+            return
+        segment: Segment = segments.by_base.peekitem(segments.by_base.bisect_right(offset) - 1)[1]
+        found = segment.locate(offset)
+        end = offset if found is None else min(offset, found[1].base_offset)
+        if end <= segments.start:
+            self.reset(segments.start, now_ms)
+            return
+        self._links.void()
+        durability.lower_saved_end(end)
+        if end < durability.recovery_point:
+            # New records will take the place of those that are removed, and they are not on the device yet.
+            durability.write_recovery_point(end)
+            store.sync_names()
+        segments.outdate()
+        self._producer_state.snapshots.drop_above(end)
+        while segments.active is not segment:
+            self._drop_last()
+        if found is not None and (self._kept or end < self._watermark.offset):
+            self._copy_head(segment, found[0])
+        elif segment.index_fd < 0:
+            segment.close()
+            segment.open_for_append()
+        if found is not None:
+            segments.cut(found[0], end - 1)
+            if walk_tail(store, segment, lambda header: None) is None:
+                segment.rebuild_indexes(config.index_interval_bytes)
+        # Sync the cut before anything that depends on it. Otherwise a power cut could bring the removed records back,
+        # and a newer epoch file would not match them.
+        try:
+            store.sync(segments.active.fd, segments.active.name + names.LOG)
+            store.sync_names()
+        except StorageError as error:
+            durability.fail_sync(error)
+            raise
+        self._end_at(segments.start, end, end, now_ms)
+
+    def reset(self, offset: int, now_ms: int) -> None:
+        """See ``Log.reset``. The log start is written first: a crash then ends in the same empty log (KAFKA-9491)."""
+        segments, store, durability = self._segments, self._segments.store, self._durability
+        self._links.void()
+        durability.lower_saved_end(offset)
+        if offset < segments.start:
+            # The state is lowered first. Otherwise, after a crash in between, a start would find the old, higher log
+            # start and begin the empty log there.
+            segments.set_range(offset, segments.end)
+            self._state.write_lower()
+        elif offset > segments.start:
+            self._state.announce_start(offset)
+        store.replace(names.LOG_START, checkpoints.encode_offset(offset), durable=True)
+        durability.write_recovery_point(min(offset, durability.recovery_point))
+        store.sync_names()
+        segments.outdate()
+        self._producer_state.snapshots.drop_above(-1)
+        while segments.by_base:
+            self._drop_last()
+        segments.begin_anew(offset)
+        self._end_at(offset, offset, -1, now_ms)
+        store.sync_names()
+
+    def _end_at(self, start: int, end: int, epochs_end: int, now_ms: int) -> None:
+        """Bring the memory and the small files in line with the segments that are left."""
+        self._kept = False
+        self._segments.set_range(start, end)
+        lower = self._watermark.cut()
+        self._durability.cut(end)
+        if self._state.epochs.truncate_end(epochs_end) or epochs_end < 0:
+            self._state.write_epochs()
+        self._producer_state.rebuild(self._watermark.offset, now_ms)
+        if lower:
+            self._state.write_lower()
+        else:
+            self._state.write()
+
+    def _drop_last(self) -> None:
+        self._producer_state.snapshots.drop(self._segments.drop_last().base)
+
+    def _copy_head(self, segment: Segment, size: int) -> None:
+        """Replace the segment's file by a copy of its first ``size`` bytes, and put the old file aside."""
+        store = self._segments.store
+        name = segment.name + names.LOG
+        temporary = name + names.CLEANED
+        with segment.reading() as source:
+            target = store.open_write(temporary, create=True, empty=True)
+            try:
+                store.files.copy(source, target, size)
+                store.files.fdatasync(target)
+            except OSError as error:
+                raise failed(error, "copy to", store.path(temporary)) from error
+            finally:
+                store.files.close(target)
+        segment.close()
+        try:
+            store.unlink(name + names.DELETED)
+            store.link(name, name + names.DELETED)
+            self._segments.remove_later(name + names.DELETED)
+            store.rename(temporary, name)
+        finally:
+            segment.open_for_append()

@@ -1,0 +1,86 @@
+"""The high watermark and the last stable offset, and their positions in the files, up to which readers may read."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ..disk.segment import Placed
+from ..disk.segments import Segments
+from ..restart.replay import ProducerStateManager
+
+# The ends of at most this many batches are remembered, so that the high watermark's position needs no search.
+_REMEMBERED_ENDS: Final = 65_536
+
+
+class Watermark:
+    """``offset`` is the high watermark. A position is a segment's base offset and a byte position in its file."""
+
+    def __init__(self, segments: Segments, producer_state: ProducerStateManager, offset: int) -> None:
+        self._segments = segments
+        self._producer_state = producer_state
+        self.offset: int = min(max(offset, segments.start), segments.end)
+        self._position: tuple[int, int] | None = None
+        self._ends: list[tuple[int, int, int]] = []
+        # Only a leader asks for the watermark's position, and only that question empties ``_ends``.
+        self._ends_max = 0
+        # A last stable offset, with its position.
+        self._stable_at = (-1, (0, 0))
+
+    def note_appended(self, batches: list[Placed]) -> None:
+        """These batches were appended to the active segment."""
+        if len(self._ends) < self._ends_max:
+            base = self._segments.active.base
+            for batch in batches:
+                self._ends.append((batch.last_offset + 1, base, batch.position + batch.size))
+
+    def advance(self, offset: int) -> bool:
+        """See ``Log.advance_high_watermark``."""
+        offset = min(offset, self._segments.end)
+        if offset <= self.offset:
+            return False
+        position, producers = self._position, self._producer_state.producers
+        if position is not None and producers.first_open() == self.offset and position[0] == self._segments.active.base:
+            # The last stable offset stays here, so its position need not be searched in the files.
+            self._stable_at = (self.offset, position)
+        self.offset, self._position = offset, None
+        return True
+
+    def cut(self) -> bool:
+        """Come back between the log's start and end, after a truncation or a reset. Returns whether the offset fell."""
+        before, self.offset = self.offset, min(max(self.offset, self._segments.start), self._segments.end)
+        self.forget_positions()
+        return self.offset < before
+
+    def position(self) -> tuple[int, int]:
+        """The position of the high watermark. Raises ``StorageError``."""
+        if self._position is None:
+            self._ends_max = _REMEMBERED_ENDS
+            passed = 0
+            while passed < len(self._ends) and self._ends[passed][0] <= self.offset:
+                passed += 1
+            found = self._ends[passed - 1] if passed else None
+            del self._ends[:passed]
+            if found is not None and found[0] == self.offset:
+                self._position = (found[1], found[2])
+            else:
+                self._position = self._segments.position_of(self.offset)
+        return self._position
+
+    @property
+    def last_stable(self) -> int:
+        """Where ``read_committed`` readers stop: at the oldest transaction without a marker below the watermark."""
+        state = self._producer_state
+        return max(state.stability.offset(state.producers.first_open(), self.offset), self._segments.start)
+
+    def stable_position(self) -> tuple[int, int]:
+        """The position of the last stable offset. Raises ``StorageError``."""
+        offset = self.last_stable
+        if offset != self._stable_at[0]:
+            self._stable_at = (offset, self._segments.position_of(offset))
+        return self._stable_at[1]
+
+    def forget_positions(self) -> None:
+        """Forget the remembered positions, because segments were rewritten."""
+        self._ends.clear()
+        self._stable_at = (-1, (0, 0))
+        self._position = None
