@@ -1,4 +1,4 @@
-"""``logeion job``, and jobs in ``tree``, ``top`` and units. The program and the ACLs are those of docs/use/jobs.md."""
+"""``logeion job``, ``tree``, ``top`` and units. The program and the ACLs are those of docs/use/programs.md."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.harness.tools import ROOT, require_tool
 
 pytestmark = pytest.mark.second_tier
 
-PAGE = (ROOT / "docs/use/jobs.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/use/programs.md").read_text(encoding="utf-8")
 (BILLING,) = re.findall(r"^```python\n(.*?)^```", PAGE, re.S | re.M)
 # With the file "broken", each start crashes.
 FRAGILE = ["sh", "-c", "test -e broken && exit 3; exec sleep 3600"]
