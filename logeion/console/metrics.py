@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 
-from .view import Metric
+from .metric_table import METRICS
+from .view import Metric, Sample
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -14,20 +15,20 @@ CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 PIECE = 500
 
 
-def gauge(name: str, doc: str, value: float) -> Metric:
-    """A gauge without labels."""
-    return Metric(name, "gauge", doc, [({}, value)])
+def labelled(name: str, samples: Iterable[Sample]) -> Metric:
+    """The metric of this name in ``metric_table``, with its samples."""
+    row = METRICS[name]
+    return Metric(name, row.kind, row.doc, samples)
 
 
-def counter(name: str, doc: str, value: float) -> Metric:
-    """A counter without labels."""
-    return Metric(name, "counter", doc, [({}, value)])
+def single(name: str, value: float) -> Metric:
+    """A metric without labels."""
+    return labelled(name, [({}, value)])
 
 
-def by_label(name: str, doc: str, label: str, values: Mapping[str, float]) -> Metric:
-    """A metric with one label. It is a counter if its name ends in ``_total``."""
-    samples = [({label: key}, value) for key, value in values.items()]
-    return Metric(name, "counter" if name.endswith("_total") else "gauge", doc, samples)
+def by_label(name: str, values: Mapping[str, float]) -> Metric:
+    """A metric with one label."""
+    return labelled(name, [({METRICS[name].labels: key}, value) for key, value in values.items()])
 
 
 def render(metrics: Iterable[Metric]) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from logeion.console.metrics import counter, gauge, of_partition
+from logeion.console.metrics import labelled, of_partition, single
 from logeion.console.view import ClusterRow, Metric, NodeRow, PartitionRow
 
 from ...metadata.image import MetadataImage, MetadataRecord, PartitionChanged
@@ -105,49 +105,32 @@ def node_metrics(image: MetadataImage, figures: Figures, quorum_leader: int) -> 
     manager, controller = "kafka_server_replicamanager", "kafka_controller_kafkacontroller"
     brokers = image.brokers if active else {}
     return [
-        gauge(f"{manager}_leadercount", "partitions led here", len(led)),
-        gauge(f"{manager}_partitioncount", "replicas here", len(here)),
-        gauge(f"{manager}_underreplicatedpartitions", "led here, with replicas out of sync", len(under)),
-        gauge(f"{manager}_underminisrpartitioncount", "led here, refusing acks=all", len(under_min)),
-        gauge(
-            f"{manager}_reassigningpartitions", "led here, being moved", sum(bool(s.adding or s.removing) for s in led)
-        ),
-        counter(
-            f"{manager}_isrshrinks_total", "times that a replica left the ISR of what is led here", figures.isr_shrinks
-        ),
-        counter(f"{manager}_isrexpands_total", "times that a replica joined an ISR led here", figures.isr_expands),
-        counter("logeion_leader_elections_total", "elections that this node has won", figures.elections),
-        counter(
-            "kafka_controller_controllerstats_uncleanleaderelections_total",
-            "elections of this node though it may miss records",
-            figures.unclean_elections,
-        ),
-        Metric(
+        single(f"{manager}_leadercount", len(led)),
+        single(f"{manager}_partitioncount", len(here)),
+        single(f"{manager}_underreplicatedpartitions", len(under)),
+        single(f"{manager}_underminisrpartitioncount", len(under_min)),
+        single(f"{manager}_reassigningpartitions", sum(bool(s.adding or s.removing) for s in led)),
+        single(f"{manager}_isrshrinks_total", figures.isr_shrinks),
+        single(f"{manager}_isrexpands_total", figures.isr_expands),
+        single("logeion_leader_elections_total", figures.elections),
+        single("kafka_controller_controllerstats_uncleanleaderelections_total", figures.unclean_elections),
+        labelled(
             "kafka_cluster_partition_underminisr",
-            "gauge",
-            "whether a partition led here refuses acks=all",
             ((name, (state.topic_id, state.partition) in under_min) for name, state in named),
         ),
-        Metric(
+        labelled(
             "kafka_cluster_partition_atminisr",
-            "gauge",
-            "whether a partition led here has just min.insync.replicas in sync",
             ((name, len(state.isr) == least[state.topic_id]) for name, state in named),
         ),
-        Metric(
-            "kafka_cluster_partition_replicascount",
-            "gauge",
-            "replicas of a partition led here",
-            ((name, len(state.replicas)) for name, state in named),
-        ),
-        gauge(f"{controller}_activecontrollercount", "1 on the node that leads the metadata quorum", active),
-        gauge(f"{controller}_offlinepartitionscount", "partitions without a leader", active and len(image.offline())),
-        gauge("logeion_unacknowledged_losses", "losses that wait for an operator", active and len(image.losses)),
-        gauge(f"{controller}_globaltopiccount", "topics", len(image.topics) * active),
-        gauge(f"{controller}_globalpartitioncount", "partitions", image.partition_count * active),
-        gauge(f"{controller}_activebrokercount", "nodes that are not fenced", len(brokers.keys() - image.fenced)),
-        gauge(f"{controller}_fencedbrokercount", "nodes that are fenced", len(brokers.keys() & image.fenced)),
-        gauge("kafka_server_raftmetrics_current_leader", "leader of the metadata quorum, -1 for none", quorum_leader),
+        labelled("kafka_cluster_partition_replicascount", ((name, len(state.replicas)) for name, state in named)),
+        single(f"{controller}_activecontrollercount", active),
+        single(f"{controller}_offlinepartitionscount", active and len(image.offline())),
+        single("logeion_unacknowledged_losses", active and len(image.losses)),
+        single(f"{controller}_globaltopiccount", len(image.topics) * active),
+        single(f"{controller}_globalpartitioncount", image.partition_count * active),
+        single(f"{controller}_activebrokercount", len(brokers.keys() - image.fenced)),
+        single(f"{controller}_fencedbrokercount", len(brokers.keys() & image.fenced)),
+        single("kafka_server_raftmetrics_current_leader", quorum_leader),
     ]
 
 
@@ -162,32 +145,23 @@ def cluster_metrics(image: MetadataImage) -> list[Metric]:
     alive = [broker for broker in image.brokers.values() if broker.node not in image.fenced]
     prefix = "kafka_topic_partition"
     return [
-        gauge("kafka_brokers", "nodes that are not fenced", len(alive)),
-        Metric(
+        single("kafka_brokers", len(alive)),
+        labelled(
             "kafka_broker_info",
-            "gauge",
-            "1 for each node that is not fenced",
             [({"id": str(broker.node), "address": f"{broker.host}:{broker.port}"}, 1) for broker in alive],
         ),
-        Metric(
+        labelled(
             "kafka_topic_partitions",
-            "gauge",
-            "partitions of a topic",
             [(f'{{topic="{topic.name}"}}', len(topic.partitions)) for topic in image.topics.values()],
         ),
-        Metric(f"{prefix}_leader", "gauge", "the leader's node", ((name, state.leader) for name, state in states)),
-        Metric(f"{prefix}_replicas", "gauge", "replicas", ((name, len(state.replicas)) for name, state in states)),
-        Metric(f"{prefix}_in_sync_replica", "gauge", "in sync", ((name, len(state.isr)) for name, state in states)),
-        Metric(
-            f"{prefix}_leader_is_preferred",
-            "gauge",
-            "whether the first replica leads",
-            ((name, state.leader == state.replicas[0]) for name, state in states),
+        labelled(f"{prefix}_leader", ((name, state.leader) for name, state in states)),
+        labelled(f"{prefix}_replicas", ((name, len(state.replicas)) for name, state in states)),
+        labelled(f"{prefix}_in_sync_replica", ((name, len(state.isr)) for name, state in states)),
+        labelled(
+            f"{prefix}_leader_is_preferred", ((name, state.leader == state.replicas[0]) for name, state in states)
         ),
-        Metric(
+        labelled(
             f"{prefix}_under_replicated_partition",
-            "gauge",
-            "whether replicas are out of sync",
             ((name, (state.topic_id, state.partition) in missing) for name, state in states),
         ),
     ]

@@ -12,7 +12,7 @@ from itertools import accumulate
 
 from logeion import host
 from logeion.console.host_facts import valid_until
-from logeion.console.metrics import by_label, counter, gauge, of_partition, written
+from logeion.console.metrics import by_label, labelled, of_partition, single, written
 from logeion.console.time_slices import next_turn
 from logeion.console.view import Metric, Sample
 
@@ -32,13 +32,13 @@ IDLE_S = 0.5
 # A Node does not outlive its own failure, nor that of the Supervisor.
 COUNTED = [name for name, kind in KINDS.items() if name not in ("supervisor", "node") and not kind.optional]
 _TRAFFIC = {
-    "messagesin": ("records_in", "records that clients have produced"),
-    "bytesin": ("bytes_in", "bytes that clients have produced"),
-    "bytesout": ("bytes_out", "bytes that clients have fetched"),
-    "totalproducerequests": ("produces", "batches that clients have sent"),
-    "failedproducerequests": ("failed_produces", "batches that were refused"),
-    "totalfetchrequests": ("fetches", "partitions that clients have fetched from"),
-    "failedfetchrequests": ("failed_fetches", "fetches of a partition that were refused"),
+    "messagesin": "records_in",
+    "bytesin": "bytes_in",
+    "bytesout": "bytes_out",
+    "totalproducerequests": "produces",
+    "failedproducerequests": "failed_produces",
+    "totalfetchrequests": "fetches",
+    "failedfetchrequests": "failed_fetches",
 }
 
 
@@ -95,7 +95,7 @@ class Measured:
                 *_clients(names, gateways),
                 *_refusals(gateways),
                 certificates,
-                gauge("logeion_partitions_stalled", "led here, by a leader that could take no records", len(stalled)),
+                single("logeion_partitions_stalled", len(stalled)),
                 *log_metrics(names, logs, self._late_ms),
                 *self._processes(used),
                 *of_host,
@@ -107,30 +107,29 @@ class Measured:
         """Blocking."""
         if self._loop.time() > self._memory_at + MEMORY_S:
             self._memory, self._memory_at = host.memory([pid for pid in pids if pid]), self._loop.time()
-        memory = gauge("logeion_memory_bytes", "memory of Node, Controller, Gateways and workers", self._memory)
+        memory = single("logeion_memory_bytes", self._memory)
         try:
             disk = shutil.disk_usage(self._monitor.data_dir)
         except OSError:
             return [memory]
         return [
             memory,
-            gauge("logeion_disk_free_bytes", "free space of the data directory's file system", disk.free),
-            gauge("logeion_disk_size_bytes", "size of the data directory's file system", disk.total),
+            single("logeion_disk_free_bytes", disk.free),
+            single("logeion_disk_size_bytes", disk.total),
         ]
 
     def _processes(self, used: dict[str, m.Usage]) -> Iterator[Metric]:
-        for name, field, doc in (
-            ("process_cpu_seconds_total", "cpu_s", "CPU time of"),
-            ("kafka_server_kafkaserver_linux_disk_read_bytes", "read", "bytes read from disk by"),
-            ("kafka_server_kafkaserver_linux_disk_write_bytes", "written", "bytes written to disk by"),
+        for name, field in (
+            ("process_cpu_seconds_total", "cpu_s"),
+            ("kafka_server_kafkaserver_linux_disk_read_bytes", "read"),
+            ("kafka_server_kafkaserver_linux_disk_write_bytes", "written"),
         ):
             sums = self._totals[name].add(
                 {actor: getattr(report, field) for actor, report in used.items()}, whole=False
             )
-            make = counter if name.endswith("_total") else gauge
-            yield make(name, f"{doc} Node, Gateways and workers", sum(sums.values()))
-        yield gauge("process_open_fds", "open files of the process with the most", max(u.files for u in used.values()))
-        yield gauge("process_max_fds", "limit of open files", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+            yield single(name, sum(sums.values()))
+        yield single("process_open_fds", max(u.files for u in used.values()))
+        yield single("process_max_fds", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
         self._idle = {report.pid: self._idle_of(report) for report in used.values()}
         for name, kind in (
             ("kafka_network_socketserver_networkprocessoravgidle_percent", "gateway"),
@@ -138,7 +137,7 @@ class Measured:
         ):
             known = [self._idle[report.pid][2] for actor, report in used.items() if actor.startswith(kind)]
             if shares := [share for share in known if share is not None]:
-                yield gauge(name, f"idle share of the {kind}s since the last scrape, 0 to 1", sum(shares) / len(shares))
+                yield single(name, sum(shares) / len(shares))
 
     def _idle_of(self, used: m.Usage) -> tuple[float, float, float | None]:
         now = self._loop.time()
@@ -156,9 +155,9 @@ class Measured:
         seconds = {actor: actor_work.handler_s for actor, actor_work in work.items()}
         handlers = self._totals["handlers"].add(seconds, whole=len(answers) == asked)
         restarts = self._inspector.restarts()
-        yield by_label("logeion_actor_waiting_messages", "messages that actors have not answered", "kind", waiting)
-        yield by_label("logeion_actor_handler_seconds_total", "time in which actors ran", "kind", handlers)
-        yield by_label("logeion_actor_restarts_total", "restarts of an actor", "actor", restarts)
+        yield by_label("logeion_actor_waiting_messages", waiting)
+        yield by_label("logeion_actor_handler_seconds_total", handlers)
+        yield by_label("logeion_actor_restarts_total", restarts)
 
 
 def _clients(names: dict[str, str], gateways: dict[str, m.LogsDescribed]) -> Iterator[Metric]:
@@ -173,12 +172,12 @@ def _clients(names: dict[str, str], gateways: dict[str, m.LogsDescribed]) -> Ite
     def samples(field: str) -> Iterator[Sample]:
         return ((labels, getattr(traffic, field)) for labels, traffic in rows)
 
-    for name, (field, doc) in _TRAFFIC.items():
-        yield Metric(f"kafka_server_brokertopicmetrics_{name}_total", "counter", doc, samples(field))
+    for name, field in _TRAFFIC.items():
+        yield labelled(f"kafka_server_brokertopicmetrics_{name}_total", samples(field))
     connections = Counter[str]()
     for answer in gateways.values():
         connections.update(answer.connections)
-    yield by_label("kafka_server_socket_server_metrics_connection_count", "open connections", "listener", connections)
+    yield by_label("kafka_server_socket_server_metrics_connection_count", connections)
 
 
 def _refusals(gateways: dict[str, m.LogsDescribed]) -> Iterator[Metric]:
@@ -189,19 +188,19 @@ def _refusals(gateways: dict[str, m.LogsDescribed]) -> Iterator[Metric]:
         for listener, count in answer.failed_logins.items()
     ]
     name = "kafka_server_socket_server_metrics_failed_authentication_total"
-    yield Metric(name, "counter", "TLS handshakes and SASL logins that failed", logins)
+    yield labelled(name, logins)
     denials = {gateway: answer.denials for gateway, answer in answers.items()}
-    yield by_label("logeion_acl_denials_total", "operations that ACLs have denied", "gateway", denials)
+    yield by_label("logeion_acl_denials_total", denials)
     pauses = {gateway: answer.throttled for gateway, answer in answers.items()}
-    yield by_label("logeion_quota_pauses_total", "pauses of connections that were above a quota", "gateway", pauses)
+    yield by_label("logeion_quota_pauses_total", pauses)
 
 
 def _certificates(config: Config) -> Metric:
     """Blocking."""
     ends = {file: valid_until(file, authorities=True) for file in (config.tls.ca_file, config.cluster.ca_file) if file}
     ends |= {file: valid_until(file) for file in config.cert_files()}
-    name, doc = "logeion_certificate_expiry_timestamp_seconds", "when a certificate expires; 0 if it cannot be read"
-    return by_label(name, doc, "file", {file: end or 0 for file, end in ends.items()})
+    name = "logeion_certificate_expiry_timestamp_seconds"
+    return by_label(name, {file: end or 0 for file, end in ends.items()})
 
 
 def log_metrics(names: dict[str, str], logs: list[m.LogEnds], late_ms: int) -> list[Metric]:
@@ -212,22 +211,11 @@ def log_metrics(names: dict[str, str], logs: list[m.LogEnds], late_ms: int) -> l
 
     held = [log for log in logs if log.held_back]
     return [
-        Metric("kafka_log_log_size", "gauge", "bytes of a replica's log", ((labels(log), log.size) for log in logs)),
-        Metric(
-            "kafka_cluster_partition_laststableoffsetlag",
-            "gauge",
-            "offsets that open transactions hold back from read_committed consumers",
-            ((labels(log), log.held_back) for log in held),
-        ),
-        Metric(
-            "logeion_transaction_idle_seconds",
-            "gauge",
-            "longest time since an open transaction of a partition got a batch",
-            ((labels(log), log.transaction_idle_ms / 1000) for log in held),
-        ),
-        gauge(
+        labelled("kafka_log_log_size", ((labels(log), log.size) for log in logs)),
+        labelled("kafka_cluster_partition_laststableoffsetlag", ((labels(log), log.held_back) for log in held)),
+        labelled("logeion_transaction_idle_seconds", ((labels(log), log.transaction_idle_ms / 1000) for log in held)),
+        single(
             "kafka_server_replicamanager_partitionswithlatetransactionscount",
-            "partitions led here with a hanging transaction",
             sum(log.transaction_idle_ms > late_ms for log in held),
         ),
     ]
@@ -246,7 +234,7 @@ def event_metrics(chronicle: Chronicle) -> list[Metric]:
             ("_count" + written({"kind": kind}), counts[-1]),
         ]
     return [
-        by_label("logeion_actor_failures_total", "actors that crashed or were killed", "kind", failures),
-        Metric("logeion_actor_gap_seconds", "histogram", "time from an actor's failure until it runs again here", gaps),
-        by_label("logeion_events_total", "events that this node has seen", "kind", chronicle.counts),
+        by_label("logeion_actor_failures_total", failures),
+        labelled("logeion_actor_gap_seconds", gaps),
+        by_label("logeion_events_total", chronicle.counts),
     ]

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from logeion.console.metrics import of_partition, quoted
+from logeion.console.metrics import labelled, of_partition, quoted
 from logeion.console.view import Metric, Sample
 
 from ...messages import GroupPositions, LogEnds, QueueEntry
@@ -81,13 +81,13 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
     ends = ((labels, partition.end) for labels, partition in shown)
     starts = ((labels, partition.start) for labels, partition in shown)
     return [
-        Metric(f"{topic}_current_offset", "gauge", "the offset behind the last record that can be read", ends),
-        Metric(f"{topic}_oldest_offset", "gauge", "the offset of the first record", starts),
-        Metric(f"{group}_current_offset", "gauge", "what a group has committed", positions()),
-        Metric(f"{group}_current_offset_sum", "gauge", "sum of committed offsets in a topic", position_sums()),
-        Metric(f"{group}_lag", "gauge", "records that exist and that a group still has to read", lags()),
-        Metric(f"{group}_lag_sum", "gauge", "sum of a group's lags in a topic", lag_sums()),
-        Metric(f"{group}_members", "gauge", "members of a group", members()),
+        labelled(f"{topic}_current_offset", ends),
+        labelled(f"{topic}_oldest_offset", starts),
+        labelled(f"{group}_current_offset", positions()),
+        labelled(f"{group}_current_offset_sum", position_sums()),
+        labelled(f"{group}_lag", lags()),
+        labelled(f"{group}_lag_sum", lag_sums()),
+        labelled(f"{group}_members", members()),
     ]
 
 
@@ -102,14 +102,10 @@ def queue_metrics(image: MetadataImage, backlogs: Backlogs) -> list[Metric]:
 
     members: Iterator[Sample] = (({"group": group}, count) for group, count in backlogs.members.items())
     return [
-        Metric("logeion_queue_waiting_records", "gauge", "records that wait for a worker", records("waiting")),
-        Metric("logeion_queue_locked_records", "gauge", "records that workers hold", records("locked")),
-        Metric("logeion_queue_delayed_records", "gauge", "records that wait for a retry's time", records("delayed")),
-        Metric(
-            "logeion_queue_archiving_records", "gauge", "dead letters that are not written yet", records("archiving")
-        ),
-        Metric(
-            "logeion_queue_dead_records_total", "counter", "records that were rejected or exhausted", records("dead")
-        ),
-        Metric("logeion_queue_members", "gauge", "members of a share group", members),
+        labelled("logeion_queue_waiting_records", records("waiting")),
+        labelled("logeion_queue_locked_records", records("locked")),
+        labelled("logeion_queue_delayed_records", records("delayed")),
+        labelled("logeion_queue_archiving_records", records("archiving")),
+        labelled("logeion_queue_dead_records_total", records("dead")),
+        labelled("logeion_queue_members", members),
     ]

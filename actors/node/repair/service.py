@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from logeion.console.metrics import counter, gauge
+from logeion.console.metrics import single
 from logeion.console.view import Metric
 from logeion.log.checks.at_rest import LogAtRest
 from logeion.log.checks.scrub import sound_batches
@@ -61,12 +61,12 @@ class Repairs:
         counts, damaged = self._counts, sum(bool(local.damage) for local in self.copies.node_state.locals.values())
         restored = counts["replica.restored"] + counts["replica.replaced"]
         return [
-            gauge("logeion_replicas_damaged", "replicas here that wait for their repair", damaged),
-            counter("logeion_damage_found_total", "times that a replica here was damaged", counts["replica.damaged"]),
-            counter("logeion_replicas_restored_total", "damaged replicas that were mended or replaced", restored),
-            counter("logeion_repair_bytes_total", "bytes that repairs took from other replicas", self._fetched),
-            counter("logeion_scrub_bytes_total", "bytes of segments that were checked", self.copies.bytes),
-            counter("logeion_scrub_rounds_total", "rounds of the scrubber over all logs", self.scrubber.rounds),
+            single("logeion_replicas_damaged", damaged),
+            single("logeion_damage_found_total", counts["replica.damaged"]),
+            single("logeion_replicas_restored_total", restored),
+            single("logeion_repair_bytes_total", self._fetched),
+            single("logeion_scrub_bytes_total", self.copies.bytes),
+            single("logeion_scrub_rounds_total", self.scrubber.rounds),
         ]
 
     def _spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
