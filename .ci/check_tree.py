@@ -38,7 +38,7 @@ HEADING = re.compile(r"^#+\s+(.*)$", re.MULTILINE)
 FENCE = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
 SOURCE_PATH = re.compile(r"(?<![\w/.*-])\w[\w/]*\.py\b|(?<=`)(?:actors|bench|client|docs|logeion|tests)/[\w/]+(?=`)")
 # A file that the page itself shows, with its name in the first line.
-SHOWN_FILE = re.compile(r"^```python\n# (\w+\.py)$", re.MULTILINE)
+SHOWN_FILE = re.compile(r"^```python\n# ([\w/]+\.py)\b", re.MULTILINE)
 RUN_MODULE = re.compile(r"-m ((?:bench|logeion|tests)(?:\.\w+)+)")
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
-import re
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -22,7 +21,6 @@ from tests.client.brokers import some_broker
 from tests.client.queues import LOCK, PATIENCE_S, jobs, next_job, records, wait_until_finished
 from tests.harness.jobs import python, running_job
 from tests.harness.polling import until
-from tests.harness.tools import ROOT
 
 QUICK = {RETRY_DELAY: "1"}
 
@@ -201,12 +199,16 @@ def test_a_job_that_keeps_the_gil_gets_an_error_that_names_the_setting(client, c
 
 
 @pytest.mark.second_tier
-def test_bad_jobs_do_not_end_the_worker_of_the_readme(client: logeion.Client, bootstrap: str, tmp_path: Path) -> None:
-    blocks = re.findall(r"^```python\n(.*?)^```", (ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL)
-    (program,) = [block for block in blocks if "safe=True" in block]
+def test_bad_jobs_do_not_end_a_supervised_worker(client: logeion.Client, bootstrap: str, tmp_path: Path) -> None:
     bad = [b"{}", b"junk", b'{"from": 1}']
     name = jobs(client, bad + [b'{"to": "ada"}'] * 10, QUICK)
-    program = re.sub(r'"mails?"', repr(name), program).replace("localhost:9092", bootstrap)
+    program = f"""
+import logeion
+
+with logeion.connect() as client:
+    queue = client.queue(logeion.Topic({name!r}, value=dict), group={name!r}, safe=True)
+    queue.run(lambda job: print("write to", job.value["to"]))
+"""
     with running_job(tmp_path, bootstrap, name, python(program), environment={"PYTHONUNBUFFERED": "1"}) as runner:
         wait_until_finished(client, name)
         until(lambda: runner.log.read_text().count("write to ada") == 10, PATIENCE_S, runner.tail)

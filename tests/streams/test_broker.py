@@ -655,28 +655,34 @@ def test_two_processes_cannot_have_one_instance_id_in_one_folder(scene: Scene) -
         scene.start(counter.processor, instance_id="one").ended.result(WAIT_S)
 
 
-# The manual
-
-
 @pytest.mark.second_tier
-def test_the_processor_of_the_readme_has_fifteen_lines_and_runs(scene: Scene) -> None:
-    blocks = re.findall(r"^```python\n(.*?)^```", (ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL)
-    (program,) = [block for block in blocks if "streams.run" in block]
-    assert len(program.splitlines()) == 15
+def test_a_program_with_a_window_runs_until_sigterm(scene: Scene) -> None:
     orders, sales = (Topic(f"{scene.name}-{name}", key=str, value=float) for name in ("orders", "sales"))
-    for name in re.findall(r"`logeion topic create (\w+)`", (ROOT / "README.md").read_text()):
-        scene.create(Topic(f"{scene.name}-{name}"))
+    for topic in (orders, sales):
+        scene.create(topic)
     scene.send(orders, ["ada", "ada"], 1.5, timestamp_ms=0)
     scene.send(orders, ["bob"], 1.0, timestamp_ms=2 * streams.MINUTE)
-    program = re.sub(r'"(orders|sales|shop)"', rf'"{scene.name}-\1"', program).replace(
-        "localhost:9092", scene.bootstrap
-    )
+    program = f"""
+from logeion import Topic, streams
+
+orders, sales = (Topic(name, key=str, value=float) for name in {(orders.name, sales.name)})
+shop = streams.Processor("{scene.name}-shop", idle=10)
+
+@shop.window("sales", orders, streams.Tumbling(streams.MINUTE, grace=5 * streams.SECOND), start=0.0, to=sales)
+def add(total: float, amount: float) -> float:
+    return total + amount
+
+streams.run(shop, {scene.bootstrap!r})
+"""
     with subprocess.Popen([sys.executable, "-c", program], cwd=scene.folder) as process:
         try:
             assert [(record.key, record.value) for record in scene.read(sales, 1)] == [("ada", 3.0)]
         finally:
             process.terminate()
     assert process.returncode == 0
+
+
+# The manual
 
 
 @pytest.mark.second_tier

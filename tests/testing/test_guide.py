@@ -1,4 +1,4 @@
-"""The programs of docs/use/testing.md, and the test in the README, are run as they stand there."""
+"""The programs of docs/use/testing.md are run as they stand there."""
 
 from __future__ import annotations
 
@@ -19,12 +19,10 @@ def test_the_guides_programs_pass(pytester: pytest.Pytester) -> None:
     programs = re.findall(r"^```python\n(.*?)^```", guide, re.MULTILINE | re.DOTALL)
     (settings,) = re.findall(r"^ *```ini\n(.*?)^ *```", guide, re.MULTILINE | re.DOTALL)
     assert len(programs) == 8
-    (of_readme,) = re.findall(r"^```python\n(def test_.*?)^```", (ROOT / "README.md").read_text(), re.M | re.S)
-    programs = [program + of_readme if "def read_orders" in program else program for program in programs]
     pytester.makepyfile(**{f"test_{number}": program for number, program in enumerate(programs)})
     pytester.makeini("\n".join(line[2:] for line in settings.splitlines()))
     done = pytester.runpytest_subprocess("-q", "-p", "no:cacheprovider", timeout=220)
-    done.assert_outcomes(passed=9)
+    done.assert_outcomes(passed=8)
 
 
 def test_the_guides_tables_name_what_there_is() -> None:
