@@ -91,6 +91,10 @@ types: install ## what a user's type checker sees of the built wheel: everything
 	.tools/types/bin/pip install -qq --disable-pip-version-check --force-reinstall .tools/types/wheel/logeion-*.whl
 	cd .tools/types && PATH="$$PWD/bin:$$PATH" VIRTUAL_ENV="$$PWD" bin/pyright --ignoreexternal --verifytypes logeion
 
+.PHONY: blocking-admin
+blocking-admin: install ## generate the operations of the blocking Admin from those of the asyncio Admin
+	$(PY) -m tests.client.blocking_admin
+
 .PHONY: format
 format: install ## write what `make check` asks of the layout
 	$(BIN)/ruff check --fix-only --quiet .

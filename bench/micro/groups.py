@@ -345,13 +345,13 @@ async def ask_about_groups(broker: Broker) -> None:
     cluster = Cluster(broker.bootstrap)
     await cluster.start()
     groups = Groups(cluster)
-    await groups.offsets("g4321")
+    await groups.group_offsets("g4321")
     began = time.monotonic()
-    found = await groups.ls()
+    found = await groups.groups()
     took = time.monotonic() - began
     began = time.monotonic()
     for number in range(100):
-        await groups.offsets(f"g{number}")
+        await groups.group_offsets(f"g{number}")
     print(
         f"{len(found)} groups listed in {took * 1000:.0f} ms, positions of one told in "
         f"{(time.monotonic() - began) * 10:.1f} ms"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, Unpack
 
 import msgspec
 
@@ -12,8 +12,8 @@ from logeion.wire import apis, scram
 from logeion.wire.errors import ConfigError, ResourceNotFoundError, for_code
 
 from ..acls import Acl, AclFilter, acl_of, fields_of, request_for
-from ..net.cluster import Cluster
-from .controller import REQUEST, Controller
+from .base import AdminBase
+from .controller import REQUEST
 
 DESCRIBE_ACLS, CREATE_ACLS, DELETE_ACLS = 29, 30, 31
 DESCRIBE_QUOTAS, ALTER_QUOTAS, DESCRIBE_USERS, ALTER_USERS = 48, 49, 50, 51
@@ -48,21 +48,26 @@ def checked_result(result: Any) -> Any:
     return result
 
 
-class Access:
-    """The part of ``Admin`` for users, ACLs and quotas. ``Admin`` describes the calls."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
-        self._controller = Controller(cluster)
+class Access(AdminBase):
+    """The operations of ``Admin`` on users, ACLs and quotas."""
 
     async def users(self) -> list[User]:
+        """The users that have SCRAM credentials, sorted by name."""
         answer = checked_result(await self._controller.call(DESCRIBE_USERS, apis.DescribeUserScramCredentialsRequest()))
         return [
             User(result.user, {scram.MECHANISMS[info.mechanism]: info.iterations for info in result.credential_infos})
             for result in sorted(answer.results, key=lambda user: user.user)
         ]
 
-    async def set_user(self, name: str, password: str, mechanisms: Iterable[str], iterations: int) -> None:
+    async def set_user(
+        self,
+        name: str,
+        password: str,
+        *,
+        mechanisms: Iterable[str] = MECHANISMS,
+        iterations: int = scram.ITERATIONS_MIN,
+    ) -> None:
+        """Creates a user, or replaces the user's password. The old password ends for other mechanisms too."""
         wanted = {mechanisms} if isinstance(mechanisms, str) else set(mechanisms)
         if not wanted or not wanted.issubset(MECHANISMS):
             raise ConfigError(f"the mechanisms must be {' or '.join(MECHANISMS)} or both, not {sorted(wanted)}")
@@ -80,6 +85,7 @@ class Access:
             await self._delete_credential(name, mechanism)
 
     async def delete_user(self, name: str) -> None:
+        """Deletes the user's credentials; ACLs, quotas and open connections stay. Raises ResourceNotFoundError."""
         deleted = [await self._delete_credential(name, mechanism) for mechanism in MECHANISMS]
         if not any(deleted):
             raise ResourceNotFoundError(f"there is no user {name!r}")
@@ -92,16 +98,19 @@ class Access:
             return False
         return True
 
-    async def acls(self, selection: AclFilter) -> list[Acl]:
+    async def acls(self, **selection: Unpack[AclFilter]) -> list[Acl]:
+        """The selected ACLs, sorted. Raises SecurityDisabledError if the broker has no authorizer."""
         answer = checked_result(await self._controller.call(DESCRIBE_ACLS, request_for(selection)))
         return sorted(acl_of(resource, entry) for resource in answer.resources for entry in resource.acls)
 
     async def create_acls(self, acls: Iterable[Acl]) -> None:
+        """Creates the ACLs that do not exist yet. After an error, some of the other ACLs may have been created."""
         for some in _portions(acls):
             request = apis.CreateAclsRequest([apis.AclCreation(*fields_of(acl)) for acl in some])
             await self._results(CREATE_ACLS, request, "results")
 
     async def delete_acls(self, acls: Iterable[Acl]) -> list[Acl]:
+        """Deletes exactly these ACLs, and returns those that existed. ``acls(…)`` finds ACLs to delete."""
         deleted = []
         for some in _portions(acls):
             request = apis.DeleteAclsRequest([apis.DeleteAclsFilter(*fields_of(acl)) for acl in some])
@@ -110,6 +119,7 @@ class Access:
         return deleted
 
     async def quotas(self) -> list[Quota]:
+        """All quotas, sorted by user, client id and address."""
         answer = checked_result(await self._controller.call(DESCRIBE_QUOTAS, apis.DescribeClientQuotasRequest()))
         found = []
         for entry in answer.entries or ():
@@ -121,8 +131,17 @@ class Access:
         return sorted(found, key=lambda quota: (quota.user or "", quota.client_id or "", quota.ip or ""))
 
     async def set_quota(
-        self, values: Mapping[str, float | None], user: str | None, client_id: str | None, ip: str | None
+        self,
+        values: Mapping[str, float | None],
+        *,
+        user: str | None = None,
+        client_id: str | None = None,
+        ip: str | None = None,
     ) -> None:
+        """Sets quotas by Kafka's names, such as ``producer_byte_rate``; the value None removes a quota.
+
+        The name ``"<default>"`` stands for each user, client id or address without a quota of its own.
+        """
         names = {"user": user, "client-id": client_id, "ip": ip}
         entity = [
             apis.QuotaEntity(kind, None if name == DEFAULT else name)

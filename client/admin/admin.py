@@ -1,4 +1,7 @@
-"""The asyncio admin client. It makes the requests about topics itself, and has a part for each other subject."""
+"""The asyncio admin client. Topics and settings are here, and each other subject has a base class.
+
+After a change of an operation's signature or docstring, ``make blocking-admin`` updates the blocking client.
+"""
 
 from __future__ import annotations
 
@@ -8,21 +11,17 @@ from typing import Any, Protocol, TypeVar, Unpack, cast
 
 import msgspec
 
-from logeion.wire import apis, errors, scram
+from logeion.wire import apis, errors
 from logeion.wire.fields import Struct
 
-from ..acls import Acl, AclFilter
 from ..net.addresses import Address
 from ..net.cluster import Cluster, lone_cluster
 from ..net.metadata import TopicInfo
-from ..positions import TopicPartition
 from ..settings import ClientSettings, checked
-from .access import MECHANISMS, Access, Quota, User
-from .controller import REQUEST, Controller
-from .groups import GroupInfo, GroupListing, Groups
-from .queues import DEAD_LETTER_TOPIC, Backlog, Queues
+from .access import Access
+from .controller import REQUEST
+from .queues import DEAD_LETTER_TOPIC, Queues
 from .redrive import Redrive, Redriven
-from .transaction_info import HANGING_AFTER_S, HangingTransaction, ProducerInfo, TransactionInfo, TransactionListing
 from .transactions import Transactions
 
 CREATE_TOPICS, DELETE_TOPICS, DELETE_RECORDS = 19, 20, 21
@@ -69,7 +68,7 @@ class _Answer(Protocol):
     error_message: str | None
 
 
-class Admin:
+class Admin(Queues, Access, Transactions):
     """Administrative calls. Each raises the broker's error as a KafkaError, or a ClientError."""
 
     def __init__(
@@ -88,12 +87,7 @@ class Admin:
             cluster = lone_cluster(checked(ClientSettings, settings, config))
         elif not isinstance(cluster, Cluster) or config or settings:
             raise TypeError(SETTINGS_BY_NAME)
-        self._cluster = cluster
-        self._controller = Controller(cluster)
-        self._groups = Groups(cluster)
-        self._queues = Queues(cluster)
-        self._access = Access(cluster)
-        self._transactions = Transactions(cluster)
+        super().__init__(cluster)
 
     @classmethod
     def of(cls, cluster: Cluster) -> Admin:
@@ -239,48 +233,14 @@ class Admin:
     async def call(self, api_key: int, request: Struct) -> Struct:
         """The answer to one request to the controller, or to any broker if no controller is known.
 
-        Retried as ``retries.advise`` says.
+        Retries after a retriable error.
         """
         return await self._controller.call(api_key, request)
 
-    # Groups
-
-    async def groups(self) -> list[GroupListing]:
-        """The consumer groups of all brokers, sorted by name."""
-        return await self._groups.ls()
-
-    async def group(self, name: str) -> GroupInfo:
-        """One group with its members. Raises GroupIdNotFoundError."""
-        return await self._groups.describe(name)
-
-    async def group_offsets(self, name: str) -> dict[TopicPartition, int]:
-        """The group's committed offsets by partition."""
-        return await self._groups.offsets(name)
-
-    async def commit_group_offsets(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
-        """Sets committed offsets of a group without members. Raises UnknownMemberIdError if the group has members."""
-        await self._groups.commit(name, offsets)
-
-    async def delete_group(self, name: str) -> None:
-        """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""
-        await self._groups.delete(name)
-
-    # Queues
-
-    async def queues(self) -> list[GroupListing]:
-        """The queues (share groups) of all brokers, sorted by name."""
-        return await self._queues.queues()
-
-    async def queue(self, name: str) -> GroupInfo:
-        """One queue with its workers. Raises GroupIdNotFoundError."""
-        return await self._queues.queue(name)
-
-    async def queue_backlog(self, name: str) -> dict[TopicPartition, Backlog]:
-        """The queue's start offset and its unfinished records, by partition."""
-        return await self._queues.backlog(name)
+    # The settings and dead letters of queues
 
     async def queue_configs(self, name: str, *, node: int | None = None) -> list[ConfigValue]:
-        """The group's settings, sorted by name, as broker ``node`` or any broker knows them."""
+        """The queue's settings, sorted by name, as broker ``node`` or any broker knows them."""
         return await configs_of(self._cluster, GROUP_RESOURCE, name, None, node)
 
     async def alter_queue(
@@ -288,14 +248,6 @@ class Admin:
     ) -> None:
         """Sets some settings of a queue, which need not exist yet, and resets others. Raises InvalidConfigError."""
         await self._alter(GROUP_RESOURCE, name, set_values, unset, f"queue {name!r}")
-
-    async def reset_queue(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
-        """Makes all records from these offsets on new jobs. Raises NonEmptyGroupError if the queue has workers."""
-        await self._queues.reset(name, offsets)
-
-    async def delete_queue(self, name: str, *, topics: Iterable[str] | None = None) -> None:
-        """Deletes a queue, or only its state in ``topics``. Raises GroupIdNotFoundError, NonEmptyGroupError."""
-        await self._queues.remove(name, topics)
 
     async def redrive_queue(
         self, name: str, *, to: str | None = None, limit: int | None = None, dry_run: bool = False
@@ -313,93 +265,6 @@ class Admin:
             await self.topic(to)
         topics = {where.topic for where in await self.queue_backlog(name)}
         return await Redrive(self._cluster, name, letters, topics, to).run(limit, dry_run=dry_run)
-
-    # Users, ACLs and quotas
-
-    async def users(self) -> list[User]:
-        """The users that have SCRAM credentials, sorted by name."""
-        return await self._access.users()
-
-    async def set_user(
-        self,
-        name: str,
-        password: str,
-        *,
-        mechanisms: Iterable[str] = MECHANISMS,
-        iterations: int = scram.ITERATIONS_MIN,
-    ) -> None:
-        """Creates a user, or replaces the user's password. The old password ends for other mechanisms too."""
-        await self._access.set_user(name, password, mechanisms, iterations)
-
-    async def delete_user(self, name: str) -> None:
-        """Deletes the user's credentials; ACLs, quotas and open connections stay. Raises ResourceNotFoundError."""
-        await self._access.delete_user(name)
-
-    async def acls(self, **selection: Unpack[AclFilter]) -> list[Acl]:
-        """The selected ACLs, sorted. Raises SecurityDisabledError if the broker has no authorizer."""
-        return await self._access.acls(selection)
-
-    async def create_acls(self, acls: Iterable[Acl]) -> None:
-        """Creates the ACLs that do not exist yet. After an error, some of the other ACLs may have been created."""
-        await self._access.create_acls(acls)
-
-    async def delete_acls(self, acls: Iterable[Acl]) -> list[Acl]:
-        """Deletes exactly these ACLs, and returns those that existed. ``acls(…)`` finds ACLs to delete."""
-        return await self._access.delete_acls(acls)
-
-    async def quotas(self) -> list[Quota]:
-        """All quotas, sorted by user, client id and address."""
-        return await self._access.quotas()
-
-    async def set_quota(
-        self,
-        values: Mapping[str, float | None],
-        *,
-        user: str | None = None,
-        client_id: str | None = None,
-        ip: str | None = None,
-    ) -> None:
-        """Sets quotas by Kafka's names, such as ``producer_byte_rate``; the value None removes a quota.
-
-        The name ``"<default>"`` stands for each user, client id or address without a quota of its own.
-        """
-        await self._access.set_quota(values, user, client_id, ip)
-
-    # Transactions
-
-    async def transactions(self, *, states: Iterable[str] = ()) -> list[TransactionListing]:
-        """The transactional ids of all brokers, sorted: those in ``states``, such as "Ongoing", or all."""
-        return await self._transactions.ls(states)
-
-    async def transaction(self, transactional_id: str) -> TransactionInfo:
-        """The current or last transaction of this id. Raises TransactionalIdNotFoundError."""
-        return await self._transactions.describe(transactional_id)
-
-    async def abort_transaction(self, transactional_id: str) -> None:
-        """Aborts the open transaction of this id, and fences its producer. Raises TransactionalIdNotFoundError.
-
-        A transaction whose commit has reached the coordinator stays committed.
-        """
-        await self._transactions.abort(transactional_id)
-
-    async def producers(self, partitions: Iterable[TopicPartition]) -> list[ProducerInfo]:
-        """The producers that the leaders of these partitions remember. Raises UnknownTopicOrPartitionError."""
-        return await self._transactions.producers(partitions)
-
-    async def hanging_transactions(self, *, older_than_s: float = HANGING_AFTER_S) -> list[HangingTransaction]:
-        """The transactions that block a partition's ``read_committed`` readers, and that no timeout will end.
-
-        Looks at the open transactions whose last record is older than ``older_than_s``. Raises an authorization
-        error if the user's rights hide what the search needs.
-        """
-        return await self._transactions.hanging(older_than_s)
-
-    async def abort_hanging_transaction(self, found: HangingTransaction) -> None:
-        """Writes an abort marker into the partition of a transaction from ``hanging_transactions``.
-
-        Raises ConfigError if a coordinator still has the transaction: that coordinator may commit it elsewhere.
-        """
-        await self._transactions.abort_hanging(found)
 
     # The requests about topics and settings
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import cast
 
 import msgspec
@@ -11,8 +12,8 @@ from logeion.wire.errors import GroupIdNotFoundError, KafkaError, UnsupportedVer
 
 from ..consumer.assignors import decode_assignment
 from ..consumer.group_offsets import CommittedOffset as CommittedOffset  # pickles of release 0.2.0 name it here
-from ..consumer.group_offsets import GroupOffsets
 from ..positions import TopicPartition
+from .base import AdminBase
 
 DESCRIBE_GROUPS, LIST_GROUPS, DELETE_GROUPS, CONSUMER_GROUP_DESCRIBE = 15, 16, 42, 69
 
@@ -47,11 +48,11 @@ class GroupInfo(msgspec.Struct, frozen=True):
     members: list[GroupMember]
 
 
-class Groups(GroupOffsets):
-    """Calls about consumer groups. Each raises the broker's error as a KafkaError, or a ClientError."""
+class Groups(AdminBase):
+    """The operations of ``Admin`` on consumer groups."""
 
-    async def ls(self) -> list[GroupListing]:
-        """The groups of all brokers, sorted by name."""
+    async def groups(self) -> list[GroupListing]:
+        """The consumer groups of all brokers, sorted by name."""
 
         async def ask() -> list[GroupListing]:
             await self._cluster.refresh(())
@@ -70,20 +71,20 @@ class Groups(GroupOffsets):
 
         return await self._cluster.retrying(ask, what="the list of groups")
 
-    async def describe(self, group: str) -> GroupInfo:
+    async def group(self, name: str) -> GroupInfo:
         """One group with its members. Raises GroupIdNotFoundError."""
-        request = apis.DescribeGroupsRequest(groups=[group])
-        answer = await self._ask(group, DESCRIBE_GROUPS, request, apis.DescribeGroupsResponse)
+        request = apis.DescribeGroupsRequest(groups=[name])
+        answer = await self._group_calls.ask(name, DESCRIBE_GROUPS, request, apis.DescribeGroupsResponse)
         found = answer.groups[0]
         if found.error_code and found.error_code != GroupIdNotFoundError.code:
-            raise for_code(found.error_code)(f"group {group!r}")
+            raise for_code(found.error_code)(f"group {name!r}")
         if not found.error_code and found.group_state != "Dead":
             return GroupInfo(
-                group,
+                name,
                 "classic",
                 found.group_state,
                 found.protocol_data,
-                self._coordinators[group],
+                self._group_calls.coordinators[name],
                 [
                     GroupMember(
                         member.member_id,
@@ -95,12 +96,14 @@ class Groups(GroupOffsets):
                     for member in found.members
                 ],
             )
-        return await self._describe_consumer(group)
+        return await self._describe_consumer(name)
 
     async def _describe_consumer(self, group: str) -> GroupInfo:
         request = apis.ConsumerGroupDescribeRequest(group_ids=[group])
         try:
-            answer = await self._ask(group, CONSUMER_GROUP_DESCRIBE, request, apis.ConsumerGroupDescribeResponse)
+            answer = await self._group_calls.ask(
+                group, CONSUMER_GROUP_DESCRIBE, request, apis.ConsumerGroupDescribeResponse
+            )
         except UnsupportedVersionError as error:
             # An older broker has classic groups only, and has just said that there is none of this name.
             raise GroupIdNotFoundError(f"there is no group {group!r}") from error
@@ -112,7 +115,7 @@ class Groups(GroupOffsets):
             "consumer",
             found.group_state,
             found.assignor_name,
-            self._coordinators[group],
+            self._group_calls.coordinators[group],
             [
                 GroupMember(
                     member.member_id,
@@ -129,12 +132,20 @@ class Groups(GroupOffsets):
             ],
         )
 
-    async def delete(self, group: str) -> None:
+    async def group_offsets(self, name: str) -> dict[TopicPartition, int]:
+        """The group's committed offsets by partition."""
+        return await self._group_calls.offsets(name)
+
+    async def commit_group_offsets(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
+        """Sets committed offsets of a group without members. Raises UnknownMemberIdError if the group has members."""
+        await self._group_calls.commit(name, offsets)
+
+    async def delete_group(self, name: str) -> None:
         """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""
-        request = apis.DeleteGroupsRequest(groups_names=[group])
-        answer = await self._ask(group, DELETE_GROUPS, request, apis.DeleteGroupsResponse)
+        request = apis.DeleteGroupsRequest(groups_names=[name])
+        answer = await self._group_calls.ask(name, DELETE_GROUPS, request, apis.DeleteGroupsResponse)
         if code := answer.results[0].error_code:
-            raise _refusal(code, group)
+            raise _refusal(code, name)
 
 
 def _refusal(code: int, group: str) -> KafkaError:

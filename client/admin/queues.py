@@ -50,20 +50,22 @@ def needs_queues() -> Iterator[None]:
 
 
 class Queues(Groups):
-    """Calls about queues. Each raises the broker's error as a KafkaError, or a ClientError."""
+    """The operations of ``Admin`` on queues."""
 
     async def queues(self) -> list[GroupListing]:
-        """The share groups of all brokers, sorted by name."""
-        return [group for group in await self.ls() if group.kind.lower() == SHARE]
+        """The queues (share groups) of all brokers, sorted by name."""
+        return [group for group in await self.groups() if group.kind.lower() == SHARE]
 
-    async def queue(self, group: str) -> GroupInfo:
-        """One share group with its workers. Raises GroupIdNotFoundError."""
-        request = apis.ShareGroupDescribeRequest(group_ids=[group])
+    async def queue(self, name: str) -> GroupInfo:
+        """One queue with its workers. Raises GroupIdNotFoundError."""
+        request = apis.ShareGroupDescribeRequest(group_ids=[name])
         with needs_queues():
-            found = (await self._ask(group, SHARE_GROUP_DESCRIBE, request, apis.ShareGroupDescribeResponse)).groups[0]
+            found = (
+                await self._group_calls.ask(name, SHARE_GROUP_DESCRIBE, request, apis.ShareGroupDescribeResponse)
+            ).groups[0]
             if found.error_code == GroupIdNotFoundError.code:
-                raise GroupIdNotFoundError(f"there is no queue {group!r}")
-            _check(found.error_code, found.error_message, f"queue {group!r}")
+                raise GroupIdNotFoundError(f"there is no queue {name!r}")
+            _check(found.error_code, found.error_message, f"queue {name!r}")
         workers = [
             GroupMember(
                 member.member_id,
@@ -78,22 +80,26 @@ class Queues(Groups):
             )
             for member in found.members
         ]
-        return GroupInfo(group, SHARE, found.group_state, found.assignor_name, self._coordinators[group], workers)
+        return GroupInfo(
+            name, SHARE, found.group_state, found.assignor_name, self._group_calls.coordinators[name], workers
+        )
 
-    async def backlog(self, group: str) -> dict[TopicPartition, Backlog]:
-        """The queue's state in each of its partitions, in order."""
+    async def queue_backlog(self, name: str) -> dict[TopicPartition, Backlog]:
+        """The queue's start offset and its unfinished records, by partition."""
         request = apis.DescribeShareGroupOffsetsRequest(
-            [apis.DescribeShareGroupOffsetsRequestGroup(group)], include_counts=True
+            [apis.DescribeShareGroupOffsetsRequestGroup(name)], include_counts=True
         )
 
         async def ask() -> dict[TopicPartition, Backlog]:
-            answer = await self._once(group, DESCRIBE_OFFSETS, request, apis.DescribeShareGroupOffsetsResponse)
-            _check(answer.groups[0].error_code, answer.groups[0].error_message, f"queue {group!r}")
+            answer = await self._group_calls.ask_once(
+                name, DESCRIBE_OFFSETS, request, apis.DescribeShareGroupOffsetsResponse
+            )
+            _check(answer.groups[0].error_code, answer.groups[0].error_message, f"queue {name!r}")
             found = {}
             for topic in answer.groups[0].topics:
                 for row in topic.partitions:
                     where = TopicPartition(topic.topic_name, row.partition_index)
-                    _check(row.error_code, row.error_message, f"{where.topic}[{where.partition}] of queue {group!r}")
+                    _check(row.error_code, row.error_message, f"{where.topic}[{where.partition}] of queue {name!r}")
                     counts = () if row.counts is None else msgspec.structs.astuple(row.counts)
                     found[where] = Backlog(
                         *(figure if figure >= 0 else None for figure in (row.start_offset, row.lag, *counts))
@@ -101,38 +107,38 @@ class Queues(Groups):
             return dict(sorted(found.items()))
 
         with needs_queues():
-            return await self._cluster.retrying(ask, what=f"the backlog of queue {group!r}")
+            return await self._cluster.retrying(ask, what=f"the backlog of queue {name!r}")
 
-    async def reset(self, group: str, offsets: Mapping[TopicPartition, int]) -> None:
-        """Sets start offsets of a queue without workers. Raises NonEmptyGroupError."""
+    async def reset_queue(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
+        """Makes all records from these offsets on new jobs. Raises NonEmptyGroupError if the queue has workers."""
         topics = [
             apis.AlterShareGroupOffsetsRequestTopic(
-                name,
-                [apis.AlterShareGroupOffsetsRequestPartition(n, offsets[TopicPartition(name, n)]) for n in numbers],
+                topic,
+                [apis.AlterShareGroupOffsetsRequestPartition(n, offsets[TopicPartition(topic, n)]) for n in numbers],
             )
-            for name, numbers in by_topic(offsets).items()
+            for topic, numbers in by_topic(offsets).items()
         ]
-        request = apis.AlterShareGroupOffsetsRequest(group, topics)
+        request = apis.AlterShareGroupOffsetsRequest(name, topics)
         with needs_queues():
-            answer = await self._ask(group, ALTER_OFFSETS, request, apis.AlterShareGroupOffsetsResponse)
-            _check(answer.error_code, answer.error_message, f"queue {group!r}")
+            answer = await self._group_calls.ask(name, ALTER_OFFSETS, request, apis.AlterShareGroupOffsetsResponse)
+            _check(answer.error_code, answer.error_message, f"queue {name!r}")
         for topic in answer.responses:
             for row in topic.partitions:
                 _check(row.error_code, row.error_message, f"{topic.topic_name}[{row.partition_index}]")
 
-    async def remove(self, group: str, topics: Iterable[str] | None = None) -> None:
-        """Deletes a queue without workers, or only its state in ``topics``. A consumer group is not found."""
-        await self.queue(group)
+    async def delete_queue(self, name: str, *, topics: Iterable[str] | None = None) -> None:
+        """Deletes a queue, or only its state in ``topics``. Raises GroupIdNotFoundError, NonEmptyGroupError."""
+        await self.queue(name)
         if topics is None:
-            await self.delete(group)
+            await self.delete_group(name)
             return
         request = apis.DeleteShareGroupOffsetsRequest(
-            group, [apis.DeleteShareGroupOffsetsRequestTopic(name) for name in topics]
+            name, [apis.DeleteShareGroupOffsetsRequestTopic(topic) for topic in topics]
         )
-        answer = await self._ask(group, DELETE_OFFSETS, request, apis.DeleteShareGroupOffsetsResponse)
-        _check(answer.error_code, answer.error_message, f"queue {group!r}")
+        answer = await self._group_calls.ask(name, DELETE_OFFSETS, request, apis.DeleteShareGroupOffsetsResponse)
+        _check(answer.error_code, answer.error_message, f"queue {name!r}")
         for topic in answer.responses:
-            _check(topic.error_code, topic.error_message, f"topic {topic.topic_name!r} of queue {group!r}")
+            _check(topic.error_code, topic.error_message, f"topic {topic.topic_name!r} of queue {name!r}")
 
 
 def _check(code: int, message: str | None, about: str) -> None:

@@ -15,7 +15,9 @@ from ..net.coordinators import TRANSACTION, Coordinator, raise_first
 from ..positions import TopicPartition, by_topic
 from ..producer.sender import INIT_PRODUCER_ID
 from .access import Access
+from .base import AdminBase
 from .transaction_info import (
+    HANGING_AFTER_S,
     OPEN_STATES,
     STATES,
     HangingTransaction,
@@ -29,16 +31,15 @@ WRITE_TXN_MARKERS, DESCRIBE_PRODUCERS, DESCRIBE_TRANSACTIONS, LIST_TRANSACTIONS 
 STATE_TOPIC = "__transaction_state"
 
 
-class Transactions:
-    """The part of ``Admin`` for transactions. ``Admin`` describes the calls."""
+class Transactions(AdminBase):
+    """The operations of ``Admin`` on transactions."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
-
-    async def ls(self, states: Iterable[str]) -> list[TransactionListing]:
+    async def transactions(self, *, states: Iterable[str] = ()) -> list[TransactionListing]:
+        """The transactional ids of all brokers, sorted: those in ``states``, such as "Ongoing", or all."""
         return await listed(self._cluster, apis.ListTransactionsRequest(state_filters=list(states)))
 
-    async def describe(self, transactional_id: str) -> TransactionInfo:
+    async def transaction(self, transactional_id: str) -> TransactionInfo:
+        """The current or last transaction of this id. Raises TransactionalIdNotFoundError."""
         coordinator = Coordinator(self._cluster, TRANSACTION, transactional_id)
         answer = await coordinator.ask(
             DESCRIBE_TRANSACTIONS,
@@ -57,12 +58,17 @@ class Transactions:
             sorted(TopicPartition(topic.topic, number) for topic in found.topics for number in topic.partitions),
         )
 
-    async def abort(self, transactional_id: str) -> None:
-        timeout_ms = (await self.describe(transactional_id)).timeout_ms
+    async def abort_transaction(self, transactional_id: str) -> None:
+        """Aborts the open transaction of this id, and fences its producer. Raises TransactionalIdNotFoundError.
+
+        A transaction whose commit has reached the coordinator stays committed.
+        """
+        timeout_ms = (await self.transaction(transactional_id)).timeout_ms
         request = apis.InitProducerIdRequest(transactional_id=transactional_id, transaction_timeout_ms=timeout_ms)
         await Coordinator(self._cluster, TRANSACTION, transactional_id).ask(INIT_PRODUCER_ID, request)
 
     async def producers(self, partitions: Iterable[TopicPartition]) -> list[ProducerInfo]:
+        """The producers that the leaders of these partitions remember. Raises UnknownTopicOrPartitionError."""
         wanted = list(partitions)
         for topic, numbers in by_topic(wanted).items():
             count = len((await self._cluster.topic(topic, fresh=True)).partitions)
@@ -71,10 +77,19 @@ class Transactions:
                     self._cluster.metadata.leader(topic, number)  # raises now, where it is not retried
         return await self._cluster.retrying(lambda: self._producers(wanted), what="the producers of partitions")
 
-    async def hanging(self, older_than_s: float) -> list[HangingTransaction]:
+    async def hanging_transactions(self, *, older_than_s: float = HANGING_AFTER_S) -> list[HangingTransaction]:
+        """The transactions that block a partition's ``read_committed`` readers, and that no timeout will end.
+
+        Looks at the open transactions whose last record is older than ``older_than_s``. Raises an authorization
+        error if the user's rights hide what the search needs.
+        """
         return await self._cluster.retrying(lambda: self._hanging(older_than_s), what="the hanging transactions")
 
-    async def abort_hanging(self, found: HangingTransaction) -> None:
+    async def abort_hanging_transaction(self, found: HangingTransaction) -> None:
+        """Writes an abort marker into the partition of a transaction from ``hanging_transactions``.
+
+        Raises ConfigError if a coordinator still has the transaction: that coordinator may commit it elsewhere.
+        """
         if found.transactional_id is not None:
             raise errors.ConfigError(f"only its coordinator may end the transaction of {found.transactional_id!r}")
         active = found.producer
@@ -100,10 +115,10 @@ class Transactions:
             return []
         ids = {producer.producer_id for producer in old}
         coordinated = []
-        for entry in await self.ls(OPEN_STATES):
+        for entry in await self.transactions(states=OPEN_STATES):
             if entry.producer_id in ids:
                 with contextlib.suppress(errors.TransactionalIdNotFoundError):
-                    coordinated.append(await self.describe(entry.transactional_id))
+                    coordinated.append(await self.transaction(entry.transactional_id))
         # A transaction that has ended between the two questions does not hang.
         unchanged = set(await self._producers({producer.tp for producer in old}))
         found = hanging([producer for producer in old if producer in unchanged], coordinated, now_ms)
@@ -117,7 +132,7 @@ class Transactions:
         The user's rights can differ only where an ACL begins to apply. So one name for each ACL is tried.
         """
         try:
-            acls = await Access(self._cluster).acls({"resource": "transactional_id"})
+            acls = await Access(self._cluster).acls(resource="transactional_id")
         except errors.SecurityDisabledError:
             return
         other = f"~{secrets.token_hex(8)}"

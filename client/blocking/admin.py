@@ -68,6 +68,8 @@ class Admin:
         if self._own_cluster is not None:
             self._end(self._own_cluster.close())
 
+    # `make blocking-admin` generates the rest of this file from the asyncio Admin.
+
     def create_topic(
         self,
         name: str,
@@ -108,7 +110,10 @@ class Admin:
         return self._run(self._core.topics())
 
     def topic(self, name: str) -> TopicInfo:
-        """One topic with its partitions. Raises UnknownTopicOrPartitionError."""
+        """One topic with its partitions.
+
+        Raises UnknownTopicOrPartitionError at once, without retries: the name may be misspelled.
+        """
         return self._run(self._core.topic(name))
 
     def topic_configs(self, name: str, *, node: int | None = None) -> list[ConfigValue]:
@@ -116,11 +121,11 @@ class Admin:
         return self._run(self._core.topic_configs(name, node=node))
 
     def broker_configs(self, node: int, keys: Iterable[str] | None = None) -> list[ConfigValue]:
-        """The settings of broker ``node``, sorted by name: those in ``keys``, or all."""
+        """The settings of broker ``node``, sorted by name: those in ``keys``, or all. That broker itself is asked."""
         return self._run(self._core.broker_configs(node, keys))
 
     def alter_topic(self, name: str, *, set_values: Mapping[str, str] | None = None, unset: Iterable[str] = ()) -> None:
-        """Sets some settings of a topic and resets others to their defaults. Raises InvalidConfigError."""
+        """Sets some settings of a topic and resets others to their defaults (KIP-339). Raises InvalidConfigError."""
         self._run(self._core.alter_topic(name, set_values=set_values, unset=unset))
 
     def delete_records(self, topic: str, partition: int, before: int) -> int:
@@ -130,6 +135,63 @@ class Admin:
     def cluster(self) -> ClusterInfo:
         """The cluster's id, controller and current brokers."""
         return self._run(self._core.cluster())
+
+    def queue_configs(self, name: str, *, node: int | None = None) -> list[ConfigValue]:
+        """The queue's settings, sorted by name, as broker ``node`` or any broker knows them."""
+        return self._run(self._core.queue_configs(name, node=node))
+
+    def alter_queue(self, name: str, *, set_values: Mapping[str, str] | None = None, unset: Iterable[str] = ()) -> None:
+        """Sets some settings of a queue, which need not exist yet, and resets others. Raises InvalidConfigError."""
+        self._run(self._core.alter_queue(name, set_values=set_values, unset=unset))
+
+    def redrive_queue(
+        self, name: str, *, to: str | None = None, limit: int | None = None, dry_run: bool = False
+    ) -> Redriven:
+        """Sends the queue's new dead letters back to their topics, or ``to`` another topic. Raises ConfigError.
+
+        Every other group of these topics gets the jobs a second time. ``dry_run`` only counts the letters.
+        """
+        return self._run(self._core.redrive_queue(name, to=to, limit=limit, dry_run=dry_run))
+
+    def queues(self) -> list[GroupListing]:
+        """The queues (share groups) of all brokers, sorted by name."""
+        return self._run(self._core.queues())
+
+    def queue(self, name: str) -> GroupInfo:
+        """One queue with its workers. Raises GroupIdNotFoundError."""
+        return self._run(self._core.queue(name))
+
+    def queue_backlog(self, name: str) -> dict[TopicPartition, Backlog]:
+        """The queue's start offset and its unfinished records, by partition."""
+        return self._run(self._core.queue_backlog(name))
+
+    def reset_queue(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
+        """Makes all records from these offsets on new jobs. Raises NonEmptyGroupError if the queue has workers."""
+        self._run(self._core.reset_queue(name, offsets))
+
+    def delete_queue(self, name: str, *, topics: Iterable[str] | None = None) -> None:
+        """Deletes a queue, or only its state in ``topics``. Raises GroupIdNotFoundError, NonEmptyGroupError."""
+        self._run(self._core.delete_queue(name, topics=topics))
+
+    def groups(self) -> list[GroupListing]:
+        """The consumer groups of all brokers, sorted by name."""
+        return self._run(self._core.groups())
+
+    def group(self, name: str) -> GroupInfo:
+        """One group with its members. Raises GroupIdNotFoundError."""
+        return self._run(self._core.group(name))
+
+    def group_offsets(self, name: str) -> dict[TopicPartition, int]:
+        """The group's committed offsets by partition."""
+        return self._run(self._core.group_offsets(name))
+
+    def commit_group_offsets(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
+        """Sets committed offsets of a group without members. Raises UnknownMemberIdError if the group has members."""
+        self._run(self._core.commit_group_offsets(name, offsets))
+
+    def delete_group(self, name: str) -> None:
+        """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""
+        self._run(self._core.delete_group(name))
 
     def users(self) -> list[User]:
         """The users that have SCRAM credentials, sorted by name."""
@@ -180,63 +242,6 @@ class Admin:
         """
         self._run(self._core.set_quota(values, user=user, client_id=client_id, ip=ip))
 
-    def groups(self) -> list[GroupListing]:
-        """The consumer groups of all brokers, sorted by name."""
-        return self._run(self._core.groups())
-
-    def group(self, name: str) -> GroupInfo:
-        """One group with its members. Raises GroupIdNotFoundError."""
-        return self._run(self._core.group(name))
-
-    def group_offsets(self, name: str) -> dict[TopicPartition, int]:
-        """The group's committed offsets by partition."""
-        return self._run(self._core.group_offsets(name))
-
-    def commit_group_offsets(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
-        """Sets committed offsets of a group without members. Raises UnknownMemberIdError if the group has members."""
-        self._run(self._core.commit_group_offsets(name, offsets))
-
-    def delete_group(self, name: str) -> None:
-        """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""
-        self._run(self._core.delete_group(name))
-
-    def queues(self) -> list[GroupListing]:
-        """The queues (share groups) of all brokers, sorted by name."""
-        return self._run(self._core.queues())
-
-    def queue(self, name: str) -> GroupInfo:
-        """One queue with its workers. Raises GroupIdNotFoundError."""
-        return self._run(self._core.queue(name))
-
-    def queue_backlog(self, name: str) -> dict[TopicPartition, Backlog]:
-        """The queue's start offset and its unfinished records, by partition."""
-        return self._run(self._core.queue_backlog(name))
-
-    def queue_configs(self, name: str, *, node: int | None = None) -> list[ConfigValue]:
-        """The group's settings, sorted by name, as broker ``node`` or any broker knows them."""
-        return self._run(self._core.queue_configs(name, node=node))
-
-    def alter_queue(self, name: str, *, set_values: Mapping[str, str] | None = None, unset: Iterable[str] = ()) -> None:
-        """Sets some settings of a queue, which need not exist yet, and resets others. Raises InvalidConfigError."""
-        self._run(self._core.alter_queue(name, set_values=set_values, unset=unset))
-
-    def reset_queue(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
-        """Makes all records from these offsets on new jobs. Raises NonEmptyGroupError if the queue has workers."""
-        self._run(self._core.reset_queue(name, offsets))
-
-    def delete_queue(self, name: str, *, topics: Iterable[str] | None = None) -> None:
-        """Deletes a queue, or only its state in ``topics``. Raises GroupIdNotFoundError, NonEmptyGroupError."""
-        self._run(self._core.delete_queue(name, topics=topics))
-
-    def redrive_queue(
-        self, name: str, *, to: str | None = None, limit: int | None = None, dry_run: bool = False
-    ) -> Redriven:
-        """Sends the queue's new dead letters back to their topics, or ``to`` another topic. Raises ConfigError.
-
-        Every other group of these topics gets the jobs a second time. ``dry_run`` only counts the letters.
-        """
-        return self._run(self._core.redrive_queue(name, to=to, limit=limit, dry_run=dry_run))
-
     def transactions(self, *, states: Iterable[str] = ()) -> list[TransactionListing]:
         """The transactional ids of all brokers, sorted: those in ``states``, such as "Ongoing", or all."""
         return self._run(self._core.transactions(states=states))
@@ -246,7 +251,10 @@ class Admin:
         return self._run(self._core.transaction(transactional_id))
 
     def abort_transaction(self, transactional_id: str) -> None:
-        """Aborts the open transaction of this id, and fences its producer. Raises TransactionalIdNotFoundError."""
+        """Aborts the open transaction of this id, and fences its producer. Raises TransactionalIdNotFoundError.
+
+        A transaction whose commit has reached the coordinator stays committed.
+        """
         self._run(self._core.abort_transaction(transactional_id))
 
     def producers(self, partitions: Iterable[TopicPartition]) -> list[ProducerInfo]:
@@ -254,9 +262,16 @@ class Admin:
         return self._run(self._core.producers(partitions))
 
     def hanging_transactions(self, *, older_than_s: float = HANGING_AFTER_S) -> list[HangingTransaction]:
-        """The open transactions that no timeout will end, and whose last record is older than ``older_than_s``."""
+        """The transactions that block a partition's ``read_committed`` readers, and that no timeout will end.
+
+        Looks at the open transactions whose last record is older than ``older_than_s``. Raises an authorization
+        error if the user's rights hide what the search needs.
+        """
         return self._run(self._core.hanging_transactions(older_than_s=older_than_s))
 
     def abort_hanging_transaction(self, found: HangingTransaction) -> None:
-        """Aborts a transaction from ``hanging_transactions``. Raises ConfigError if a coordinator still has it."""
+        """Writes an abort marker into the partition of a transaction from ``hanging_transactions``.
+
+        Raises ConfigError if a coordinator still has the transaction: that coordinator may commit it elsewhere.
+        """
         self._run(self._core.abort_hanging_transaction(found))

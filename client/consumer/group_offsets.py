@@ -39,7 +39,7 @@ class GroupOffsets:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._coordinators: dict[str, int] = {}
+        self.coordinators: dict[str, int] = {}
 
     async def offsets(self, group: str, *, stable: bool = False) -> dict[TopicPartition, int]:
         """The group's committed offsets by partition; empty for a group that does not exist."""
@@ -68,7 +68,7 @@ class GroupOffsets:
         request.groups = [one_group]
 
         async def ask() -> dict[TopicPartition, CommittedOffset]:
-            answer = await self._once(group, OFFSET_FETCH, request, apis.OffsetFetchResponse)
+            answer = await self.ask_once(group, OFFSET_FETCH, request, apis.OffsetFetchResponse)
             code = answer.groups[0].error_code if answer.groups else answer.error_code
             if code:
                 raise for_code(code)(f"the offsets of group {group!r}")
@@ -113,7 +113,7 @@ class GroupOffsets:
                 group_id=group,
                 topics=[apis.OffsetCommitRequestTopic(name=name, partitions=rows) for name, rows in topics.items()],
             )
-            answer = await self._ask(group, OFFSET_COMMIT, request, apis.OffsetCommitResponse)
+            answer = await self.ask(group, OFFSET_COMMIT, request, apis.OffsetCommitResponse)
             for topic in answer.topics:
                 for partition in topic.partitions:
                     if partition.error_code:
@@ -123,24 +123,27 @@ class GroupOffsets:
 
     # The coordinator
 
-    async def _ask(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
+    async def ask(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
         """The coordinator's answer. After a retriable error of the whole answer, the current coordinator is asked."""
-        return await self._cluster.retrying(lambda: self._once(group, api_key, request, kind), what=f"group {group!r}")
+        return await self._cluster.retrying(
+            lambda: self.ask_once(group, api_key, request, kind), what=f"group {group!r}"
+        )
 
-    async def _once(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
-        if group not in self._coordinators:
-            self._coordinators[group] = await self._find(group)
+    async def ask_once(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
+        """The coordinator's answer. Does not retry."""
+        if group not in self.coordinators:
+            self.coordinators[group] = await self._find(group)
         try:
-            answer = await self._cluster.call(api_key, request, node=self._coordinators[group])
+            answer = await self._cluster.call(api_key, request, node=self.coordinators[group])
         except ClientError:
             # The coordinator may be gone: the next attempt asks the other brokers for the new one.
-            self._coordinators.pop(group, None)
+            self.coordinators.pop(group, None)
             raise
         code = _first_code(answer)
         error = for_code(code) if code else None
         if error is not None and error.retriable:
             if error in (NotCoordinatorError, CoordinatorNotAvailableError):
-                self._coordinators.pop(group, None)
+                self.coordinators.pop(group, None)
             raise error(f"group {group!r}")
         return cast(R, answer)
 

@@ -186,7 +186,7 @@ class Kafka:
             async def stable() -> GroupInfo | None:
                 nonlocal seen
                 try:
-                    seen = await Groups(cluster).describe(group)
+                    seen = await Groups(cluster).group(group)
                 except KafkaError as error:
                     seen = str(error)
                     return None
@@ -202,7 +202,7 @@ class Kafka:
         """The group's committed offset, which is that of the next record to read. None if there is none."""
 
         async def work(cluster: Cluster) -> int | None:
-            return (await Groups(cluster).offsets(group)).get(TopicPartition(topic, partition))
+            return (await Groups(cluster).group_offsets(group)).get(TopicPartition(topic, partition))
 
         return self._call(work)
 

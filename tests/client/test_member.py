@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from logeion.client.admin.groups import Groups
 from logeion.client.aio.subscriber import Subscriber
 from logeion.client.consumer import classic_member
 from logeion.client.consumer import member as members
+from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.errors import ConnectError
 from logeion.client.positions import TopicPartition
 from logeion.errors import IllegalGenerationError, OffsetOutOfRangeError
@@ -43,7 +43,7 @@ def test_questions_about_a_group_find_its_new_coordinator_when_the_old_one_is_go
     async def work() -> None:
         cluster = FakeCluster(a=1)
         cluster.committed = {A0: 7}
-        groups = Groups(cluster)
+        groups = GroupOffsets(cluster)
         assert await groups.offsets("g") == {A0: 7}
         gone(cluster, 1)
         cluster.coordinator = 2

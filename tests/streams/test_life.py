@@ -9,9 +9,9 @@ import pytest
 
 from logeion import Topic, TopicPartition, streams
 from logeion.cli.backups import create
-from logeion.client.admin.groups import Groups
 from logeion.client.blocking.background import background
 from logeion.client.consumer import classic_member
+from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.errors import ConnectionLostError
 from logeion.streams import layout, own_offsets
 from logeion.streams.repartitioning import Repartitioning
@@ -234,7 +234,7 @@ def test_a_processor_without_state_goes_back_once_even_if_the_reset_keeps_the_me
     processor, (source,), sink = copier(scene)
     scene.send(source, "abc")
     run_to(scene, processor, 3)
-    tp, groups = TopicPartition(source.name, 0), Groups(scene.client.cluster)
+    tp, groups = TopicPartition(source.name, 0), GroupOffsets(scene.client.cluster)
     metadata = background().run(groups.committed(scene.name))[tp].metadata
     background().run(groups.commit(scene.name, {tp: 1}, {tp: metadata}))
     assert [scene.run(processor).records for _ in range(2)] == [2, 0]

@@ -48,7 +48,7 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
     async def work(cluster: Cluster) -> list[GroupListing]:
         from logeion.client.admin.groups import Groups
 
-        return await Groups(cluster).ls()
+        return await Groups(cluster).groups()
 
     shown = run_client(bootstrap, timeout_s, work)
     if output == "json":
@@ -222,7 +222,7 @@ def reset(
         from logeion.client.admin.places import Place, find_place
 
         groups = Groups(cluster)
-        committed = await groups.offsets(name)
+        committed = await groups.group_offsets(name)
         wanted = await _wanted(cluster, committed, topics)
         if not committed and not topics:
             await describe(cluster, name)
@@ -236,7 +236,7 @@ def reset(
                     f"group {name!r} has {len(info.members)} members, whose commits would overwrite the new positions",
                     f"stop the group's consumers first; `{again(f'group members {name}')}` shows them",
                 )
-            await groups.commit(name, {where: new for where, _, new in moved})
+            await groups.commit_group_offsets(name, {where: new for where, _, new in moved})
         return [(where.topic, where.partition, before, new) for where, before, new in moved]
 
     moved = run_client(bootstrap, timeout_s, lambda cluster: work(cluster, yes))
@@ -261,7 +261,7 @@ async def _state(groups: object, name: str) -> GroupInfo | None:
 
     assert isinstance(groups, Groups)
     try:
-        return await groups.describe(name)
+        return await groups.group(name)
     except KafkaError as error:
         if error.name == "GROUP_ID_NOT_FOUND":
             return None
@@ -305,7 +305,7 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
         from logeion.errors import GroupIdNotFoundError
 
         try:
-            await Groups(cluster).delete(name)
+            await Groups(cluster).delete_group(name)
         except GroupIdNotFoundError:
             raise await no_group(cluster, name) from None
 

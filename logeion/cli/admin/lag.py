@@ -53,7 +53,7 @@ class Row(NamedTuple):
 async def describe(cluster: Cluster, name: str) -> GroupInfo:
     """The group. Raises a CliError with the nearest name if it does not exist."""
     try:
-        return await Groups(cluster).describe(name)
+        return await Groups(cluster).group(name)
     except GroupIdNotFoundError:
         raise await no_group(cluster, name) from None
 
@@ -71,7 +71,7 @@ async def all_rows(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
 
     async def known(name: str) -> GroupInfo | None:
         try:
-            return await groups.describe(name)
+            return await groups.group(name)
         except GroupIdNotFoundError:
             return None  # it was deleted after it was listed
         except GroupAuthorizationFailedError:
@@ -79,7 +79,7 @@ async def all_rows(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
             denied.append(name)
             return None
 
-    found = await together(known, [group.group for group in await groups.ls()])
+    found = await together(known, [group.group for group in await groups.groups()])
     if denied:
         names = ", ".join(map(repr, sorted(denied)[:5])) + ", …" * (len(denied) > 5)
         note(f"warning: this user may not describe {count(len(denied), 'group')}: {names}")
@@ -89,7 +89,7 @@ async def all_rows(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
 
 async def rows_of(infos: Sequence[GroupInfo], cluster: Cluster) -> list[list[Row]]:
     """The partitions of each group, in order. A partition of several groups is requested only once."""
-    positions = await together(Groups(cluster).offsets, [info.group for info in infos])
+    positions = await together(Groups(cluster).group_offsets, [info.group for info in infos])
     owners = [{where: member for member in info.members for where in member.partitions} for info in infos]
     known = set[TopicPartition]().union(*positions, *owners)
     starts, ends = await asyncio.gather(bounds(cluster, known, EARLIEST), bounds(cluster, known, LATEST))

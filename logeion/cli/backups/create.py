@@ -21,6 +21,7 @@ from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
 from logeion.client.admin.operations import Operations
 from logeion.client.admin.queues import SHARE
+from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.consumer.scan import for_each
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
@@ -195,13 +196,13 @@ async def _extend(copies: dict[TopicPartition, Copy], tails: dict[TopicPartition
 
 
 async def _positions(cluster: Cluster) -> Positions:
-    groups = Groups(cluster)
+    groups = GroupOffsets(cluster)
     found: dict[str, list[SavedOffset]] = defaultdict(list)
 
     async def read(group: str) -> None:
         for tp, offset in (await groups.committed(group)).items():
             found[tp.topic].append(SavedOffset(group, tp.partition, offset.offset, offset.metadata))
 
-    shares = {group.group: group.kind.lower() == SHARE for group in await groups.ls()}
+    shares = {group.group: group.kind.lower() == SHARE for group in await Groups(cluster).groups()}
     await for_each([group for group, share in shares.items() if not share], read)
     return Positions(found, await queues.read(cluster, [group for group, share in shares.items() if share]))

@@ -54,7 +54,7 @@ async def read(cluster: Cluster, groups: Collection[str]) -> dict[str, list[Save
 async def check(cluster: Cluster, queues: Collection[str], groups: Collection[str]) -> None:
     """Raises CliError if the cluster could not take the progress of these queues, or the offsets of these groups."""
     hint = "delete the group, or add --skip groups"
-    for there in await Groups(cluster).ls():
+    for there in await Groups(cluster).groups():
         if there.group in (groups if there.kind.lower() == SHARE else queues):
             raise CliError(f"the group {there.group} has another type here than in the back-up: {there.kind}", hint)
         if there.group in queues and there.state != "Empty":

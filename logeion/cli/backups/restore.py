@@ -16,7 +16,7 @@ from logeion.cli.kit.progress import Progress
 from logeion.cli.kit.terminal import note, say
 from logeion.client.admin.access import checked_result
 from logeion.client.admin.admin import CREATE_TOPICS, Admin
-from logeion.client.admin.groups import Groups
+from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.consumer.scan import for_each
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
@@ -62,7 +62,7 @@ class Restore:
         self, cluster: Cluster, folder: Path, topics: list[SavedTopic], of_cluster: Shared, processors: Processors
     ) -> None:
         self._cluster, self._folder, self._topics, self._shared = cluster, folder, topics, of_cluster
-        self._admin, self._groups = Admin(cluster), Groups(cluster)
+        self._admin, self._groups = Admin(cluster), GroupOffsets(cluster)
         self._processors = processors
 
     async def check(self) -> None:
@@ -89,7 +89,7 @@ class Restore:
 
     async def _check_group(self, group: str) -> None:
         with contextlib.suppress(GroupIdNotFoundError):
-            if (await self._groups.describe(group)).members:
+            if (await self._admin.group(group)).members:
                 raise CliError(f"the group {group} has members", "stop its consumers, or add --skip groups")
 
     async def run(self, passwords: Mapping[str, str], largest: Mapping[str, int]) -> None:

@@ -92,7 +92,7 @@ async def no_group(cluster: Cluster, name: str) -> CliError:
     from logeion.client.admin.groups import Groups
 
     try:
-        kinds = {group.group: group.kind.lower() for group in await Groups(cluster).ls()}
+        kinds = {group.group: group.kind.lower() for group in await Groups(cluster).groups()}
     except LogeionError:
         kinds = {}
     if kinds.get(name) == "share":

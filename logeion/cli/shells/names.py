@@ -86,7 +86,7 @@ async def _topics(cluster: Cluster) -> set[str]:
 
 
 async def _groups(cluster: Cluster) -> set[str]:
-    return {group.group for group in await Groups(cluster).ls()}
+    return {group.group for group in await Groups(cluster).groups()}
 
 
 async def _queues(cluster: Cluster) -> set[str]:

@@ -23,6 +23,7 @@ from logeion.client.admin.admin import (
 )
 from logeion.client.admin.groups import Groups
 from logeion.client.blocking.background import own_cluster
+from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.net.cluster import METADATA
 from logeion.client.settings import ClientSettings, checked
 from logeion.wire import apis
@@ -114,7 +115,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         with translated():
             self._background, self._cluster = own_cluster(checked(ClientSettings, settings))
         self._admin = Admin(self._cluster)
-        self._groups = Groups(self._cluster)
+        self._groups, self._offsets = Groups(self._cluster), GroupOffsets(self._cluster)
         self._closed = False
 
     def __enter__(self) -> KafkaAdminClient:
@@ -346,7 +347,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
                 "group_state": group.state,
                 "group_type": group.kind,
             }
-            for group in self._run(self._groups.ls())
+            for group in self._run(self._groups.groups())
         ]
 
     def list_group_offsets(
@@ -356,7 +357,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         wanted = dict(group_specs) if isinstance(group_specs, Mapping) else dict.fromkeys(group_specs)
         found = {}
         for group, only in wanted.items():
-            rows = self._run(self._groups.committed(group))
+            rows = self._run(self._offsets.committed(group))
             kept = rows if only is None else {tp: rows[tp] for tp in map(_as_tp, only) if tp in rows}
             found[group] = {
                 tp: OffsetAndMetadata(offset.offset, offset.metadata, offset.leader_epoch)
@@ -370,7 +371,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         """Sets the positions of a group that has no members. Raises KafkaError; the values returned are all None."""
         wanted = {_as_tp(tp): int(getattr(offset, "offset", offset)) for tp, offset in offsets.items()}
         notes = {_as_tp(tp): getattr(offset, "metadata", "") or "" for tp, offset in offsets.items()}
-        self._run(self._groups.commit(group_id, wanted, notes))
+        self._run(self._offsets.commit(group_id, wanted, notes))
         return dict.fromkeys(wanted)
 
     def delete_groups(self, group_ids: Iterable[str], group_coordinator_id: int | None = None) -> dict[str, str]:
@@ -378,7 +379,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         found = {}
         for group in group_ids:
             try:
-                self._run(self._groups.delete(group))
+                self._run(self._groups.delete_group(group))
                 found[group] = "OK"
             except KafkaError as error:
                 found[group] = type(error).__name__

@@ -17,8 +17,8 @@ from typing import Any
 
 import logeion.aio
 from logeion import TopicPartition, TransactionFailedError, TransactionFatalError, TransactionPendingError
-from logeion.client.admin.groups import Groups
 from logeion.client.consumer.consumer import LATEST
+from logeion.client.consumer.group_offsets import GroupOffsets
 from tests.checker.history import Op
 
 OUTPUT, INPUT, COPIERS = "output", "input", "copiers"
@@ -125,7 +125,7 @@ class Load:
         self.groups = [*(f"{prefix}writer-{number}" for number in range(WRITERS)), self.copiers]
         self.stopping = False
         self._record = record
-        self._offsets = Groups(client.cluster)
+        self._offsets = GroupOffsets(client.cluster)
 
     def note(self, op: Op) -> None:
         """Adds an operation that has ended now."""
