@@ -17,7 +17,10 @@ MINUTES ?= 10
 HOSTS ?= 0
 VOTERS ?= 0
 KILLS ?= 500
-EARLIER ?= c6cf3d73
+# The benchmarks of the limits in docs/internals/acceptance.md.
+LIMITS ?= bench.limits bench.large_requests bench.large_work bench.neighbours bench.validation bench.registry bench.jobs \
+	bench.queues bench.streams bench.export bench.console bench.many_replicas bench.saturated bench.overload \
+	bench.micro.groups bench.micro.plugin bench.micro.clients
 MARKS ?= not release
 # The tests of compiled modules, and those whose nodes meet foreign clients and faults.
 COMPILED_TESTS := $(addprefix tests/,access actors authentication cluster interop log steering testing wire)
@@ -71,7 +74,7 @@ upgrades: compile ## upgrade a cluster of each release under load
 	$(PY) -m pytest tests/soak/test_upgrade.py
 
 .PHONY: release-check
-release-check: install ## hours of checks, each recorded with its commit: PARTS="tests sim chaos kills upgrades matrix"
+release-check: compile ## hours of checks, each recorded with its commit: PARTS="tests sim chaos kills upgrades matrix"
 	$(PY) -m tests.release $(PARTS)
 
 .PHONY: check
@@ -193,44 +196,22 @@ client-peer: tools ## run the integration tests of the client and of streams aga
 	$(PY) -m tests.harness.peers run --queues kafka -- $(PY) -m pytest tests/client/test_queues.py \
 		tests/client/test_guide.py tests/cli/test_queue.py tests/interop/test_share_groups.py -k 'queue or share'
 
-.PHONY: plots
-plots: install ## draw bench/results into docs/images
-	$(PY) -m bench.plots
+.PHONY: figures
+figures: install ## write the tables and the plot of the documents from bench/results
+	$(PY) -m bench.figures
 
 .PHONY: bench
-bench: tools compile ## every figure of docs/internals/performance.md (two hours, needs Go; `python -m bench.ordinary --help` for parts)
-	$(PY) -m bench.ordinary --earlier $(EARLIER)
-	$(PY) -m bench.beside $(EARLIER)
-	$(PY) -m bench.ordinary_counts
-	$(PY) -m bench.saturated
-	$(PY) -m bench.limits
-	$(PY) -m bench.compare
-	$(PY) -m bench.tls
-	$(PY) -m bench.handshakes
-	$(PY) -m bench.registry
-	$(PY) -m bench.replicated
-	$(PY) -m bench.partitions
-	$(PY) -m bench.many_replicas
-	$(PY) -m bench.small
-	$(PY) -m bench.small --flush ack
-	$(PY) -m bench.transactions
-	$(PY) -m bench.transactions --flush ack
-	$(PY) -m bench.queues
-	$(PY) -m bench.streams
-	$(PY) -m bench.typed_sends --earlier c6cf3d73
-	$(PY) -m bench.jobs
-	$(PY) -m bench.neighbours
-	$(PY) -m bench.large_work
-	$(PY) -m bench.validation
-	$(PY) -m bench.large_requests
-	for fault in actor move worker; do $(PY) -m bench.pauses --fault $$fault || exit; done
-	$(PY) -m bench.overload
-	$(PY) -m bench.growth
-	$(PY) -m bench.deciding
-	$(PY) -m bench.catchup
-	$(PY) -m bench.console
-	$(PY) -m bench.avro_codec
-	$(PY) -m bench.export
+bench: tools compile ## measure the published tables beside Kafka (25 minutes, needs Go; STEPS="start failover" for some)
+	$(PY) -m bench $(STEPS)
+
+.PHONY: bench-limits
+bench-limits: tools compile ## measure the promised limits of time and memory, on an idle machine (LIMITS=bench.queues for one)
+	@failed=; for module in $(LIMITS); do echo "python -m $$module"; $(PY) -m $$module || failed+=" $$module"; done; \
+		test -z "$$failed" || { echo "failed:$$failed" >&2; exit 1; }
+
+.PHONY: bench-micro
+bench-micro: install ## the pytest-benchmark suite: the wire codec and the log, in plain Python
+	$(PY) -m pytest bench/micro --benchmark-only --benchmark-columns=median,iqr,ops --benchmark-sort=name
 
 .PHONY: wheel
 wheel: install ## build the compiled wheel into dist/

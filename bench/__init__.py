@@ -1,1 +1,1 @@
-"""End-to-end measurements: every number in the documents has its command here."""
+"""End-to-end measurements: the published tables, and the promised limits."""

@@ -133,7 +133,6 @@ def main() -> None:
             name: asyncio.run(measure(broker.bootstrap, broker.registry_url(), sample, options.turns))
             for name, sample in SAMPLES.items()
         }
-    report.append("avro_codec", vars(options), found)
     rows = [[f"{name}: {work}", *figures.values()] for name, both in found.items() for work, figures in both.items()]
     print(report.heading("The Avro codec"))
     print(report.table(["record", "our µs", "Confluent's µs", "times as fast"], rows))

@@ -210,7 +210,6 @@ def main() -> None:
             result[name] = value
             print(f"{report.show(value):>8}  {name}", flush=True)
     print(report.heading("The console"))
-    report.append("console", vars(arguments), result)
     sys.exit(any(value >= PAINT_MAX_MS for name, value in result.items() if name.startswith("first paint")))
 
 

@@ -56,7 +56,6 @@ def main() -> None:
         "peak MiB": peak_mib,
         "faults": len(faults),
     }
-    report.append("export", vars(options), figures)
     print(report.heading("Export"))
     print(report.table(list(figures), [list(figures.values())]))
     sys.exit("\n".join(faults) or None)

@@ -119,7 +119,6 @@ def main() -> None:
             name: measure(Path(scratch, name), broker.bootstrap, name, options.kills, options.keys)
             for name in options.programs
         }
-    report.append("jobs", vars(options), times)
     print(report.heading("Seconds from kill -9 of an instance until all partitions are read again"))
     rows = [[name, len(seconds), statistics.median(seconds), max(seconds)] for name, seconds in times.items()]
     print(report.table(["program", "kills", "median", "most"], rows))

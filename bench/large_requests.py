@@ -232,7 +232,6 @@ def main() -> None:
     gc.disable()
     with tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch:
         rows = list(measure(Path(scratch), options))
-    report.append("large_requests", vars(options), rows)
     print(report.heading("A quiet partition beside the largest requests; the longest turns are in ms of CPU"))
     print(report.table(["API", "shape", "answer", "took s", "longest wait ms", *PROCESSES, "of it collector"], rows))
     if late := [f"{row[0]} ({row[1]})" for row in rows if row[4] > WAIT_MAX_MS[row[1].split()[0]]]:

@@ -144,7 +144,6 @@ def main() -> None:
     for name, (begin, end, cpu_s, more_mib) in spans.items():
         waits = load.waits_between(begin, end) or [0.0]
         rows.append([name, end - begin, cpu_s, quantile(waits, 0.99), max(waits), more_mib])
-    report.append("large_work", vars(options), {"rows": rows, "restarts": restarts})
     print(report.heading("A quiet partition beside the largest work"))
     print(report.table(["the worker", "s", "CPU s", "p99 ms", "longest ms", "more MiB"], rows))
     print(f"restarts: {restarts}")

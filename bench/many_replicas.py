@@ -180,7 +180,6 @@ def main() -> None:
     for _ in range(options.rounds):
         with tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch:
             found.append(measure(Path(scratch), options))
-    report.append("many_replicas", dict(vars(options)), found)
     print(report.heading(f"{options.partitions} partitions, RF 3, three nodes"))
     rows = [[name, *(figures[name] for figures in found)] for name in found[0]]
     print(report.table(["", *(f"round {number + 1}" for number in range(len(found)))], rows))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import os
 import statistics
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -17,7 +18,6 @@ from pathlib import Path
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
-from bench.catchup import drop_cache
 from bench.harness import report
 from bench.loads.load import quantile
 from bench.loads.numbered import Numbered
@@ -29,6 +29,15 @@ from tests.harness.raw_client import RawClient, batch
 
 WITHIN_S = 120.0
 KEYED = 300_000
+WAIT_MAX_MS = 50
+
+
+def drop_cache(folder: Path) -> None:
+    """Syncs every segment and drops it from the page cache."""
+    for path in folder.rglob("*.log"):
+        with path.open("rb") as file:
+            os.fsync(file)
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def size_of(folder: Path) -> int:
@@ -103,9 +112,10 @@ def main() -> None:
         load.check()
     waits = {name: load.waits_between(*span) for name, span in spans.items() if name}
     rows = [[name, statistics.median(ms), quantile(ms, 0.99), max(ms)] for name, ms in waits.items()]
-    report.append("neighbours", vars(options), rows)
     print(report.heading("A quiet partition beside a busy one"))
     print(report.table(["the neighbour", "p50 ms", "p99 ms", "longest ms"], rows))
+    if missed := [name for name, ms in waits.items() if max(ms) > WAIT_MAX_MS]:
+        sys.exit(f"missed {WAIT_MAX_MS} ms: {'; '.join(missed)}")
 
 
 if __name__ == "__main__":

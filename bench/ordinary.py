@@ -1,11 +1,12 @@
-"""The main benchmark: an ordinary load on Logeion, on a warm Apache Kafka and on an earlier commit, in one run.
+"""The main benchmark: an ordinary load on Logeion and on a warm Apache Kafka, in one run.
 
 16 producers send keyed records of 1 KB to 48 partitions, and two groups of four consumers read them at the tail. A load
 is named by its records a second. In `waiting`, 64 producers of 200 bytes each wait for their acknowledgement. Variants
 follow a plus: `2000+librdkafka`, `2000+tls`, `2000+480` (partitions). bench/loads/ordinary_load.py has the details.
 
 Each system starts once, and they carry the load in turn. An idle Kafka would take much of a core from the others, so it
-is suspended between its turns, and its nodes wait an hour for each other. Its other settings are the defaults.
+is suspended between its turns, and its nodes wait an hour for each other. Its groups form without the initial delay.
+Its other settings are the defaults.
 
 A round counts only if no record failed or stayed unread, at 95 % of the offered rate. The tables have the medians of
 the rounds that count. "Others' cores" is what neither this system nor the clients have used: idle nodes of Logeion, the
@@ -14,7 +15,7 @@ kernel's threads and any neighbour.
 To compare two states of the code, keep the first with its compiled modules: `mkdir /tmp/old; cp -rL logeion /tmp/old`.
 Then edit, `make compile`, and run with `--trees /tmp/old --systems logeion-ack,old-ack`.
 
-`make plots` draws latency against rate. Needs Go. For a short run:
+Needs Go. For a short run:
 `--nodes 1 --systems logeion-os --loads 2000 --rounds 1 --seconds 3 --warm-seconds 0`.
 """
 
@@ -33,11 +34,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from bench.harness import report
-from bench.harness.processes import cpu_seconds, machine_seconds
+from bench.harness import report, results
+from bench.harness.clusters import Trio, kafka_trio, logeion_trio
+from bench.harness.processes import Meter, cpu_seconds, machine_seconds
 from bench.harness.systems import SYNC_EACH, kill_tree
 from bench.loads.ordinary_load import ClientError, Load, flaw, go_program, load_named, ready_clients
-from bench.replicated import Trio, kafka_trio, logeion_trio
 from logeion.actors.runtime import signals
 from tests.harness.cluster import view_at
 from tests.harness.command import ANSWER_S, READY_S
@@ -50,19 +51,20 @@ Start = Callable[..., AbstractContextManager[Trio]]
 Round = dict[str, Any]
 # By load and system.
 Rounds = dict[str, dict[str, list[Round]]]
-# By the number of nodes: the loads, and the seconds in which Kafka's JVMs compile what they run.
-LOADS = {1: "500,2000,10000,30000,waiting,2000+librdkafka,2000+tls,2000+480", 3: "500,2000,10000,waiting"}
+# By the number of nodes: the published loads and systems, and the seconds in which Kafka's JVMs compile what they run.
+LOADS = {1: "2000,10000,waiting", 3: "500,2000"}
+PUBLISHED = {1: "logeion-ack,logeion-os,kafka,kafka-sync,plain-ack", 3: "logeion-ack,logeion-os,kafka"}
 WARM_S = {1: 70.0, 3: 180.0}
 WARMING = load_named("2000")
 COMPARED = ("p50 ms", "p99 ms", "records/s", "CPU µs a record")
-FIGURES = (*COMPARED, "others' cores")
+FIGURES = (*COMPARED, "MiB", "JIT %", "others' cores")
 RIVALS = {
     "logeion-os": ("kafka", "earlier-os"),
     "logeion-ack": ("kafka", "kafka-sync", "earlier-ack"),
     **dict.fromkeys(("kafka", "kafka-sync", "earlier-os", "earlier-ack"), ()),
 }
-TIME_OUTS = ("broker.session.timeout.ms", "controller.quorum.fetch.timeout.ms", "replica.lag.time.max.ms")
-PATIENT_KAFKA = dict.fromkeys(TIME_OUTS, "3600000")
+TIMEOUTS = ("broker.session.timeout.ms", "controller.quorum.fetch.timeout.ms", "replica.lag.time.max.ms")
+PATIENT_KAFKA = dict.fromkeys(TIMEOUTS, "3600000") | {"group.initial.rebalance.delay.ms": "0"}
 SYSTEMS: dict[str, Start] = {
     "logeion-os": partial(logeion_trio, flush="os"),
     "kafka": partial(kafka_trio, overrides=PATIENT_KAFKA),
@@ -80,13 +82,15 @@ def one_round(cluster: Trio, load: Load, seconds: float, authority: Path) -> Rou
     bootstrap, trusted = (cluster.tls_bootstrap, authority) if load.tls else (cluster.bootstrap, None)
     try:
         with ready_clients(load, bootstrap, seconds, trusted) as clients:
+            meter = Meter(*cluster.roots)
 
             def clocks() -> tuple[float, ...]:
-                return cluster.cpu_seconds(), cpu_seconds(clients.process.pid), machine_seconds(), time.monotonic()
+                return meter.seconds(), cpu_seconds(clients.process.pid), machine_seconds(), time.monotonic()
 
             before = clocks()
             result = clients.run()
             broker, client, machine, elapsed = (end - begin for begin, end in zip(before, clocks(), strict=True))
+            result |= {"JIT %": meter.jit_percent(), "MiB": cluster.pss_bytes() / 2**20}
     except ClientError as error:
         return {"flaw": str(error)}
     return result | {
@@ -191,11 +195,11 @@ def tables(rounds: Rounds) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--nodes", type=int, nargs="+", choices=LOADS, default=list(LOADS), help="default: both")
+    parser.add_argument("--nodes", type=int, choices=LOADS, default=1)
     parser.add_argument(
         "--systems",
-        help=f"of {', '.join(SYSTEMS)}, earlier-os, earlier-ack (default: all these); "
-        "also plain-os and plain-ack (the plain build), gateways-os and gateways-ack",
+        help=f"of {', '.join(SYSTEMS)}; also plain (the plain build), gateways and earlier, each with -os or -ack. "
+        "Default: those of the published table; with --earlier or --trees, these and logeion-ack",
     )
     parser.add_argument("--gateways", type=int, default=2, help="of gateways-os and gateways-ack (default 2)")
     parser.add_argument("--earlier", metavar="COMMIT", help="what earlier-os and earlier-ack run")
@@ -204,7 +208,7 @@ def main() -> None:
     )
     parser.add_argument("--loads", help=f"default for one node: {LOADS[1]}; for three: {LOADS[3]}")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=10.0, help="of one round (default 10)")
+    parser.add_argument("--seconds", type=float, default=4.0, help="of one round (default 4)")
     parser.add_argument(
         "--warm-seconds",
         type=float,
@@ -212,9 +216,10 @@ def main() -> None:
         "`waiting` and each variant; Logeion gets at most 2",
     )
     parser.add_argument("--folder", type=Path, default=None, help="where the nodes keep their data (default: TMPDIR)")
-    options = parser.parse_args()
+    options, origin = parser.parse_args(), results.begin()
+    nodes = options.nodes
     try:
-        loads = {nodes: list(map(load_named, (options.loads or LOADS[nodes]).split(","))) for nodes in options.nodes}
+        loads = list(map(load_named, (options.loads or LOADS[nodes]).split(",")))
     except ValueError as error:
         parser.error(f"--loads: {error}")
     go_program()
@@ -227,7 +232,8 @@ def main() -> None:
             if not (code / "logeion/actors").is_dir():
                 parser.error(f"--trees: {code} has no package logeion")
             known |= {f"{name}-{flush}": partial(logeion_trio, flush=flush, code=code) for flush in ("os", "ack")}
-        keys = options.systems.split(",") if options.systems else list(known)
+        default = ",".join(f"{name}-ack" for name in ("logeion", *trees)) if trees else PUBLISHED[nodes]
+        keys = (options.systems or default).split(",")
         for flush in ("os", "ack"):
             ours = SYSTEMS[f"logeion-{flush}"]
             known[f"plain-{flush}"] = partial(ours, LOGEION_BUILD="plain")
@@ -237,13 +243,12 @@ def main() -> None:
         systems = {key: known[key] for key in keys}
         parameters = {name: value for name, value in vars(options).items() if name != "folder"}
         parameters |= {"systems": keys, "trees": list(trees), "kafka": kafka_version(), "kafka_jvm": KAFKA_JVM}
-        for nodes, chosen in loads.items():
-            with contextlib.ExitStack() as stack:
-                rivals = Rivals(stack, Path(scratch) / str(nodes), systems, nodes, any(load.tls for load in chosen))
-                rounds = measure(rivals, chosen, options)
-                report.append("ordinary", parameters | {"nodes": nodes}, rounds)
-                print(report.heading(f"An ordinary load, {nodes} node(s)"))
-                print(tables(rounds), flush=True)
+        with contextlib.ExitStack() as stack:
+            rivals = Rivals(stack, Path(scratch) / str(nodes), systems, nodes, any(load.tls for load in loads))
+            rounds = measure(rivals, loads, options)
+            results.save_step(f"ordinary-{nodes}", origin, parameters, rounds)
+            print(report.heading(f"An ordinary load, {nodes} node(s)"))
+            print(tables(rounds), flush=True)
 
 
 if __name__ == "__main__":

@@ -165,7 +165,6 @@ def main() -> None:
     columns = ["Python calls", "of the product", "system calls"]
     sums = {kind: [sum(python[kind].values()), of_product(python[kind]), sum(system[kind].values())] for kind in KINDS}
     sums["both"] = [sum(column) for column in zip(*sums.values(), strict=True)]
-    report.append("ordinary_counts", vars(options), {k: dict(zip(columns, v, strict=True)) for k, v in sums.items()})
     print(report.heading(f"Calls of {options.earlier or 'Logeion'}, load {options.load}, flush={options.flush}"))
     print(report.table(["for each batch", *columns], [[kind, *row] for kind, row in sums.items()]))
     for kind in KINDS if options.top else ():

@@ -55,9 +55,9 @@ def main() -> None:
             "records": load.check(),
             "ack p99 ms": quantile([ms for _, ms in load.waits], 0.99),
         }
-    report.append("overload", vars(options), result)
     print(*fenced, report.heading(f"Three nodes beside {options.load} busy processes"), sep="\n")
     print(report.table(["minutes", *result], [[options.minutes, *result.values()]]))
+    sys.exit(bool(fenced))
 
 
 if __name__ == "__main__":

@@ -7,7 +7,6 @@ end the topic must have every record once, in order.
 
 from __future__ import annotations
 
-import argparse
 import itertools
 import signal
 import statistics
@@ -15,14 +14,13 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench.harness import report
-from bench.loads.load import quantile
+from bench.harness import results
+from bench.harness.rounds import Figures, finish, in_turn, parser_for
 from bench.loads.numbered import Numbered
 from logeion.testing.inject import inject_actor_fault
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.histories import create_topic
 from tests.harness.polling import until
-from tests.harness.tools import ROOT
 
 TOPIC = "pauses"
 RATE = 600
@@ -46,10 +44,10 @@ def inject(cluster: Cluster, fault: str, number: int, leaders: int) -> float:
     return injected
 
 
-def measure(fault: str, count: int, code: Path = ROOT) -> dict[str, float]:
-    """So many faults on a new node. ``code`` is the checkout that runs."""
+def measure(fault: str, count: int) -> Figures:
+    """So many faults on a new node."""
     leaders, workers, rest_s = FAULTS[fault]
-    environment = {"LOGEION_NODE__WORKERS": str(workers), "PYTHONPATH": str(code), "PYTHONSAFEPATH": "1"}
+    environment = {"LOGEION_NODE__WORKERS": str(workers)}
     with (
         tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch,
         running_cluster(Path(scratch), 1, environment=environment) as cluster,
@@ -67,18 +65,20 @@ def measure(fault: str, count: int, code: Path = ROOT) -> dict[str, float]:
             moments.append(time.monotonic())
         records = load.check()
     pauses = [max(load.waits_between(*span)) for span in itertools.pairwise(moments)]
-    return {"records": records, "p50 ms": statistics.median(pauses), "p99 ms": quantile(pauses, 0.99)}
+    return {"records": records, "p50 ms": statistics.median(pauses), "longest ms": max(pauses)}
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--fault", choices=FAULTS, default="actor")
-    parser.add_argument("--count", type=int, default=500)
-    options = parser.parse_args()
-    result = measure(options.fault, options.count)
-    report.append("pauses", vars(options), result)
-    print(report.heading("Pauses; no record is lost, doubled or reordered"))
-    print(report.table(["fault", "count", *result], [[options.fault, options.count, *result.values()]]))
+    parser = parser_for(__doc__)
+    parser.add_argument("--fault", nargs="+", choices=FAULTS, default=list(FAULTS))
+    parser.add_argument("--count", type=int, default=8, help="faults a round (default %(default)s)")
+    options, origin = parser.parse_args(), results.begin()
+    finish(
+        "pauses",
+        origin,
+        options,
+        in_turn(options.fault, options.rounds, lambda fault, _: measure(fault, options.count)),
+    )
 
 
 if __name__ == "__main__":

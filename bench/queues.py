@@ -31,9 +31,8 @@ from typing import Any
 import logeion
 from bench.harness import report
 from bench.harness.processes import pss_bytes
-from bench.harness.systems import SYNC_EACH, SYSTEMS
+from bench.harness.systems import SYSTEMS
 from bench.loads.ordinary_load import go_program
-from bench.small import PAIRS
 from tests.harness import peers
 from tests.harness.peers import Peer
 from tests.harness.raw_client import RawClient, batch
@@ -41,6 +40,8 @@ from tests.harness.raw_client import RawClient, batch
 TOPIC, BATCH_JOBS, JOB_BYTES = "jobs", 100, 100
 WORKERS_SOURCE = Path(__file__).with_name("loads") / "queue_go"
 PARTS = ("rates", "kills", "memory")
+# By the flush: Logeion, and the Kafka with the same durability.
+PAIRS = {"os": ("logeion-os", "kafka"), "ack": ("logeion-ack", "kafka-sync")}
 PATIENCE_S = 60.0
 OUR_CLIENT = "our client, once"
 RATIO_MIN, HANDOVER_MAX_MS, GROWTH_MAX = 0.8, 1000.0, 1.1
@@ -58,7 +59,7 @@ def started(system: str) -> Iterator[Peer]:
     """A broker with the empty topic. Kafka writes the jobs without syncs, which only shortens the preparation."""
     with tempfile.TemporaryDirectory(prefix="logeion-bench-") as folder:
         kafka = system.startswith("kafka")
-        with SYSTEMS[system].start(Path(folder), **({"libs": peers.QUEUES_LIBS} if kafka else {})) as peer:
+        with SYSTEMS[system](Path(folder), **({"libs": peers.QUEUES_LIBS} if kafka else {})) as peer:
             with logeion.connect(peer.bootstrap) as client:
                 client.admin.create_topic(TOPIC, partitions=1, configs={"flush.messages": str(2**62)} if kafka else {})
             yield peer
@@ -198,8 +199,6 @@ def main() -> None:
                     result["kills"][system] = list(handovers_ms(peer, options.kills))
     if "memory" in options.parts:
         result["memory"] = memory_mib(options.backlogs)
-    about = {"kafka": peers.QUEUES_VERSION, "kafka_jvm": peers.KAFKA_JVM, "kafka_sync": SYNC_EACH}
-    report.append("queues", vars(options) | about, result)
     print(report.heading("Queues"))
     if result["rates"]:
         print_rates(result["rates"], options.flush)

@@ -150,7 +150,6 @@ def main() -> int:
             loaded, refused = loads(cluster, options.schemas), refusals(cluster)
         finally:
             cluster.stop()
-    report.append("registry", vars(options), loaded + refused)
     print(report.heading(f"{options.schemas:,} schemas after a kill"))
     print(report.table(["who loads", "seconds", "peak MiB", "verdict"], loaded))
     head = ["monster", "refused in ms", "producer p99 ms", "longest", "reader p99 ms", "longest", "verdict"]

@@ -126,7 +126,6 @@ def main() -> None:
         if options.log:
             options.log.write_text(cluster.log.read_text())
     result = {**counts, "stopped node replaced after s": replaced_s}
-    report.append("saturated", {"minutes": options.minutes, "producers": options.producers}, result)
     print(report.heading(f"Three nodes on one core, {options.producers} producers"))
     print(report.table([f"in {options.minutes:g} minutes", ""], list(result.items())))
 

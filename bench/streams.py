@@ -171,7 +171,7 @@ def main() -> None:
     result: dict[str, Any] = {part: {} for part in PARTS}
     with (
         tempfile.TemporaryDirectory(prefix="logeion-bench-") as folder,
-        SYSTEMS["logeion-ack"].start(Path(folder)) as peer,
+        SYSTEMS["logeion-ack"](Path(folder)) as peer,
         logeion.connect(peer.bootstrap) as client,
     ):
         bench = Bench(client, peer.bootstrap, options.earlier and check_out(options.earlier, Path(folder, "earlier")))
@@ -179,7 +179,6 @@ def main() -> None:
             result["rates"] = bench.rates(options.engines + earlier, options.records, options.rounds)
         if "memory" in options.parts:
             result["memory"] = {keys: bench.memory(keys) for keys in options.keys}
-    report.append("streams", vars(options) | {rival: peers.ENVIRONMENTS[rival] for rival in rivals}, result)
     print(report.heading("Streams"))
     if rows := [
         [kind, *map(report.median, rates.values()), *(ratio_to(rival, rates) for rival in rivals + earlier)]

@@ -152,7 +152,6 @@ def main() -> None:
         node = Node(cluster, client)
         cost_rows, wait_rows = list(costs(node, options.batches)), list(waits(node, options.headers))
         restarts = sum(row["restarts"] for row in cluster.rows(1))
-    report.append("validation", vars(options), {"costs": cost_rows, "waits": wait_rows, "restarts": restarts})
     print(report.heading("What a topic pays for checking its records"))
     print(report.table(["the topic checks", "bytes a value", "records/s", "node's CPU µs a record"], cost_rows))
     print(report.heading("A quiet partition beside hostile batches"))

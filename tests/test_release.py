@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
-from bench.harness import report
+from bench.harness import report, results
 from tests import release
 from tests.harness.tools import ROOT, require_tool
 
@@ -16,11 +14,18 @@ def test_a_failed_target_is_recorded_and_the_next_one_runs(tmp_path, monkeypatch
     require_tool("java", "apt-get install openjdk-17-jdk-headless")
     (tmp_path / "Makefile").write_text("upgrades:\n\tfalse\nrolling:\n\ttrue\n")
     monkeypatch.setattr(release, "ROOT", tmp_path)
-    monkeypatch.setattr(report, "RESULTS", tmp_path)
+    monkeypatch.setattr(results, "PUBLISHED", tmp_path)
+    monkeypatch.setattr(results, "TRIALS", tmp_path / "trials")
+    monkeypatch.setattr(report, "changed_since", lambda commit: False)
+    monkeypatch.setenv("MAKEFLAGS", r" -- SEED=1 PARTS=upgrades\ rolling")
     assert [release.main([part]) for part in ("upgrades", "rolling", "rollin")] == [1, 0, 2]
-    lines = map(json.loads, (tmp_path / "release.jsonl").read_text().splitlines())
-    results = [(line["parameters"]["target"], line["result"]["passed"]) for line in lines]
-    assert results == [("upgrades", False), ("rolling", True), ("rolling", True)]
+    monkeypatch.setenv("MAKEFLAGS", " -- KILLS=1")
+    assert release.main(["rolling"]) == 0
+    kept = {
+        result.origin.command.partition("make ")[2]: result.figures["passed"]
+        for result in results.read(tmp_path).values()
+    }
+    assert kept == {"upgrades SEED=1": False, "rolling SEED=1": True}
 
 
 def test_each_part_has_its_targets_in_the_makefile():

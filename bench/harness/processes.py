@@ -31,6 +31,31 @@ def cpu_seconds(root: int) -> float:
     return ticks / TICKS_PER_S
 
 
+def jit_seconds(pid: int) -> float:
+    """The CPU time of a JVM's compiler threads; 0 for any other process."""
+    ticks = 0
+    for path in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(OSError):
+            name, _, fields = (path / "stat").read_text().rpartition(")")
+            ticks += sum(map(int, fields.split()[11:13])) if "CompilerThre" in name else 0
+    return ticks / TICKS_PER_S
+
+
+class Meter:
+    """The CPU time of these process trees from now on."""
+
+    def __init__(self, *roots: int) -> None:
+        self._roots = roots
+        self._cpu, self._jit = sum(map(cpu_seconds, roots)), sum(map(jit_seconds, roots))
+
+    def seconds(self) -> float:
+        return sum(map(cpu_seconds, self._roots)) - self._cpu
+
+    def jit_percent(self) -> float:
+        """The share of the JIT compilers, which falls as a JVM gets warm."""
+        return 100 * max(0.0, sum(map(jit_seconds, self._roots)) - self._jit) / (self.seconds() or 1.0)
+
+
 def machine_seconds() -> float:
     """The CPU time that all processes of the machine have used or, while they could have run, its host has taken."""
     fields = [int(field) for field in Path("/proc/stat").read_text().partition("\n")[0].split()[1:]]

@@ -1,22 +1,23 @@
-"""Reports measurements: a markdown table to read, and a JSON line under bench/results/ for later comparisons."""
+"""Prints measurements as markdown tables, with the commit and the machine."""
 
 from __future__ import annotations
 
 import datetime
-import json
 import os
 import platform
 import shutil
 import statistics
 import subprocess
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from logeion import builds
+from tests.harness.tools import ROOT
 
-RESULTS = Path(__file__).parents[1] / "results"
+CHANGED = "+changes"
+# Runs and `make figures` write into these, and no figure depends on them.
+NOT_CODE = ("bench/results", "docs", "*.md")
 
 
 def machine() -> dict[str, Any]:
@@ -38,13 +39,17 @@ def machine() -> dict[str, Any]:
     }
 
 
-def commit() -> str:
-    def git(*arguments: str) -> str:
-        return subprocess.run(["git", *arguments], capture_output=True, text=True, cwd=RESULTS.parent).stdout.strip()
+def git(*arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(["git", *arguments], capture_output=True, text=True, cwd=ROOT)
 
-    # Looks for changes in the whole repository except for the results, to which the previous run may have added a line.
-    changed = git("status", "--porcelain", "--untracked-files=no", "--", ":/", ":(top,exclude)bench/results")
-    return git("rev-parse", "--short", "HEAD") + ("+changes" if changed else "")
+
+def changed_since(commit: str) -> bool:
+    """Whether the code differs from this commit, or git cannot tell."""
+    return bool(git("diff", "--quiet", commit, "--", ".", *(f":!{path}" for path in NOT_CODE)).returncode)
+
+
+def commit() -> str:
+    return git("rev-parse", "--short", "HEAD").stdout.strip() + (CHANGED if changed_since("HEAD") else "")
 
 
 def table(head: Sequence[str], rows: Sequence[Sequence[object]]) -> str:
@@ -83,23 +88,6 @@ def median(values: Sequence[float | None]) -> float | None:
 def ratio(ours: float | None, theirs: float | None) -> float | None:
     """Logeion's figure divided by the other system's; None unless both were measured."""
     return ours / theirs if ours is not None and theirs else None
-
-
-def append(name: str, parameters: dict[str, Any], result: Any) -> Path:
-    """Add a line to bench/results/NAME.jsonl."""
-    RESULTS.mkdir(exist_ok=True)
-    path = RESULTS / f"{name}.jsonl"
-    entry = {
-        "date": datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds"),
-        "commit": commit(),
-        "command": " ".join(["python -m", getattr(sys.modules["__main__"].__spec__, "name", name), *sys.argv[1:]]),
-        "machine": machine(),
-        "parameters": parameters,
-        "result": result,
-    }
-    with path.open("a") as file:
-        file.write(json.dumps(entry) + "\n")
-    return path
 
 
 def build() -> str:

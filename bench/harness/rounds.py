@@ -1,53 +1,48 @@
-"""Measures several systems in rounds, each round with all systems in turn, and compares the medians."""
+"""Measures several cases in rounds, each round with all cases in turn, and reports the medians."""
 
 from __future__ import annotations
 
 import argparse
-import shutil
 import sys
-import tempfile
-from collections.abc import Callable, Sequence
-from pathlib import Path
+from collections.abc import Callable, Iterable
 
-from bench.harness import report
-from bench.harness.systems import System
+from bench.harness import report, results
+from bench.harness.systems import SYSTEMS
+from tests.harness.peers import KAFKA_JVM, kafka_version
 
-Figures = dict[str, float | None]
-# By the key of the system.
+Figures = dict[str, float]
+# By case, which is mostly the key of a system.
 Rounds = dict[str, list[Figures]]
 
 
-def in_turn(
-    systems: Sequence[System], measure: Callable[..., Figures], options: argparse.Namespace, place: Path | None = None
-) -> Rounds:
-    """Calls ``measure(system, folder, options)`` with a new folder below ``place``, and removes the folder after it."""
-    rounds: Rounds = {system.key: [] for system in systems}
-    with tempfile.TemporaryDirectory(dir=place, prefix="logeion-bench-") as scratch:
-        for number in range(options.rounds):
-            for system in systems:
-                folder = Path(scratch) / f"{system.key}-{number}"
-                folder.mkdir()
-                rounds[system.key].append(measure(system, folder, options))
-                shutil.rmtree(folder, ignore_errors=True)
-                print(f"round {number + 1} {system.key}: {rounds[system.key][-1]}", file=sys.stderr, flush=True)
+def parser_for(description: str | None, *systems: str) -> argparse.ArgumentParser:
+    """The options that the steps of `make bench` share. ``systems`` are those of the published table."""
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--rounds", type=int, default=3)
+    if systems:
+        parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=systems)
+    return parser
+
+
+def in_turn(cases: Iterable[str], count: int, measure: Callable[[str, int], Figures]) -> Rounds:
+    """Calls ``measure`` with each case and the number of each round."""
+    rounds: Rounds = {case: [] for case in cases}
+    for number in range(1, count + 1):
+        for case, found in rounds.items():
+            found.append(measure(case, number))
+            shown = ", ".join(f"{report.show(value)} {name}" for name, value in found[-1].items())
+            print(f"round {number}, {case}: {shown}", file=sys.stderr, flush=True)
     return rounds
 
 
-def print_medians(corner: str, systems: Sequence[System], rounds: Rounds, names: Sequence[str]) -> None:
-    print(report.table([corner, *names], [[system.title, *medians(rounds[system.key], names)] for system in systems]))
-
-
-def print_ratios(systems: Sequence[System], rounds: Rounds, names: Sequence[str]) -> None:
-    """Logeion's medians divided by those of each other system."""
-    rows, titles = [], {system.key: system.title for system in systems}
-    for system in systems:
-        if system.rival_of in rounds:
-            ours, theirs = medians(rounds[system.rival_of], names), medians(rounds[system.key], names)
-            rows.append([f"{titles[system.rival_of]} / {system.title}", *map(report.ratio, ours, theirs)])
-    if rows:
-        print()
-        print(report.table(["ours / theirs", *names], rows))
-
-
-def medians(rounds: Sequence[Figures], names: Sequence[str]) -> list[float | None]:
-    return [report.median([figures.get(name) for figures in rounds]) for name in names]
+def finish(step: str, origin: results.Origin, options: argparse.Namespace, rounds: Rounds) -> None:
+    """Saves the rounds, and prints their medians."""
+    kafka = {"kafka": kafka_version(), "kafka_jvm": KAFKA_JVM} if "kafka" in rounds else {}
+    results.save_step(step, origin, vars(options) | kafka, rounds)
+    names = list(next(iter(rounds.values()))[0])
+    rows = [
+        [case, *(report.median([figures[name] for figures in found]) for name in names)]
+        for case, found in rounds.items()
+    ]
+    print(report.heading(step))
+    print(report.table([f"medians of {options.rounds}", *names], rows), flush=True)

@@ -25,6 +25,7 @@ class Numbered:
         settings = {"enable.idempotence": True, "linger.ms": 0, "log_level": 2}
         self._producer = Producer({"bootstrap.servers": bootstrap, **settings})
         self._sent = 0
+        self._unanswered: set[int] = set()
         self._ends = False
         self._thread = threading.Thread(target=self._send, daemon=True)
 
@@ -44,20 +45,22 @@ class Numbered:
             now = time.monotonic()
             early = began + self._sent / self._rate - now
             if early <= 0:
-                answered, partition = partial(self._answered, now), self._sent % self._partitions
+                answered, partition = partial(self._answered, self._sent, now), self._sent % self._partitions
+                self._unanswered.add(self._sent)
                 self._producer.produce(self._topic, str(self._sent), partition=partition, on_delivery=answered)
                 self._sent += 1
             self._producer.poll(max(early, 0.001) if early > 0 else 0)
 
-    def _answered(self, sent: float, error: KafkaError | None, _message: Message) -> None:
+    def _answered(self, number: int, sent: float, error: KafkaError | None, _message: Message) -> None:
         if error is not None:
             self.errors.append(error)
         self.waits.append((sent, (time.monotonic() - sent) * 1000))
+        self._unanswered.remove(number)
 
     def catch_up(self) -> None:
-        """Waits until as many records are answered as are sent by now."""
-        sent = self._sent
-        until(lambda: len(self.waits) >= sent, WITHIN_S, "the answers")
+        """Waits for the answers to all records that are sent by now."""
+        awaited = self._unanswered.copy()
+        until(lambda: awaited.isdisjoint(self._unanswered), WITHIN_S, "the answers")
 
     def waits_between(self, begin: float, end: float) -> list[float]:
         """The milliseconds that the records of this time have waited."""

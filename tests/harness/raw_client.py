@@ -16,7 +16,7 @@ from typing import Self
 
 from fastcrc import crc32
 
-PRODUCE, FETCH, LIST_OFFSETS, API_VERSIONS, CREATE_TOPICS, DELETE_TOPICS = 0, 1, 2, 18, 19, 20
+PRODUCE, FETCH, LIST_OFFSETS, API_VERSIONS, CREATE_TOPICS = 0, 1, 2, 18, 19
 CORRELATION_ID = 1
 
 
@@ -124,7 +124,7 @@ class RawClient(Connection):
         while True:
             each = (text(topic) + struct.pack(">ihii", count, 1, 0, 0) for topic, count in topics.items())
             self.send(CREATE_TOPICS, 2, struct.pack(">i", len(topics)), *each, struct.pack(">ib", 60_000, 0))
-            errors = self.topic_errors(with_reasons=True)
+            errors = self.topic_errors()
             if not errors:
                 return
             if time.monotonic() > deadline:
@@ -132,20 +132,14 @@ class RawClient(Connection):
             topics = {topic: topics[topic] for topic in errors}
             time.sleep(0.02)
 
-    def delete_topics(self, topics: Collection[str]) -> None:
-        """Deletes topics in one request."""
-        self.send(DELETE_TOPICS, 1, struct.pack(">i", len(topics)), *map(text, topics), struct.pack(">i", 60_000))
-        if errors := self.topic_errors(with_reasons=False):
-            raise RuntimeError(f"deleting topics: errors {errors}")
-
-    def topic_errors(self, *, with_reasons: bool) -> dict[str, int]:
-        """The error codes in the next CreateTopics or DeleteTopics answer, by topic."""
+    def topic_errors(self) -> dict[str, int]:
+        """The error codes in the next CreateTopics answer, by topic."""
         answer, at = self.receive(), 8
         errors = {}
         for _ in range(struct.unpack_from(">i", answer, 4)[0]):
             topic, at = text_at(answer, at)
             (code,) = struct.unpack_from(">h", answer, at)
-            at = text_at(answer, at + 2)[1] if with_reasons else at + 2
+            at = text_at(answer, at + 2)[1]
             if code:
                 errors[topic] = code
         return errors

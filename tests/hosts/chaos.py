@@ -3,10 +3,10 @@
     python -m tests.hosts.chaos --minutes 60 --seed 7                     all faults on three hosts
     python -m tests.hosts.chaos --hosts 5 --faults split_ring --count 20  twenty of one (or of several, by commas)
     python -m tests.hosts.chaos --hosts 4 --voters 3                      with a broker that has no vote
-    python -m tests.hosts.results                                         all runs together
 
-A run has one cluster and several rounds. Each round loads topics of its own, and is judged and appended to
-bench/results/hosts.jsonl when it ends, also if it fails. Exits with 1 if anything was found or left behind.
+A run has one cluster and several rounds. Each round loads topics of its own, and is judged when it ends.
+A run of `make chaos` for at least ten minutes replaces bench/results/chaos.json, also if it fails.
+Exits with 1 if anything was found or left behind.
 
 The seed chooses the host whose settings file differs, and the rounds whose topic has only two replicas.
 """
@@ -28,6 +28,8 @@ from pathlib import Path
 import msgspec
 from confluent_kafka.admin import AdminClient
 
+from bench.harness.report import commit
+from bench.harness.results import Result, begin, save
 from logeion import builds
 from tests.checker.history import Fault
 from tests.checker.judge import judge_files
@@ -54,6 +56,10 @@ ROUND_S, SAMPLE_S = 300.0, 10.0
 # A false clock must neither delete records nor refuse them, as it would by Kafka's defaults.
 ANY_CLOCK = {"retention.ms": "-1", "message.timestamp.after.max.ms": str(2**63 - 1)}
 TOPIC = {"segment.ms": "4000"} | ANY_CLOCK
+# The sandbox reports each round in this file of its folder.
+ROUNDS_FILE = "rounds.jsonl"
+# A published run has at least so many minutes, and the defaults of all options but these.
+PUBLISHED_MINUTES, MAY_DIFFER = 10, ("minutes", "seed", "hosts", "voters", "keep", "or_processes")
 
 
 class Round(Chaos):
@@ -167,7 +173,7 @@ def replicas_in(number: int, wanted: argparse.Namespace) -> int:
 
 def play(wanted: argparse.Namespace) -> bool:
     """All rounds, inside the sandbox. Returns whether all were clean."""
-    commit, odd = results.origin()["commit"], random.Random(wanted.seed).randint(1, wanted.hosts)
+    running, odd = commit(), random.Random(wanted.seed).randint(1, wanted.hosts)
     rack = Rack(sandbox.prepare(), wanted.hosts, wanted.seed)
     for host in rack.hosts.values():
         host.source = wanted.source
@@ -191,10 +197,10 @@ def play(wanted: argparse.Namespace) -> bool:
             replicas=chaos_round.replicas,
             odd=odd,
             hangs=chaos_round.faults.hangs,
-            commit=commit,
+            commit=running,
             gateways=gateways,
         )
-        results.append(wanted.results, entry)
+        results.append(rack.folder / ROUNDS_FILE, entry)
         print(
             f"round {number}, {entry.replicas} replicas: {results.headline([entry])}",
             *chaos_round.outcome.notes,
@@ -221,7 +227,6 @@ def options(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--per-second", type=float, default=700.0, help="records (default 700)")
     parser.add_argument("--plain", action="store_true", help="no TLS between the hosts, only their secret")
     parser.add_argument("--source", type=Path, default=ROOT, help="the checkout that the hosts run")
-    parser.add_argument("--results", type=Path, default=results.FILE)
     parser.add_argument("--keep", action="store_true", help="keep the hosts' logs after a clean run too")
     parser.add_argument("--or-processes", action="store_true", help="without test hosts, run tests.soak.chaos")
     wanted = parser.parse_args(arguments)
@@ -240,12 +245,20 @@ def options(arguments: list[str]) -> argparse.Namespace:
 
 def run(folder: Path, *arguments: str) -> tuple[list[results.Round], results.End]:
     """One run in a sandbox with this folder: its rounds, and how it ended."""
-    file, began = options(list(arguments)).results, time.monotonic()
-    results.origin()
+    began = time.monotonic()
     code = sandbox.enter(folder, "tests.hosts.chaos", *arguments)
     end = results.End(folder.name, round(time.monotonic() - began), code, sandbox.left_behind(folder))
-    results.append(file, end)
-    return results.read(file)[folder.name][0], end
+    return results.read(folder / ROUNDS_FILE), end
+
+
+def why_trial(wanted: argparse.Namespace, end: results.End) -> str | None:
+    """Why this run is not published."""
+    usual = vars(options([]))
+    if other := [name for name, value in vars(wanted).items() if name not in MAY_DIFFER and value != usual[name]]:
+        return f"`make chaos` has no --{other[0].replace('_', '-')}"
+    if min(wanted.minutes, end.seconds / 60) < PUBLISHED_MINUTES:
+        return f"the run was shorter than {PUBLISHED_MINUTES} minutes"
+    return None
 
 
 def main() -> int:
@@ -259,8 +272,11 @@ def main() -> int:
         same = (f"--minutes={wanted.minutes}", f"--nodes={wanted.hosts}", f"--seed={wanted.seed}")
         os.execv(sys.executable, [sys.executable, "-m", "tests.soak.chaos", *same])
     folder = Path(tempfile.mkdtemp(prefix="logeion-hosts-"))
+    origin = begin()
     rounds, end = run(folder, *sys.argv[1:])
     print(results.shown([(rounds, end)]))
+    shape = {"hosts": wanted.hosts, "voters": wanted.voters}
+    save("chaos", Result(origin, shape, results.summary(rounds, end)), why_trial(wanted, end))
     failed = bool(end.code or end.left_behind)
     if failed or wanted.keep:
         print(f"logs and histories: {folder}")

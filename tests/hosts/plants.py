@@ -2,8 +2,8 @@
 
     python -m tests.hosts.plants [NAME ...]
 
-A bug is caught only if a run names an anomaly: a run that merely breaks off does not count. Each attempt is appended
-to bench/results/host_plants.jsonl. Exits with 1 if a bug is not caught.
+A bug is caught only if a run names an anomaly: a run that merely breaks off does not count.
+Exits with 1 if a bug is not caught.
 """
 
 from __future__ import annotations
@@ -15,12 +15,9 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
-import msgspec
-
 from tests.harness.tools import ROOT
-from tests.hosts import chaos, results, sandbox
+from tests.hosts import chaos, sandbox
 
-FILE = ROOT / "bench/results/host_plants.jsonl"
 # The number of faults in each attempt.
 ATTEMPTS = (2, 6, 18)
 LEADER, FOLLOWER = "actors/partition/machine.py", "actors/replica/machine.py"
@@ -84,13 +81,6 @@ PLANTS = {
 }
 
 
-class Attempt(msgspec.Struct):
-    plant: str
-    faults: dict[str, int]
-    anomalies: dict[str, int]
-    notes: list[str]
-
-
 def patched(plant: Plant) -> dict[str, str]:
     """The texts of the files with the bug."""
     texts = {name: (ROOT / name).read_text() for name in plant.files}
@@ -107,8 +97,7 @@ def attempt(name: str, count: int) -> bool:
         for file, text in patched(PLANTS[name]).items():
             (source / "logeion" / file.removeprefix("logeion/")).write_text(text)
         faults = (f"--faults={PLANTS[name].faults}", f"--count={count}", f"--seed={count}")
-        (only,), _ = chaos.run(Path(folder), *faults, f"--source={source}", f"--results={folder}/results")
-    results.append(FILE, Attempt(name, only.outcome.counts, only.outcome.anomalies, only.outcome.notes))
+        (only,), _ = chaos.run(Path(folder), *faults, f"--source={source}")
     return bool(only.outcome.anomalies)
 
 

@@ -1,28 +1,23 @@
-"""Adds up the runs on test hosts: ``python -m tests.hosts.results [FILE]``, by default bench/results/hosts.jsonl."""
+"""The rounds of a run on test hosts, and what they add up to."""
 
 from __future__ import annotations
 
-import argparse
-import datetime
-import functools
 import itertools
 import math
 import statistics
-import sys
 from collections import Counter
 from collections.abc import Iterator
+from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
 
-from bench.harness.report import commit, machine, table
+from bench.harness.report import table
 from tests.checker.gaps import percentiles
 from tests.harness.chaos import Outcome
-from tests.harness.tools import ROOT
-from tests.hosts.faults import HANG_S, HANGS
+from tests.hosts.faults import BAD_COPIES, HANG_S, HANGS
 
-FILE = ROOT / "bench/results/hosts.jsonl"
 WARM_UP_S, SAMPLES_MIN = 600, 20
 HOSTS = (3, 4, 5)
 MIB = 1 << 20
@@ -36,6 +31,23 @@ LOSSES = {
     "any node": ["supervisor_kill", "admin_kill", "node_kill"],
     "any host": ["power_one", "unplug"],
 }
+# The rows of reliability.md's table. A fault belongs to the first row that has a pattern for it.
+ROWS = {
+    "an actor or its process is killed": LOSSES["any process"],
+    "all processes of a node are killed": LOSSES["any node"],
+    "a host loses its power or its cable": LOSSES["any host"],
+    "a host hangs": ["voter_hangs", "broker_hangs"],
+    "a disk hangs": ["*_disk_hangs"],
+    "all hosts lose power": ["power_all"],
+    "the same, with a bad copy": BAD_COPIES,
+    "split": ["split_*"],
+    "delayed or lost packets": ["packet_*"],
+    "a disk is full, slow or failing": ["disk_*"],
+    "damage": ["damage"],
+    "clock": ["clock_*"],
+    "two at once": ["two_at_once"],
+    "others": ["*"],
+}
 
 
 class Sample(NamedTuple):
@@ -46,7 +58,7 @@ class Sample(NamedTuple):
     load: float
 
 
-class Round(msgspec.Struct, tag="round"):
+class Round(msgspec.Struct):
     run: str
     hosts: int
     outcome: Outcome
@@ -62,7 +74,7 @@ class Round(msgspec.Struct, tag="round"):
     gateways: int = 1
 
 
-class End(msgspec.Struct, tag="end"):
+class End(msgspec.Struct):
     run: str
     seconds: int
     code: int
@@ -72,29 +84,13 @@ class End(msgspec.Struct, tag="end"):
 Run = tuple[list[Round], End | None]
 
 
-@functools.cache
-def origin() -> dict[str, Any]:
-    """What runs, as of the first call. A run calls this at its start, because the checkout may change meanwhile."""
-    return {"commit": commit(), "arguments": " ".join(sys.argv[1:]), "machine": machine()}
-
-
-def append(path: Path, entry: msgspec.Struct) -> None:
-    date = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
+def append(path: Path, entry: Round) -> None:
     with path.open("ab") as file:
-        file.write(msgspec.json.encode({"date": date} | origin() | msgspec.to_builtins(entry)) + b"\n")
+        file.write(msgspec.json.encode(entry) + b"\n")
 
 
-def read(path: Path) -> dict[str, Run]:
-    """The runs by their names. A run that was killed has no end."""
-    runs: dict[str, Run] = {}
-    for entry in msgspec.json.Decoder(Round | End).decode_lines(path.read_bytes()):
-        rounds, _ = runs.get(entry.run, ([], None))
-        runs[entry.run] = (rounds, entry) if isinstance(entry, End) else ([*rounds, entry], None)
-    return runs
-
-
-def seed_of(run: Run) -> int | None:
-    return run[0][0].outcome.seed // ROUNDS_MAX if run[0] else None
+def read(path: Path) -> list[Round]:
+    return msgspec.json.Decoder(Round).decode_lines(path.read_bytes()) if path.exists() else []
 
 
 def headline(rounds: list[Round]) -> str:
@@ -177,9 +173,20 @@ def shown(runs: list[Run]) -> str:
     return "\n".join([*lines, *_hangs(every), f"together: {headline(every)}"])
 
 
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("file", type=Path, nargs="?", default=FILE)
-    parser.add_argument("--seeds", type=int, nargs="+", help="only the runs with these seeds")
-    wanted = parser.parse_args()
-    print(shown([run for run in read(wanted.file).values() if not wanted.seeds or seed_of(run) in wanted.seeds]))
+def summary(rounds: list[Round], end: End) -> dict[str, Any]:
+    """What is published of a run."""
+    outcomes = [chaos_round.outcome for chaos_round in rounds]
+    faults: dict[str, dict[str, Any]] = {row: {"count": 0, "pauses s": []} for row in ROWS}
+    for outcome in outcomes:
+        for name in sorted(outcome.counts.keys() - {"nothing"}):
+            row = next(row for row, patterns in ROWS.items() if any(fnmatch(name, pattern) for pattern in patterns))
+            faults[row]["count"] += outcome.counts[name]
+            faults[row]["pauses s"] += [round(gap / 1000, 3) for gap in outcome.gaps.get(name, ())]
+    findings = sorted({name for outcome in outcomes for name in outcome.anomalies})
+    return {
+        "rounds": len(rounds),
+        "clean rounds": sum(outcome.valid is True for outcome in outcomes),
+        "acked": sum(outcome.acked for outcome in outcomes),
+        "findings": findings or (["the run has failed"] if end.code or end.left_behind else []),
+        "faults": faults,
+    }

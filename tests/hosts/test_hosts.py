@@ -52,7 +52,7 @@ def test_a_killed_sandbox_leaves_nothing(tmp_path: Path) -> None:
 
 
 def test_faults_of_hosts_lose_no_acknowledged_record(tmp_path: Path) -> None:
-    arguments = ("--faults", ",".join(SLICE), "--count", str(len(SLICE)), "--results", str(tmp_path / "results"))
+    arguments = ("--faults", ",".join(SLICE), "--count", str(len(SLICE)))
     rounds, end = chaos.run(tmp_path, *arguments)
     shown = results.shown([(rounds, end)])
     assert end.left_behind == []

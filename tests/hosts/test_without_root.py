@@ -57,3 +57,26 @@ def test_without_root_the_run_says_why_and_can_fall_back_to_processes(monkeypatc
     sys.argv.append("--or-processes")
     with pytest.raises(SystemExit, match=r"-m tests\.soak\.chaos .*--nodes=5"):
         chaos.main()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "seconds", "published"),
+    [
+        ("--minutes 10 --hosts 0 --voters 0 --seed 2 --or-processes", 620, True),
+        ("--minutes 10", 100, False),
+        ("--minutes 9", 620, False),
+        ("--minutes 10 --faults unplug", 620, False),
+    ],
+)
+def test_only_a_long_run_of_all_faults_is_published(arguments: str, seconds: int, published: bool) -> None:
+    assert (chaos.why_trial(chaos.options(arguments.split()), results.End("run", seconds, 0, [])) is None) == published
+
+
+def test_a_published_run_names_its_findings() -> None:
+    counts, gaps = {"split_ring": 1, "split_halves": 2}, {"split_ring": [1500.0]}
+    outcome = Outcome(seed=1, seconds=1.0, counts=counts, gaps=gaps, anomalies={"lost": 1}, valid=False)
+    end = results.End("run", 1, 1, [])
+    summary = results.summary([results.Round("run", 3, outcome, {}, [])], end)
+    assert (summary["clean rounds"], summary["findings"]) == (0, ["lost"])
+    assert summary["faults"]["split"] == {"count": 3, "pauses s": [1.5]}
+    assert results.summary([], end)["findings"] == ["the run has failed"]

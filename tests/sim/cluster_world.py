@@ -26,11 +26,11 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from pathlib import Path
 from unittest import mock
 
 import msgspec
 
+from bench.harness import results
 from logeion.actors.coordinator import index_service
 from logeion.actors.node.machine import local, removal
 from logeion.log.disk import journal
@@ -46,7 +46,8 @@ from tests.sim.world.network import Port
 from tests.sim.world.replicas import PartitionProcess, ReplicaProcess
 from tests.sim.world.world import Settings
 
-RESULTS = Path(__file__).resolve().parents[2] / "bench" / "results" / "sim.jsonl"
+# A shorter run is a trial, and is not published.
+PUBLISHED_SEEDS = 500
 # A seed that has not come to rest by then, after all was healed, never will.
 CALM_S = 40.0
 CHUNK = 25
@@ -402,7 +403,7 @@ def tell(world: ClusterWorld) -> None:
 
 
 class Report(msgspec.Struct):
-    """What a run of seeds came to; one line of ``bench/results/sim.jsonl``."""
+    """What a run of seeds came to."""
 
     start: int
     seeds: int
@@ -416,10 +417,6 @@ class Report(msgspec.Struct):
     elections: int = 0
     faults: dict[str, int] = {}
     gateways: dict[str, int] = {}
-    jobs: int = 1
-    commit: str = ""
-    date: str = ""
-    kind: str = "cluster"
 
 
 def run_chunk(bounds: tuple[int, int, int], worlds: type[ClusterWorld] = ClusterWorld) -> Report:
@@ -464,15 +461,6 @@ def workers(jobs: int) -> Iterator[object]:
         yield pool.imap
 
 
-def commit_of() -> str:
-    """The commit that runs, with a + if the tree differs from it."""
-    root = RESULTS.parents[2]
-    run = lambda *words: subprocess.run(  # noqa: E731
-        ["git", *words], cwd=root, capture_output=True, text=True, check=False
-    ).stdout.strip()
-    return run("rev-parse", "--short", "HEAD") + ("+" if run("status", "--porcelain", "-uno") else "")
-
-
 def add(total: Report, part: Report) -> None:
     total.seeds += part.seeds
     total.failed += part.failed
@@ -487,72 +475,43 @@ def add(total: Report, part: Report) -> None:
         total.gateways[name] = total.gateways.get(name, 0) + count
 
 
-def covered(commit: str | None = None, kind: str = "cluster") -> int:
-    """The first seed that no line of the results covers without a gap from 0 on."""
-    end = 0
-    if RESULTS.exists():
-        rows = [msgspec.json.decode(line, type=Report) for line in RESULTS.read_bytes().splitlines() if line]
-        rows = [row for row in rows if row.kind == kind and (commit is None or row.commit == commit)]
-        for row in sorted(rows, key=lambda row: row.start):
-            if row.start <= end:
-                end = max(end, row.start + row.seeds)
-    return end
-
-
 def main(arguments: Sequence[str] | None = None, worlds: type[ClusterWorld] = ClusterWorld) -> int:
     """See the module of these worlds."""
     about = sys.modules[worlds.__module__].__doc__
     parser = argparse.ArgumentParser(description=about, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seeds", type=int, default=1000)
-    parser.add_argument("--start", type=int, default=0, help="the first seed; -1: where the results file ends")
+    parser.add_argument("--start", type=int, default=0, help="the first seed")
     parser.add_argument("--step", type=int, default=1, help="each so many only: the seeds of one class")
     parser.add_argument("--jobs", type=int, default=1)
-    parser.add_argument("--keep", action="store_true", help="append what was found to bench/results/sim.jsonl")
+    parser.add_argument("--keep", action="store_true", help="publish the result in bench/results")
     parser.add_argument("--go-on", action="store_true", help="do not stop at the first seed that fails")
     parser.add_argument("--trace", action="store_true", help="tell each seed's story")
     options = parser.parse_args(arguments)
     if options.keep and options.step != 1:
         parser.error("only seeds without a gap are kept")
-    start = covered(kind=worlds.kind) if options.start < 0 else options.start
     if options.trace:
-        return trace(start, options.seeds, worlds)
-    began, commit = time.monotonic(), commit_of()
-    report = partial(fresh, jobs=options.jobs, commit=commit, kind=worlds.kind)
-    total, unsaved = report(start), report(start)
-    since = began
+        return trace(options.start, options.seeds, worlds)
+    origin = results.begin(build="plain") if options.keep else None
+    began, total = time.monotonic(), Report(options.start, 0)
     with workers(options.jobs) as spread:
-        for part in spread(partial(run_chunk, worlds=worlds), chunks(start, options.seeds, options.step)):  # type: ignore[operator]
+        for part in spread(partial(run_chunk, worlds=worlds), chunks(options.start, options.seeds, options.step)):  # type: ignore[operator]
             add(total, part)
-            add(unsaved, part)
             for failure in part.failed:
                 print(failure, flush=True)
-            if options.keep and time.monotonic() - since > 60:
-                keep(unsaved, time.monotonic() - since)
-                since, unsaved = time.monotonic(), report(start + total.seeds)
             if total.failed and not options.go_on:
                 break
-    if options.keep and unsaved.seeds:
-        keep(unsaved, time.monotonic() - since)
     finish(total, time.monotonic() - began)
     print(msgspec.json.encode(total).decode())
+    if origin:
+        figures = {"seeds": total.seeds, "faults": sum(total.faults.values()), "failed": total.failed}
+        trial = f"the run has fewer than {PUBLISHED_SEEDS} seeds" if options.seeds < PUBLISHED_SEEDS else None
+        results.save(f"sim-{worlds.kind}", results.Result(origin, vars(options), figures), trial)
     return 1 if total.failed else 0
-
-
-def fresh(start: int, jobs: int, commit: str, kind: str) -> Report:
-    return Report(start, 0, jobs=jobs, commit=commit, date=time.strftime("%Y-%m-%d %H:%M"), kind=kind)
 
 
 def finish(report: Report, seconds: float) -> None:
     report.seconds, report.cpu_s = round(seconds, 1), round(report.cpu_s, 1)
     report.seeds_per_s = round(report.seeds / max(seconds, 0.001), 1)
-
-
-def keep(report: Report, seconds: float) -> None:
-    """Append to the results file."""
-    finish(report, seconds)
-    RESULTS.parent.mkdir(parents=True, exist_ok=True)
-    with RESULTS.open("ab") as out:
-        out.write(msgspec.json.encode(report) + b"\n")
 
 
 def trace(start: int, seeds: int, worlds: type[ClusterWorld]) -> int:

@@ -45,7 +45,6 @@ from tests.harness.soak import run_folder
 from tests.wire import fuzz
 from tests.wire.samples import SLOTS, frame, message_class, random_message
 
-RESULTS = Path("bench/results/fuzz.jsonl")
 # The topics of the damaged Produce requests and of the bystanders. All strings of the other seeds are "name".
 TARGET, GOOD = "target", "good"
 # What is obeyed rather than refused is no damaged request: one of these seeds names the one node there is.
@@ -370,7 +369,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--frames", type=int, default=20_000)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--connections", type=int, default=16)
-    parser.add_argument("--results", type=Path, default=RESULTS, help=f"append the figures here (default {RESULTS})")
+    parser.add_argument("--results", type=Path, help="append the figures here")
     options = parser.parse_args(arguments)
     with run_folder() as folder, fuzzed_broker(folder) as broker:
         try:
@@ -388,9 +387,9 @@ def main(arguments: list[str] | None = None) -> int:
     }
     line = json.dumps(about | figures)
     print(line)
-    options.results.parent.mkdir(parents=True, exist_ok=True)
-    with options.results.open("a") as file:
-        file.write(line + "\n")
+    if options.results:
+        with options.results.open("a") as file:
+            file.write(line + "\n")
     return 0
 
 

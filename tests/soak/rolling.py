@@ -2,7 +2,7 @@
 
     python -m tests.soak.rolling [--restarts 10] [--commit 243cca4] [--keep FOLDER]
 
-The clients and the checker are those of ``chaos``. The result is appended to bench/results/rolling.jsonl.
+The clients and the checker are those of ``chaos``.
 """
 
 from __future__ import annotations
@@ -26,7 +26,6 @@ from tests.harness.soak import run_folder, soak
 from tests.harness.tools import ROOT
 from tests.soak.upgrade import FIRST_RELEASE, PARTITIONS, TOPIC
 
-RESULTS = ROOT / "bench/results/rolling.jsonl"
 PER_SECOND = 600.0
 
 
@@ -101,8 +100,6 @@ def main() -> None:
     with run_folder(wanted.keep) as folder:
         result = measure(folder, wanted.commit, wanted.restarts)
         print(json.dumps(result, indent=1))
-        with RESULTS.open("a") as results:
-            results.write(json.dumps(result) + "\n")
         if result["valid"] is not True or result["client_errors"]:
             sys.exit(1)
 

@@ -1,0 +1,46 @@
+"""Measures the published tables: `make bench`, or `make bench STEPS="start failover"` for some of them.
+
+Each step saves its own result, and a failure does not keep the later steps from running.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+
+from bench.harness import report, results
+from logeion import builds
+from tests.harness.tools import ROOT
+
+
+def obstacle(names: Sequence[str]) -> str | None:
+    """Why these steps would publish nothing."""
+    if unknown := [name for name in names if name not in results.STEPS]:
+        return f"no such step: {', '.join(unknown)}; the steps are {', '.join(results.STEPS)}"
+    if report.changed_since("HEAD"):
+        return "the code differs from its commit: commit it, or make a trial such as `python -m bench.ordinary`"
+    if settings := results.settings():
+        return f"the tables are of the default settings: unset {' '.join(settings)}"
+    if builds.available().name != "compiled":
+        return f"the tables are of the compiled build, but this one is {builds.available()}: see `make compile`"
+    return None
+
+
+def main(names: Sequence[str]) -> int:
+    if reason := obstacle(names):
+        print(reason, file=sys.stderr)
+        return 2
+    rows = []
+    for command in [*(results.STEPS[name] for name in names or results.STEPS), "python -m bench.figures"]:
+        print(command, flush=True)
+        began = time.monotonic()
+        code = subprocess.call([sys.executable, *command.split()[1:]], cwd=ROOT)
+        rows.append([command, "FAILED" if code else "done", round(time.monotonic() - began)])
+    print(report.table(["step", "result", "seconds"], rows))
+    return int(any("FAILED" in row for row in rows))
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,145 @@
+"""The tables of `make bench`: those of performance.md, and the README's."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+from bench.figures.text import Results, caption, distinct, number, table
+from bench.harness.results import Result
+
+SYSTEMS = {
+    "logeion-ack": "Logeion, synced (default)",
+    "logeion-os": "Logeion, not synced",
+    "kafka": "Kafka, not synced (default)",
+    "kafka-sync": "Kafka, synced",
+}
+CASES = SYSTEMS | {
+    "plain-ack": "Logeion's plain build, synced",
+    "actor": "a partition's leader crashes",
+    "move": "a leader moves to another worker",
+    "worker": "`kill -9` of the only worker, with 100 leaders",
+}
+OVERLOADED = "overloaded"
+
+
+class Figure(NamedTuple):
+    """One figure of one step. ``load`` is that of `bench.ordinary`; ``title`` may name the step's parameters."""
+
+    step: str
+    name: str
+    title: str = ""
+    load: str = ""
+
+    def label(self, found: Results) -> str:
+        return self.title.format(**found[self.step].parameters) or self.name
+
+    def rounds(self, found: Results, case: str) -> list[dict[str, Any]]:
+        figures = found[self.step].figures
+        return (figures.get(self.load, {}) if self.load else figures).get(case, [])
+
+    def values(self, found: Results, case: str) -> list[float]:
+        """The values of the rounds that count. There are none unless most rounds count."""
+        rounds = self.rounds(found, case)
+        values = [figures[self.name] for figures in rounds if not figures.get("flaw")]
+        return values if 2 * len(values) > len(rounds) else []
+
+    def cell(self, found: Results, case: str) -> str:
+        """The median. It says so if a round is left out."""
+        rounds, values = self.rounds(found, case), self.values(found, case)
+        if not rounds:
+            return "-"
+        if not values:
+            return OVERLOADED if all("acked" in figures for figures in rounds) else "failed"
+        some = f" ({len(values)} of {len(rounds)} rounds)" if len(values) < len(rounds) else ""
+        return number(statistics.median(values)) + some
+
+
+HEADLINE = [
+    Figure("ordinary-1", "p50 ms", "2,000 records/s: median latency, ms", "2000"),
+    Figure("ordinary-1", "p50 ms", "10,000 records/s: median latency, ms", "10000"),
+    Figure("ordinary-3", "p50 ms", "three nodes, 2,000 records/s: median latency, ms", "2000"),
+    Figure("ordinary-1", "records/s", "64 producers of single records: records/s", "waiting"),
+    Figure("ordinary-1", "CPU µs a record", "CPU for a single record, µs", "waiting"),
+    Figure("batches", "produce MB/s", "batches of 1 MB: MB/s produced"),
+    Figure("start", "idle MiB", "memory of an idle node, MiB"),
+    Figure("start", "first ack s", "start to first acknowledgement, s"),
+    Figure("failover", "pause s", "pause after `kill -9` of one of three nodes, s"),
+    Figure("partitions", "kill -9: all s", "restart after `kill -9` with {partitions:,} partitions, s"),
+]
+
+
+def at_rates(step: str, *rates: int) -> list[Figure]:
+    names = {"p50 ms": "p50 ms", "p99 ms": "p99 ms", "CPU µs a record": "CPU µs a record", "MiB": "memory, MiB"}
+    return [
+        Figure(step, name, f"{rate:,} records/s: {title}", str(rate)) for rate in rates for name, title in names.items()
+    ]
+
+
+FIGURES = [
+    *at_rates("ordinary-1", 2000, 10000),
+    *(Figure("ordinary-1", name, f"waiting: {name}", "waiting") for name in ("records/s", "CPU µs a record")),
+    *at_rates("ordinary-3", 500, 2000),
+    *(Figure("batches", f"{what} {unit}") for what in ("produce", "consume") for unit in ("MB/s", "CPU-s/GB")),
+    *(figure for figure in HEADLINE if figure.step in ("start", "failover")),
+    Figure("partitions", "created s", "creation of {partitions:,} partitions, s"),
+    Figure("partitions", "MiB", "idle: memory, MiB"),
+    Figure("partitions", "idle CPU %", "idle: % of a core"),
+    Figure("partitions", "kill -9: first s", "restart after `kill -9`, until one partition works, s"),
+    Figure("partitions", "kill -9: all s", "the same, until all work, s"),
+    Figure("pauses", "p50 ms", "median pause, ms"),
+    Figure("pauses", "longest ms", "longest of {count} pauses, ms"),
+    *(
+        Figure("transactions", f"{size}: {name}", f"{size}: {title}")
+        for size in ("1 record", "1,000 records")
+        for name, title in (("a second", "transactions/s"), ("commit p50 ms", "commit p50 ms"))
+    ),
+]
+
+
+def measured(figures: Sequence[Figure], found: Results) -> list[Figure]:
+    return [figure for figure in figures if figure.step in found]
+
+
+def medians(figures: Sequence[Figure], cases: dict[str, str], found: Results) -> str:
+    """A row for each figure, and a column for each case that has one."""
+    shown = [case for case in cases if any(figure.rounds(found, case) for figure in figures)]
+    rows = [[figure.label(found), *(figure.cell(found, case) for case in shown)] for figure in figures]
+    return table(["", *(cases[case] for case in shown)], rows)
+
+
+def method(*results: Result) -> str:
+    rounds = distinct(str(result.parameters["rounds"]) for result in results)
+    kafka = distinct(result.parameters["kafka"] for result in results if "kafka" in result.parameters)
+    return f"Medians of {rounds} rounds{f', beside Apache Kafka {kafka}' if kafka else ''}."
+
+
+def warmth(figures: Sequence[Figure], found: Results) -> list[str]:
+    by_load = {figure.load: figure.rounds(found, "kafka") for figure in figures}
+    shares = [turn["JIT %"] for rounds in by_load.values() for turn in rounds if "JIT %" in turn]
+    return [f"Kafka's JIT compiler took {statistics.median(shares):.0f} % of its CPU time."] if shares else []
+
+
+def of_step(step: str, found: Results) -> list[str]:
+    if step not in found:
+        return []
+    figures, result = [figure for figure in FIGURES if figure.step == step], found[step]
+    return [medians(figures, CASES, found), caption([result], method(result), *warmth(figures, found))]
+
+
+def headline(found: Results) -> list[str]:
+    if not (figures := measured(HEADLINE, found)):
+        return []
+    results, shown = [found[figure.step] for figure in figures], medians(figures, SYSTEMS, found)
+    notes = ["All nodes and clients share that machine.", method(*results), "A dash was not measured."]
+    notes += [f'"{OVERLOADED.title()}": the system did not carry the whole load.'] * (OVERLOADED in shown)
+    return [shown, caption(results, *notes, command="make bench")]
+
+
+def plot(found: Results) -> list[str]:
+    return ["![The main figures, with each round](../images/beside-kafka.svg)"] if measured(HEADLINE, found) else []
+
+
+TABLES = {"headline": headline, "plot": plot} | {figure.step: partial(of_step, figure.step) for figure in FIGURES}

@@ -1,0 +1,139 @@
+"""The documents show the results of bench/results, and only a run of the published command replaces a result."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+
+import pytest
+
+from bench import __main__ as steps
+from bench.figures import pages, plot, speed, text
+from bench.harness import report, results
+from bench.harness.results import Origin, Result
+from tests.harness.tools import ROOT
+
+PUBLISHED = results.read(results.PUBLISHED)
+MACHINE = {"cpu": "Z80", "cores": 2, "memory_gib": 4, "python": "3.11"}
+START = results.STEPS["start"]
+
+
+@pytest.mark.parametrize("page", pages.PAGES, ids=lambda page: page.name)
+def test_the_tables_are_those_of_the_results(page):
+    assert page.read_text() == pages.filled(page.read_text(), PUBLISHED), "run `make figures`"
+
+
+def test_the_plot_is_that_of_the_results():
+    assert plot.FILE.exists() == bool(plot.panels(PUBLISHED)), "run `make figures`"
+    assert not plot.FILE.exists() or plot.stamp(PUBLISHED) in plot.FILE.read_text(), "run `make figures`"
+
+
+def test_each_step_has_a_table_and_each_table_is_shown_once():
+    shown = [name for page in pages.PAGES for name in pages.BLOCK.findall(page.read_text())]
+    assert sorted(shown) == sorted(pages.TABLES)
+    assert results.STEPS.keys() <= pages.TABLES.keys()
+
+
+def test_each_kept_result_is_shown_and_names_a_commit():
+    for path in results.PUBLISHED.iterdir():
+        assert path.suffix == ".json", path
+        result = PUBLISHED[path.stem]
+        assert any(table({path.stem: result}) for table in pages.TABLES.values()), path
+        assert re.fullmatch(r"[0-9a-f]{7,}", result.origin.commit), path
+        assert results.STEPS.get(path.stem) in (None, result.origin.command), path
+
+
+def test_each_benchmark_that_is_named_exists():
+    files = [ROOT / "Makefile", ROOT / "README.md", ROOT / "CONTRIBUTING.md", *ROOT.glob("docs/**/*.md")]
+    texts = [*(file.read_text() for file in files), *results.STEPS.values()]
+    paths = {ROOT / name.replace(".", "/") for page in texts for name in re.findall(r"\bbench(?:\.\w+)+", page)}
+    assert [path for path in paths if not path.is_dir() and not path.with_suffix(".py").exists()] == []
+
+
+def three_nodes(*flaws: str | None) -> dict[str, Result]:
+    rounds = [{"p50 ms": ms, "acked": 1, "flaw": flaw} for ms, flaw in zip((90.0, 10.0, 20.0), flaws, strict=True)]
+    origin = Origin("", "abc1234", "compiled", "", MACHINE)
+    return {"ordinary-3": Result(origin, {"rounds": 3}, {"2000": {"kafka": rounds}})}
+
+
+@pytest.mark.parametrize(
+    ("flaws", "cell"),
+    [
+        ((None, None, None), "20"),
+        (("slow", None, None), "15 (2 of 3 rounds)"),
+        (("slow", None, "slow"), speed.OVERLOADED),
+    ],
+)
+def test_a_table_has_its_origin_and_the_median_and_hides_no_bad_round(flaws, cell):
+    page = pages.filled("above\n<!-- figures: headline -->\nstale\n<!-- /figures -->\nbelow", three_nodes(*flaws))
+    assert f"median latency, ms | {cell} |" in page
+    assert "`make bench` at commit abc1234, compiled build, on Z80" in page
+    assert page.startswith("above\n") and page.endswith("\nbelow") and "stale" not in page
+
+
+@pytest.mark.second_tier
+def test_a_plot_is_stamped_with_its_data(tmp_path):
+    drawn, other = three_nodes(None, None, None), three_nodes("slow", None, None)
+    plot.draw(drawn, tmp_path / "plot.svg")
+    assert [plot.stamp(found) in (tmp_path / "plot.svg").read_text() for found in (drawn, other)] == [True, False]
+
+
+@pytest.mark.parametrize("begin", ["<!-- figures: nothing -->", "<!-- figures: sim --> prose <!-- figures: chaos -->"])
+def test_wrong_markers_are_refused(begin):
+    with pytest.raises(ValueError, match="table"):
+        pages.filled(f"{begin}\n<!-- /figures -->", {})
+
+
+def test_numbers_show_no_false_precision():
+    assert list(map(text.number, (0.423, 6.0, 9.97, 86.4, 283.3, 18126))) == [
+        "0.42",
+        "6.0",
+        "10",
+        "86",
+        "283",
+        "18,100",
+    ]
+
+
+@pytest.fixture
+def checkout(tmp_path, monkeypatch):
+    """A repository in which the result of `start` is "old"."""
+    monkeypatch.setattr(report, "ROOT", tmp_path)
+    monkeypatch.setattr(report, "machine", lambda: MACHINE | {"build": "compiled"})
+    monkeypatch.setattr(results, "PUBLISHED", tmp_path / "bench/results")
+    monkeypatch.setattr(results, "TRIALS", tmp_path / "build/trials")
+    for name in [name for name in os.environ if name.startswith(("LOGEION_", "GIT_"))]:
+        monkeypatch.delenv(name)
+    commit = "git add . && git -c user.name=a -c user.email=a@localhost -c commit.gpgsign=false commit -qm a"
+    subprocess.run(f"git init -q && touch code.py README.md && {commit}", shell=True, cwd=tmp_path, check=True)
+    results.save_step("start", results.begin(START), {}, "old")
+    subprocess.run(commit, shell=True, cwd=tmp_path, check=True)
+    return tmp_path
+
+
+def test_the_newest_result_is_kept_although_results_and_documents_have_changed(checkout):
+    (checkout / "README.md").write_text("a new table")
+    for figures in ("newer", "newest"):
+        results.save_step("start", results.begin(START), {}, figures)
+        assert results.read(results.PUBLISHED)["start"].figures == figures
+
+
+@pytest.mark.parametrize("what", ["arguments", "build", "settings", "code before", "code meanwhile"])
+def test_a_trial_replaces_no_result_and_says_so(checkout, monkeypatch, capsys, what):
+    if what == "settings":
+        monkeypatch.setenv("LOGEION_NODE__GATEWAYS", "2")
+    (checkout / "code.py").write_text("edited" if what == "code before" else "")
+    origin = results.begin(f"{START} --rounds 1" if what == "arguments" else START, "plain" if what == "build" else "")
+    (checkout / "code.py").write_text("edited" if what == "code meanwhile" else "")
+    results.save_step("start", origin, {}, "new")
+    assert [results.read(folder)["start"].figures for folder in (results.PUBLISHED, results.TRIALS)] == ["old", "new"]
+    assert "Not published, because" in capsys.readouterr().err
+
+
+def test_make_bench_refuses_at_once_what_it_would_not_publish(checkout, monkeypatch):
+    assert "no such step: strat" in steps.obstacle(["strat"])
+    monkeypatch.setenv("LOGEION_NODE__GATEWAYS", "2")
+    assert "unset LOGEION_NODE__GATEWAYS" in steps.obstacle([])
+    (checkout / "code.py").write_text("edited")
+    assert "differs from its commit" in steps.obstacle([])
