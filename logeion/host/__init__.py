@@ -47,8 +47,6 @@ __all__ = [
     "living",
     "load",
     "mark_port",
-    "marked",
-    "marking",
     "memory",
     "new_flag",
     "notice_lost_peer",

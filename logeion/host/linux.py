@@ -28,8 +28,6 @@ from . import cgroups, portable
 
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 DESCRIPTORS_MAX = 1 << 20
-# Linux has not enforced this limit since 2.4.25, and Python has no name for it.
-RLIMIT_LOCKS = 10
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
 SYNC_FILE_RANGE_WAIT_BEFORE, SYNC_FILE_RANGE_WRITE = 1, 2
@@ -133,32 +131,6 @@ def descendants(pids: Iterable[int], *, of_threads: bool = False) -> list[int]:
 def any_below() -> bool:
     """Whether a process that was forked below this one still runs. Only for the head of a tree that is being ended."""
     return bool(children(os.getpid()))
-
-
-@contextlib.contextmanager
-def marking(mark: int) -> Iterator[dict[str, str]]:
-    """Mark the programs that this block starts, and all that they start. Their environment needs what is yielded.
-
-    The mark is a number below 2**63. It is kept as the soft limit on file locks, which outlasts a new environment, a
-    new title and a new session. Under a hard limit on file locks nothing is marked.
-    """
-    soft, hard = resource.getrlimit(RLIMIT_LOCKS)
-    with contextlib.suppress(ValueError):
-        resource.setrlimit(RLIMIT_LOCKS, (mark, hard))
-    try:
-        yield {}
-    finally:
-        resource.setrlimit(RLIMIT_LOCKS, (soft, hard))
-
-
-def marked(marks: range) -> list[int]:
-    """The processes that have one of these marks. ``prlimit`` would hide those that have changed their user."""
-    found = []
-    for name in filter(str.isdigit, os.listdir("/proc")):
-        with contextlib.suppress(OSError, ValueError, IndexError):
-            if int(Path(f"/proc/{name}/limits").read_bytes().split(b"Max file locks")[1].split()[0]) in marks:
-                found.append(int(name))
-    return found
 
 
 def watch_ends(pids: Sequence[int], life: Path) -> dict[int, int]:

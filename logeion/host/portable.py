@@ -34,7 +34,6 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 
 # macOS refuses a limit that is too high, and its hard limit may be infinite.
-MARK = "LOGEION_MARK_"
 DESCRIPTORS_MAX, DESCRIPTORS_MIN = 1 << 20, 1 << 8
 # A socket address of macOS has room for so many bytes and a zero.
 SOCKET_NAME_MAX = 103
@@ -180,27 +179,6 @@ def any_below() -> bool:
     return False
 
 
-@contextlib.contextmanager
-def marking(mark: int) -> Iterator[dict[str, str]]:
-    """The mark is a variable of the environment, so a program can drop it. The marks of outer runs stay."""
-    yield {f"{MARK}{mark}": "1"}
-
-
-def marked(marks: range) -> list[int]:
-    """``ps`` shows arguments and environment as one text, so a process with the mark in its arguments is left out."""
-
-    def showing(option: str) -> dict[int, bool]:
-        return {int(row[0]): any(map(is_mark, row)) for row in _listed("command", every=option)}
-
-    def is_mark(word: str) -> bool:
-        number = word.removeprefix(MARK).removesuffix("=1")
-        return word.startswith(MARK) and number.isdecimal() and int(number[:20]) in marks
-
-    found = [pid for pid, shown in showing("axeww").items() if shown]
-    in_arguments = showing("axww") if found else {}
-    return [pid for pid in found if not in_arguments.get(pid)]
-
-
 def watch_ends(pids: Sequence[int], life: Path) -> dict[int, int]:
     """A connection to the last process ends with that process."""
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -258,11 +236,11 @@ def memory(pids: Iterable[int]) -> int:
     return sum(int(row[1]) * 1024 for row in _listed("rss", of=list(pids)))
 
 
-def _listed(*columns: str, of: Collection[int] | None = None, every: str = "-A") -> list[list[str]]:
-    """What ``ps`` says of these processes, or of all by the option ``every``: a row for each, with its pid first."""
+def _listed(*columns: str, of: Collection[int] | None = None) -> list[list[str]]:
+    """What ``ps`` says of these processes, or of all: a row for each, with its pid first."""
     if of is not None and not any(of):
         return []
-    command = ["ps", every] if of is None else ["ps", "-p", ",".join(str(pid) for pid in of if pid)]
+    command = ["ps", "-A"] if of is None else ["ps", "-p", ",".join(str(pid) for pid in of if pid)]
     for column in ("pid", *columns):
         command += ["-o", f"{column}="]
     with subprocess.Popen(
@@ -270,12 +248,12 @@ def _listed(*columns: str, of: Collection[int] | None = None, every: str = "-A")
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,
-        errors="replace",
+        text=True,
         env=os.environ | {"LC_ALL": "C"},
     ) as ps:
         assert ps.stdout is not None
         rows = [line.split() for line in ps.stdout]
-    return [row for row in rows if len(row) > len(columns) and row[0].isdigit() and int(row[0]) != ps.pid]
+    return [row for row in rows if len(row) > len(columns) and int(row[0]) != ps.pid]
 
 
 # Waking a loop ----------------------------------------------------------------------------------------------------

@@ -27,7 +27,6 @@ from logeion.actors.tree.root import Root
 from logeion.console.jobs import RunnerStatus
 
 from .plan import AGENT, Plan, read
-from .strays import end_marked
 from .supervisor import RunnerSupervisor
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -69,7 +68,6 @@ class Runner:
                 cause = self._start() or self._watch()
             finally:
                 self._root.kill()
-                end_marked(plan.marks)
             if self._stop_signals or self._is_done():
                 return
             if (pause := trees.exited(time.monotonic())) is None:

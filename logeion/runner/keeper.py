@@ -1,8 +1,8 @@
-"""The Keeper: the parent of one instance. When the Keeper ends, no process of the instance is left.
+"""The Keeper: the parent of one instance. It kills the instance's processes before it exits.
 
 It adopts the instance's orphans, so it finds also those that have left their process group. If the Keeper itself is
-killed, the Supervisor does that. If both are killed at once, a guard in the instance's process group ends the group,
-and a second guard ends all processes with the instance's mark. A Mac adopts no orphans, so the mark finds them there.
+killed, the Supervisor does that. If both are killed at once, a guard in the instance's process group kills the group.
+A daemon that has left the group survives that. On a Mac, where no process adopts orphans, a daemon always survives.
 """
 
 from __future__ import annotations
@@ -12,20 +12,17 @@ import os
 import select
 import signal
 import subprocess
-import sys
 
 from logeion import host
 from logeion.actors.runtime import signals
 from logeion.actors.runtime.processes import end_descendants, reap
 from logeion.client import instance
 
-from . import strays
 from .plan import UNNOTED, Note, write
 from .process import RunnerActor
 
-# Each guard reads a pipe that only the Keeper holds open. Variables keep `pkill -f logeion` from finding a guard.
+# The guard reads a pipe that only the Keeper holds open.
 GUARD = ("/bin/sh", "-c", "trap '' HUP INT TERM; read end; kill -s KILL 0")
-STRAYS_GUARD = ("/bin/sh", "-c", 'trap "" HUP INT TERM; read end; exec "$INTERPRETER" -P -m "$STRAYS" "$MARK"')
 # What a shell answers for a command that cannot be run.
 EXIT_NOT_RUN = 127
 # How often a stop looks whether the processes of the instance have ended.
@@ -40,10 +37,7 @@ class Keeper(RunnerActor):
         self._number = number = int(self.spec.actor.partition("/")[2])
         host.end_with_parent(signal.SIGHUP)
         host.lead_tree()
-        self._mark = plan.marks[os.getpid()]
-        words = {"INTERPRETER": sys.executable, "STRAYS": strays.__name__, "MARK": str(self._mark)}
         self._guard = subprocess.Popen(GUARD, stdin=subprocess.PIPE, process_group=0)
-        self._strays = subprocess.Popen(STRAYS_GUARD, stdin=subprocess.PIPE, env=os.environ | words, process_group=0)
         own = {
             instance.JOB: plan.name,
             instance.INSTANCE: plan.instance_id(number),
@@ -53,11 +47,10 @@ class Keeper(RunnerActor):
         }
         try:
             plan.state_dir(number).mkdir(exist_ok=True)
-            with host.marking(self._mark) as marks:
-                environment = {**plan.environment, **own, **marks}
-                self._program = subprocess.Popen(
-                    plan.command, cwd=plan.directory, stdout=plan.output, env=environment, process_group=self._guard.pid
-                )
+            environment = {**plan.environment, **own}
+            self._program = subprocess.Popen(
+                plan.command, cwd=plan.directory, stdout=plan.output, env=environment, process_group=self._guard.pid
+            )
         except OSError:
             write(plan.note(number), Note(self.spec.incarnation, 0, EXIT_NOT_RUN))
             raise
@@ -82,7 +75,6 @@ class Keeper(RunnerActor):
                 group_asked = True
                 with contextlib.suppress(ProcessLookupError, PermissionError):
                     os.killpg(self._guard.pid, signal.SIGTERM)
-        strays.end_instance(self._mark)
         end_descendants()
         # An exit code after a SIGTERM does not say that the program's work is done.
         exit_status = -signal.SIGTERM if stopping else status

@@ -19,7 +19,6 @@ from .machine import Limits
 AGENT, KEEPER = "agent", "keeper"
 # A Keeper that cannot write its note tells the program's final exit codes by these of its own.
 UNNOTED = {0: 100, EXIT_FAILED: 101}
-PID_MAX = 2**22
 
 Shape = TypeVar("Shape")
 
@@ -50,12 +49,6 @@ class Plan:
     def instance_id(self, number: int) -> str:
         """The id of this instance among all of the cluster."""
         return f"{self.name}.{self.host}.{number}"
-
-    @property
-    def marks(self) -> range:
-        """The marks of this run's processes. Those of an instance have the mark at the pid of their Keeper."""
-        first = int(self.run[:10], 16) * PID_MAX
-        return range(first, first + PID_MAX)
 
     def state_dir(self, number: int) -> Path:
         """The instance's own folder."""

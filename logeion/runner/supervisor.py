@@ -18,7 +18,6 @@ from logeion.actors.tree.supervisor import Child, Supervisor
 from .agent import FAREWELL_S, Agent
 from .keeper import Keeper
 from .plan import AGENT, KEEPER, Plan
-from .strays import end_instance
 
 
 class RunnerSupervisor(Supervisor):
@@ -41,7 +40,6 @@ class RunnerSupervisor(Supervisor):
     def _exited(self, child: Child) -> None:
         """A Keeper that was killed leaves its instance to this process. That must end before the next one starts."""
         deadline = time.monotonic() + END_S
-        end_instance(Plan.current.marks[child.pid])
         ours = {known.pid for known in self._children.values()}
         while (orphans := set(host.children(os.getpid())) - ours) and time.monotonic() < deadline:
             signals.send(host.descendants(orphans), signal.SIGKILL)

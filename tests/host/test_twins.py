@@ -15,7 +15,6 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from types import ModuleType
-from typing import Any
 
 import pytest
 
@@ -30,7 +29,6 @@ TWINS = pytest.mark.parametrize(
 )
 BOTH = pytest.mark.skipif(linux is None, reason="linux.py needs Linux")
 
-PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
 
 until = partial(polling.until, seconds=10)
 
@@ -49,30 +47,6 @@ def test_twins_have_the_same_functions() -> None:
     ours = functions(linux)
     del ours["by_splice"]
     assert ours == functions(portable)
-
-
-# A tree of processes
-
-
-@TWINS
-def test_a_mark_is_found_at_its_heirs_and_at_no_other_process(twin: ModuleType) -> None:
-    mark = 2**61 + os.getpid() * 2
-    with contextlib.ExitStack() as stack:
-
-        def start(*words: str, **more: Any) -> int:
-            shell = stack.enter_context(subprocess.Popen(["sh", "-c", "echo; read end", *words], **PIPES, **more))
-            assert shell.stdout is not None and shell.stdout.readline()
-            return shell.pid
-
-        with twin.marking(mark) as marks:
-            heirs = {start(env=os.environ | marks, start_new_session=True)}
-            if twin is linux and os.geteuid() == 0:
-                heirs.add(start(env={}, user=65534))
-        with twin.marking(mark + 1) as marks:
-            neighbour = start(env=os.environ | marks)
-        start("grep", f"LOGEION_MARK_{mark}=1", env=os.environ | {"LINES_OF_TEXT": "a\n1 b\udcff"})
-        assert set(twin.marked(range(mark, mark + 1))) == heirs
-        assert set(twin.marked(range(mark, mark + 2))) == {*heirs, neighbour}
 
 
 # Waking a loop

@@ -93,7 +93,9 @@ while True:
 """
 # A child, and a grandchild that has left its parent, its process group and its session.
 FAMILY = ["sh", "-c", "sleep 3601 & (setsid sleep 3602 &); wait"]
-DAEMON = "sleep 3601 & (setsid sleep 3602 & echo $! > daemon); wait"
+DAEMON = "sleep 3601 & (setsid sleep 3602 & echo $! > orphan); wait"
+# This grandchild has left only its parent.
+ORPHAN = DAEMON.replace("setsid ", "")
 
 
 def members(client: logeion.Client, group: str) -> dict[str | None, tuple[str, int]]:
@@ -248,34 +250,35 @@ def test_no_process_outlives_a_killed_actor_and_the_instance_outlives_the_agent(
         assert second.returncode == 1 and "is in use" in second.stderr and "--state-dir" in second.stderr
 
 
-def daemon(runner: JobRunner, restarts: int = 0) -> dict[int, str]:
-    """The process that DAEMON has left, with its title. On a Mac that process is not below the runner."""
+def orphan(runner: JobRunner, restarts: int = 0) -> dict[int, str]:
+    """The process that DAEMON or ORPHAN has left, with its title. On a Mac that process is not below the runner."""
     runner.instance(0, restarts=restarts)
-    told = runner.folder / "daemon"
+    told = runner.folder / "orphan"
     pid = int(until(lambda: told.exists() and told.read_text(), READY_S, runner.tail))
     told.unlink()
-    until(lambda: title_of(pid) == "sleep 3602", READY_S, "the daemon")
+    until(lambda: title_of(pid) == "sleep 3602", READY_S, "the orphan")
     runner.below(pid, Processes())
     return {pid: "sleep 3602"}
 
 
 @pytest.mark.second_tier
-def test_no_process_outlives_its_instance_on_a_mac(broker: Broker, tmp_path: Path) -> None:
-    with running_job(tmp_path, broker.bootstrap, "mac", ["sh", "-c", DAEMON], environment=AS_ON_A_MAC) as runner:
-        before = daemon(runner)
+def test_the_process_group_ends_with_its_instance_on_a_mac(broker: Broker, tmp_path: Path) -> None:
+    with running_job(tmp_path, broker.bootstrap, "mac", ["sh", "-c", ORPHAN], environment=AS_ON_A_MAC) as runner:
+        before = orphan(runner)
         for restarts, victim in enumerate(("program", "keeper 0", "supervisor", "admin"), 1):
             os.kill(runner.instance(0).pid if victim == "program" else runner.actor(victim), signal.SIGKILL)
-            before, old = daemon(runner, restarts), before
-            gone(old, 0)
+            before, old = orphan(runner, restarts), before
+            gone(old)
 
 
 @pytest.mark.second_tier
 @pytest.mark.parametrize("victims", ["command", "all", "command on a Mac", "all on a Mac"])
-def test_no_process_outlives_a_killed_runner(victims: str, broker: Broker, tmp_path: Path) -> None:
-    # On Linux the daemon drops its environment, too.
-    script, environment = (DAEMON, AS_ON_A_MAC) if "Mac" in victims else (DAEMON.replace("setsid", "env -i setsid"), {})
+def test_the_process_group_ends_with_a_killed_runner(victims: str, broker: Broker, tmp_path: Path) -> None:
+    # A daemon ends too, if a Keeper is left that has adopted it.
+    script = DAEMON if victims == "command" else ORPHAN
+    environment = AS_ON_A_MAC if "Mac" in victims else {}
     with running_job(tmp_path, broker.bootstrap, "killed", ["sh", "-c", script], environment=environment) as runner:
-        daemon(runner)
+        orphan(runner)
         own = [pid for pid, title in runner.processes().items() if title.startswith("logeion[")]
         pids = [runner.pid, *own] if "all" in victims else [runner.pid]
         signals.send(pids, signal.SIGSTOP)
@@ -288,24 +291,18 @@ def test_a_process_that_may_not_be_killed_does_not_save_the_others() -> None:
     require_root()
     program = """
 import os, subprocess
-from logeion import host
 from logeion.actors.runtime import processes
-from logeion.runner import strays
 def start(**more):
     return subprocess.Popen(["sh", "-c", "read end"], stdin=subprocess.PIPE, **more)
-processes.END_S, strays.END_S, mark = 0.1, 3600, 2**60 + os.getpid()
-with host.marking(mark) as marks:
-    under_sudo, marked = start(env=os.environ | marks), start(env=os.environ | marks, user=65534)
-plain = start(user=65534)
+processes.END_S = 0.1
+under_sudo, plain = start(), start(user=65534)
 os.setuid(65534)
-strays.end_instance(mark)
-print(marked.wait())
 processes.end_descendants()
 plain.wait()
 print(under_sudo.poll())
 under_sudo.communicate()
 """
-    assert subprocess.check_output(python(program), text=True, timeout=READY_S).split() == ["-9", "None"]
+    assert subprocess.check_output(python(program), text=True, timeout=READY_S).split() == ["None"]
 
 
 @pytest.mark.second_tier
