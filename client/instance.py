@@ -1,4 +1,4 @@
-"""What a program knows of itself when it is an instance of a job, under ``logeion run``. Elsewhere this does nothing.
+"""What a program knows of itself as an instance under ``logeion run``. Elsewhere this does nothing.
 
 The runner passes an id and a state folder in the environment. The program answers in two ways: by lines on the progress
 pipe, which show that it does not hang, and by files in the state folder, which name its groups.

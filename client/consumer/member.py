@@ -109,7 +109,7 @@ class Member(abc.ABC):
             self._reporting = asyncio.create_task(self._report(self._seat.progress))
 
     async def _report(self, progress: Progress) -> None:
-        """From the first join on, tells the runner of the job whenever the program's loop has asked for records."""
+        """From the first join on, tells the runner whenever the program's loop has asked for records."""
         while not self._membership.stable:
             await clock.sleep(REPORT_S / 5)
         seen = None

@@ -1,6 +1,6 @@
-"""What the runners of a job and its operators tell each other, through two topics. New releases only add fields. Pure.
+"""The messages between the runners of a program and its operators, in two topics. New releases only add fields. Pure.
 
-Each job has topics of its own, so that ACLs say who may report for the job, who may see it, and who may steer it.
+Each program has its own topics, so that ACLs say who may report for it, who may see it, and who may control it.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class RunnerStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Job(msgspec.Struct, frozen=True, kw_only=True):
-    """A job on all its hosts. The figures count the instances of the runners that are alive."""
+    """A program on all its hosts. The figures count the instances of the runners that are alive."""
 
     name: str
     state: JobState
@@ -132,13 +132,13 @@ def words(text: str) -> str:
 
 
 def job_named(topic: str) -> str | None:
-    """The job whose reports this topic has."""
+    """The program whose reports this topic has."""
     name = topic.removeprefix(STATUS_PREFIX)
     return name if name != topic and NAME.fullmatch(name) else None
 
 
 def job_of(name: str, reports: Iterable[tuple[int, str, str]], now_ms: int) -> Job:
-    """The job by its status topic's records: time, key and value, the newest first. Other records are skipped."""
+    """The program by its status topic's records: time, key and value, the newest first. Other records are skipped."""
     runners: dict[str, RunnerStatus] = {}
     newest: dict[str, str] = {}
     replaced: dict[str, set[str]] = {}
@@ -159,7 +159,7 @@ def job_of(name: str, reports: Iterable[tuple[int, str, str]], now_ms: int) -> J
 
 
 def unknown(name: str, why: str) -> Job:
-    """A job whose reports cannot be read now."""
+    """A program whose reports cannot be read now."""
     return Job(name=name, state="unknown", running=0, wanted=0, restarts=0, problem=why, runners=[])
 
 

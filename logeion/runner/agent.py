@@ -220,7 +220,7 @@ class AgentShell:
     async def _remove(self, dead: list[remains.DeadMember]) -> None:
         await asyncio.gather(*(self._tried("remove a member", self._remains.remove(member)) for member in dead))
 
-    # The job's topics
+    # The program's topics
 
     async def _obey(self) -> None:
         async def take_orders() -> None:

@@ -60,7 +60,7 @@ class Runner:
             if not outlives_terminal(number):
                 signal.signal(number, self._on_signal)
         signal.set_wakeup_fd(self._waker)
-        log.info("job starts host=%s instances=%d folder=%s", plan.host, plan.limits.instances, plan.folder)
+        log.info("runner starts host=%s instances=%d folder=%s", plan.host, plan.limits.instances, plan.folder)
         gc.freeze()
         trees = Restarts(TREES)
         while True:
@@ -95,7 +95,7 @@ class Runner:
             while self._stop_signals < 2:
                 if self._stop_signals and not asked:
                     asked = True
-                    log.info("job stops; a second signal kills the instances")
+                    log.info("runner stops; a second signal kills the instances")
                     signals.send([root.supervisor], signal.SIGTERM)
                 readable = {descriptor for descriptor, _ in poll.poll(hangs.wait_ms(time.monotonic()))}
                 with contextlib.suppress(BlockingIOError):

@@ -116,7 +116,7 @@ class RunnerMachine:
         self.stopping: bool = False
         self._limits, self._earlier, self._incarnation = limits, earlier, incarnation
         self._paused, self._wanted = earlier.state == "paused", earlier.wanted
-        # Nothing starts before the orders are known: the job may be paused.
+        # Nothing starts before the orders are known: the program may be paused.
         self._informed = bool(living)
         self._restart, self._restart_error = earlier.restart, earlier.restart_error
         if earlier.restarting:
@@ -163,9 +163,9 @@ class RunnerMachine:
                     self._rollout = Rollout(sorted(self.instances, key=lambda n: self.instances[n].state == "running"))
                     self._effects.append(Say("an operator restarts the instances"))
         if paused != self._paused:
-            self._effects.append(Say(f"an operator has {'paused' if paused else 'resumed'} the job"))
+            self._effects.append(Say(f"an operator has {'paused' if paused else 'resumed'} the program"))
         if wanted != self._wanted:
-            self._effects.append(Say(f"an operator has scaled the job instances={wanted}"))
+            self._effects.append(Say(f"an operator has scaled the program instances={wanted}"))
         self._paused, self._wanted = paused, wanted
 
     def exited(self, number: int, incarnation: int, status: int | None, now: float) -> None:

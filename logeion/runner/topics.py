@@ -1,4 +1,4 @@
-"""The two topics of a job, as a client reads and writes them. The calls raise LogeionError."""
+"""The two topics of a program, as a client reads and writes them. The calls raise LogeionError."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from logeion.wire.errors import (
 from logeion.wire.records import Record, batch_records
 
 HOUR_MS = 3_600_000
-# The brokers stamp the reports, so the clocks of the job's hosts do not matter.
+# The brokers stamp the reports, so the clocks of the program's hosts do not matter.
 STATUS_SETTINGS = {"retention.ms": str(HOUR_MS), "segment.ms": str(HOUR_MS), "message.timestamp.type": "LogAppendTime"}
 ORDERS_SETTINGS = {"cleanup.policy": "compact", "segment.ms": str(24 * HOUR_MS)}
 # A larger batch is not from a runner or from `logeion job`, and is skipped.
@@ -33,7 +33,7 @@ BATCH_BYTES, BATCH_RECORDS = 2**20, 1_000
 
 
 class JobTopics:
-    """The reports and the orders of one job. Both are in partition 0."""
+    """The reports and the orders of one program. Both are in partition 0."""
 
     def __init__(self, cluster: Cluster, name: str) -> None:
         self._cluster, self._name = cluster, name
@@ -88,7 +88,7 @@ class JobTopics:
         await self._send(self._orders, jobs.key_of(order), order)
 
     async def job(self) -> Job:
-        """The job as its runners have reported it."""
+        """The program as its runners have reported it."""
         topic_id = (await self._cluster.topic(self._status)).topic_id
         end = (await self._offsets.offsets(self._status, [0], LATEST))[0]
         reports = [

@@ -1,4 +1,4 @@
-"""The console's pages of jobs, in Chromium, against real nodes and a real runner."""
+"""The console's pages of programs, in Chromium, against real nodes and a real runner."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ def test_a_failed_instance_is_found_from_a_node_that_does_not_lead_the_reports(t
         pid = runner.instance(0, "running").pid
         with watched(browser, address(nodes, 3 - nodes.leader("_job-status.billing", 0))) as page:
             page.goto("/")
-            click(page, "Jobs")
+            click(page, "Programs")
             expect(row(page, "degraded")).to_contain_text("1 of 2")
             click(page, "billing")
             expect(row(page, "billing.here.0")).to_contain_text(f"running{pid}")
             expect(row(page, "failed")).to_contain_text("exited with 78")
             page.goto("/#/jobs?match=other")
-            expect(page.locator("main")).to_contain_text("No job has this in its name.")
+            expect(page.locator("main")).to_contain_text("No program has this in its name.")

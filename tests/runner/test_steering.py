@@ -50,8 +50,8 @@ def test_the_pages_program_runs_and_shows_everywhere(broker: Broker, client: log
         for line, shown in {
             "job ls": r"billing +running +1 +1/1 +0",
             "job ls billing": rf"billing\.here\.0 +running +{pid} +0",
-            "tree billing": r"job billing on here +running\n└ billing\.here\.0 +running +0",
-            "top --once -i 0.5": r"JOB +RUNNING +RESTARTS +STATE\nbilling +1/1 +0 +running",
+            "tree billing": r"program billing on here +running\n└ billing\.here\.0 +running +0",
+            "top --once -i 0.5": r"PROGRAM +RUNNING +RESTARTS +STATE\nbilling +1/1 +0 +running",
         }.items():
             until(lambda: re.search(shown, says(broker.bootstrap, line)), 20, lambda: says(broker.bootstrap, line))  # noqa: B023
         producer.send("orders", b"more")
@@ -60,8 +60,8 @@ def test_the_pages_program_runs_and_shows_everywhere(broker: Broker, client: log
     # The stop may come before the loop has asked for the next record.
     assert sum(client.admin.group_offsets("billing").values()) in (last, last + 1)
     assert json.loads(says(broker.bootstrap, "job ls billing -o json"))["state"] == "stopped"
-    assert "no host runs the job" in says(broker.bootstrap, "job restart billing", 1)
-    assert "there is no job other" in says(broker.bootstrap, "job pause other", 3)
+    assert "no host runs the program" in says(broker.bootstrap, "job restart billing", 1)
+    assert "there is no program other" in says(broker.bootstrap, "job pause other", 3)
 
 
 def test_orders_reach_all_hosts_and_a_later_runner_obeys_only_those_that_still_hold(
@@ -95,10 +95,10 @@ def test_orders_reach_all_hosts_and_a_later_runner_obeys_only_those_that_still_h
             assert "sleep 3600" not in {*a.processes().values(), *b.processes().values()}
         with on("b") as b:
             b.instance(1, "paused")
-            assert "has started" not in b.log.read_text().rpartition("job starts")[2]
+            assert "has started" not in b.log.read_text().rpartition("runner starts")[2]
             job("resume two")
             b.instance(1)
-            assert "an operator restarts" not in b.log.read_text().rpartition("job starts")[2]
+            assert "an operator restarts" not in b.log.read_text().rpartition("runner starts")[2]
 
 
 def test_acls_say_for_each_job_who_reports_who_sees_and_who_steers(tmp_path: Path) -> None:

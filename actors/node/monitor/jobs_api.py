@@ -1,4 +1,4 @@
-"""``/api/jobs``: the jobs of ``logeion run``, by the newest reports in their status topics."""
+"""``/api/jobs``: the programs of ``logeion run``, by the newest reports in their status topics."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ JOBS_MAX, AT_ONCE = 1_000, 8
 
 
 class JobsApi:
-    """The route. A user sees the jobs whose status topics the user may read."""
+    """The route. A user sees the programs whose status topics the user may read."""
 
     def __init__(self, monitor: Monitor, users: UserRights) -> None:
         self._monitor, self._users = monitor, users
@@ -54,7 +54,7 @@ class JobsApi:
                 else:
                     answer = await monitor.peers.ask(leader, m.MONITOR, message, m.LogSearched, SEARCH_S)
         except LaneError as error:
-            return jobs.unknown(name, f"the job's reports cannot be read: {error}")
+            return jobs.unknown(name, f"the program's reports cannot be read: {error}")
         reports = [
             (record.timestamp, record.key.text, record.value.text)
             for record in answer.found.records

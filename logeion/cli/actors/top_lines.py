@@ -180,7 +180,7 @@ def _jobs(jobs: Sequence[Job]) -> Section:
         ]
         for job in jobs
     ]
-    return Section(("JOB", ">RUNNING", ">RESTARTS", "STATE", ""), rows, len(rows))
+    return Section(("PROGRAM", ">RUNNING", ">RESTARTS", "STATE", ""), rows, len(rows))
 
 
 def _actors(tree: Tree) -> Section:

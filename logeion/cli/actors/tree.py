@@ -30,7 +30,7 @@ WATCH_S = 1.0
 def tree(
     match: str, watch: bool, problems: bool, everything: bool, output: str, bootstrap: str, timeout_s: float
 ) -> None:
-    """Show the actor tree of all nodes and the jobs, or those with MATCH in their names.
+    """Show the actor tree of all nodes and the programs, or those with MATCH in their names.
 
     WAITING counts the messages that an actor has not answered yet. If actors are left out, those with problems stay.
     """
@@ -67,7 +67,7 @@ def tree(
 
 
 def jobs_of(cluster: AnyNode, match: str = "") -> list[Job]:
-    """The jobs that have reported lately. A node of an earlier release knows of none."""
+    """The programs that have reported lately. A node of an earlier release knows of none."""
     try:
         found = cluster.get("/api/jobs", Jobs, match=match, limit=JOBS_MAX).rows
     except CliError as error:

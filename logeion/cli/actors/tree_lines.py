@@ -81,7 +81,8 @@ def _node_rows(node: NodeTree) -> Iterator[_Row]:
 
 def _runner_rows(name: str, runner: RunnerStatus) -> Iterator[_Row]:
     blank = [Text(), Text()]
-    yield [cell(f"job {name} on {runner.host}", "bold"), state_cell(runner.state), *blank, *blank], "", runner.problem
+    title = cell(f"program {name} on {runner.host}", "bold")
+    yield [title, state_cell(runner.state), *blank, *blank], "", runner.problem
     for instance in runner.instances if runner.state != "lost" else ():
         branch, below = ("└ ", "  ") if instance is runner.instances[-1] else ("├ ", "│ ")
         first = Text.assemble((branch, "dim"), cell(f"{name}.{runner.host}.{instance.number}"))

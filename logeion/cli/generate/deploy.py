@@ -63,7 +63,7 @@ def systemd(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry
 
     HOSTS are the addresses or names by which clients and the other hosts reach them.
 
-    `generate systemd run …` prints the unit of a job instead, and takes the arguments of `logeion run`.
+    `generate systemd run …` prints the unit of a program instead, and takes the arguments of `logeion run`.
     """
     if add:
         nodes = _add(out, hosts, "install.sh", secure, registry_port)

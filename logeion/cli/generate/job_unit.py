@@ -29,7 +29,7 @@ class OrJob(click.Command):
 
 
 @click.command(context_settings=SETTINGS)
-@click.option("--user", help="The system user that runs the job.  [default: the job's name]")
+@click.option("--user", help="The system user that runs the program.  [default: the program's name]")
 @run_options
 def run(user: str | None, name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> None:
     """Print a unit for this `logeion run`, with the paths and the working directory of this host."""
@@ -45,7 +45,7 @@ def run(user: str | None, name: str, command: tuple[str, ...], bootstrap: str, *
     options["max_instances"] = most_of(options)
     options["state_dir"] = os.path.abspath(options["state_dir"] or f"/var/lib/logeion-jobs/{name}")
     if profiles.current().remembered:
-        raise click.UsageError("the profile in use is yours: name the job's own profile with --profile")
+        raise click.UsageError("the profile in use is yours: name the program's own profile with --profile")
     if source := profiles.current().source:
         options["profile"] = os.path.abspath(profiles.path_of(source))
     words = [

@@ -1,4 +1,4 @@
-"""A job's working directory, named through its symbolic links: a link such as ``current`` moves with each release."""
+"""A program's working directory, named through its symbolic links: a ``current`` link moves with each release."""
 
 from __future__ import annotations
 

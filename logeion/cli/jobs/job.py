@@ -1,4 +1,4 @@
-"""``logeion job``: list and steer the jobs that ``logeion run`` runs."""
+"""``logeion job``: list and control the programs that ``logeion run`` runs."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _name = click.argument("name", callback=checked_name)
 
 @click.group()
 def job() -> None:
-    """List and steer the jobs that `logeion run` runs."""
+    """List and control the programs that `logeion run` runs."""
 
 
 @contextlib.asynccontextmanager
@@ -50,7 +50,7 @@ async def _opened(cluster: Cluster, name: str) -> AsyncIterator[JobTopics]:
         async with contextlib.aclosing(JobTopics(cluster, name)) as topics:
             yield topics
     except UnknownTopicOrPartitionError as error:
-        raise CliError(f"there is no job {name}", f"`{again('job ls')}` lists the jobs", NOT_FOUND) from error
+        raise CliError(f"there is no program {name}", f"`{again('job ls')}` lists the programs", NOT_FOUND) from error
 
 
 @job.command()
@@ -58,7 +58,7 @@ async def _opened(cluster: Cluster, name: str) -> AsyncIterator[JobTopics]:
 @output_option
 @connection_options
 def ls(name: str | None, output: str, bootstrap: str, timeout_s: float) -> None:
-    """List the jobs, or the instances of the job NAME."""
+    """List the programs, or the instances of the program NAME."""
 
     async def work(cluster: Cluster) -> list[Job]:
         from logeion.client.admin.admin import Admin
@@ -67,7 +67,7 @@ def ls(name: str | None, output: str, bootstrap: str, timeout_s: float) -> None:
         names = [name] if name else [job_named(topic.name) for topic in await Admin(cluster).topics()]
         found = []
         for each in filter(None, names):
-            # The list leaves out the jobs that the user may describe, but not read.
+            # The list leaves out the programs that the user may describe, but not read.
             with contextlib.suppress(*([] if name else [TopicAuthorizationFailedError])):
                 async with _opened(cluster, each) as topics:
                     found.append(await topics.job())
@@ -82,7 +82,7 @@ def ls(name: str | None, output: str, bootstrap: str, timeout_s: float) -> None:
         if jobs[0].problem:
             say(f"problem: {jobs[0].problem}")
     else:
-        print_table(["job", "state", "hosts", "running", "restarts", "problem"], map(_job_row, jobs))
+        print_table(["program", "state", "hosts", "running", "restarts", "problem"], map(_job_row, jobs))
 
 
 def _job_row(found: Job) -> list[object]:
@@ -109,7 +109,7 @@ def _steer(
     timeout_s: float,
     work: Callable[[JobTopics, list[RunnerStatus]], Coroutine[Any, Any, None]],
 ) -> None:
-    """Run ``work`` with the job's topics and the runners that are alive."""
+    """Run ``work`` with the program's topics and the runners that are alive."""
 
     async def opened(cluster: Cluster) -> None:
         async with _opened(cluster, name) as topics:
@@ -137,7 +137,7 @@ async def _until(
 
 def _some(name: str, runners: list[RunnerStatus]) -> list[RunnerStatus]:
     if not runners:
-        raise CliError(f"no host runs the job {name}", f"start it with `logeion run --name {name} -- COMMAND`")
+        raise CliError(f"no host runs the program {name}", f"start it with `logeion run --name {name} -- COMMAND`")
     return runners
 
 
@@ -161,7 +161,7 @@ def restart(name: str, bootstrap: str, timeout_s: float) -> None:
 
     async def work(topics: JobTopics, runners: list[RunnerStatus]) -> None:
         if any(runner.state == "paused" for runner in runners):
-            raise CliError(f"the job {name} is paused", f"`{again(f'job resume {name}')}` starts its instances")
+            raise CliError(f"the program {name} is paused", f"`{again(f'job resume {name}')}` starts its instances")
         for runner in _some(name, runners):
             await on_host(topics, runner)
 
@@ -194,7 +194,7 @@ def pause(name: str, bootstrap: str, timeout_s: float) -> None:
 @_name
 @connection_options
 def resume(name: str, bootstrap: str, timeout_s: float) -> None:
-    """Start the instances of a paused job."""
+    """Start the instances of a paused program."""
     _pause(name, False, bootstrap, timeout_s)
 
 

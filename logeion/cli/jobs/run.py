@@ -1,4 +1,4 @@
-"""``logeion run``: run the instances of a job on this host."""
+"""``logeion run``: run the instances of a program on this host."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ SETTINGS = {"allow_interspersed_args": False}
 
 
 def checked_name(context: click.Context, parameter: click.Parameter, name: str | None) -> str | None:
-    """The name of a job or a host."""
+    """The name of a program or a host."""
     if name is not None and not NAME.fullmatch(name):
         raise click.BadParameter(f"{name!r}: write up to 100 letters, digits, '_' and '-', without dots")
     return name
@@ -35,7 +35,7 @@ def run_options(command: F) -> F:
     """The options of ``logeion run``, which ``generate systemd run`` takes too."""
     instances = click.IntRange(1, INSTANCES_MAX)
     options: list[Callable[[F], F]] = [
-        click.option("--name", required=True, callback=checked_name, help="The job's name, the same on all its hosts."),
+        click.option("--name", required=True, callback=checked_name, help="The program's name on all its hosts."),
         click.option(
             "-n", "--instances", type=instances, default=1, show_default=True, help="How many run on this host."
         ),
@@ -98,7 +98,7 @@ def run(name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> 
     """Run COMMAND several times on this host, and keep it running until Ctrl-C or SIGTERM.
 
     An instance that crashes or hangs is started again, and its group does not wait for a timeout. An instance that
-    exits with 0 has finished. Run the same command on more hosts, and steer them all with `logeion job`.
+    exits with 0 has finished. Run the same command on more hosts, and control them all with `logeion job`.
     """
     check_system()
     directory = working_directory(options["chdir"])

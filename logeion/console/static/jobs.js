@@ -1,4 +1,4 @@
-// The jobs of `logeion run`, and the instances of each.
+// The programs of `logeion run`, and the instances of each.
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
@@ -12,37 +12,38 @@ export function jobsPage(visit) {
   async function draw() {
     const list = await get("jobs", listing(visit));
     const none = visit.parameters.match
-      ? ["No job has this in its name."]
-      : ["No job runs.", "logeion run --name billing -n 4 -- python billing.py"];
-    return card("Jobs", list.total ? [jobTable(list.rows), pager(visit, list)] : await noneSeen("jobs", ...none));
+      ? ["No program has this in its name."]
+      : ["No program runs.", "logeion run --name billing -n 4 -- python billing.py"];
+    const content = list.total ? [jobTable(list.rows), pager(visit, list)] : await noneSeen("programs", ...none);
+    return card("Programs", content);
   }
-  return { title: "Jobs", tools: filter(visit, "Filter jobs"), draw };
+  return { title: "Programs", tools: filter(visit, "Filter programs"), draw };
 }
 
 export function jobPage({ parameters: { name } }) {
   async function draw() {
     const job = (await get("jobs", { match: name, limit: 1000 })).rows.find((row) => row.name === name);
-    if (!job) return card("", await noneSeen("jobs", "There is no job of this name."));
+    if (!job) return card("", await noneSeen("programs", "There is no program of this name."));
     const rows = job.runners.flatMap((runner) => runner.instances.map((instance) => ({
       ...instance,
       id: `${job.name}.${runner.host}.${instance.number}`,
       state: runner.state === "lost" ? "lost" : instance.state,
     })));
-    const none = job.state === "unknown" ? "The instances are unknown." : "No host runs this job.";
+    const none = job.state === "unknown" ? "The instances are unknown." : "No host runs this program.";
     return [
       job.problem !== "" && notice("bad", job.problem),
       card("Instances", rows.length ? instanceTable(rows) : empty(none)),
-      notice("plain", "To restart, pause or scale the job, see", h("code", "logeion job --help")),
+      notice("plain", "To restart, pause or scale the program, see", h("code", "logeion job --help")),
     ];
   }
-  return { title: name, trail: [["Jobs", "jobs"]], draw };
+  return { title: name, trail: [["Programs", "jobs"]], draw };
 }
 
 function jobTable(rows) {
   const known = (cell) => (row) => (row.state === "unknown" ? "–" : cell(row));
   const alive = (runner) => runner.state === "running" || runner.state === "paused";
   return table(rows, (row) => row.name, [
-    ["Job", (row) => link(row.name, "job", { name: row.name }), "name"],
+    ["Program", (row) => link(row.name, "job", { name: row.name }), "name"],
     ["State", (row) => state(row.state)],
     ["Running", known((row) => `${count(row.running)} of ${count(row.wanted)}`), "number"],
     ["Hosts", known((row) => count(row.runners.filter(alive).length)), "number.wide"],
