@@ -1,4 +1,4 @@
-"""Tests the built wheel on other Pythons, with its lowest dependencies, and on Debian's kernel (platforms.md).
+"""Tests the built wheel on other Pythons, with its lowest dependencies, and on Debian's kernel (portability.md).
 
 Also tests an installation without a C compiler, and the two commands of the README in fresh clones.
 """

@@ -41,7 +41,7 @@ def test_find_the_consumer_that_is_stuck(cluster, run):
             for _ in range(42):
                 assert records.poll(30)
             records.commit()
-            walk(run, "The consumer that is stuck")
+            walk(run, "Consumer lag does not shrink")
 
 
 @pytest.mark.second_tier
@@ -52,7 +52,7 @@ def test_find_the_partition_that_lacks_a_copy(cluster, run):
     run("actor pause replica/payments-0@3 --for 5m --yes")
     with logeion.connect(cluster.bootstrap) as client, client.producer() as producer:
         producer.send("payments", b"payment").result(30)
-    walk(run, "The partition that lacks a copy")
+    walk(run, "A partition is under-replicated")
 
 
 def test_find_the_actor_that_keeps_crashing(cluster, run):
@@ -62,4 +62,4 @@ def test_find_the_actor_that_keeps_crashing(cluster, run):
             "partition/clicks-0", lambda row, before=before: (row["restarts"], row["state"]) == (before, "running")
         )
         cluster.crash(cluster.actor("partition/clicks-0"))
-    walk(run, "The actor that keeps crashing")
+    walk(run, "An actor is in a crash loop")
