@@ -1,6 +1,6 @@
 """A command's hold on its tree: it starts Thespian's admin and the Supervisor, sees their ends, and kills them all.
 
-The command of a node and the runner of a job each have one.
+The command of a node and the runner of a program each have one.
 """
 
 from __future__ import annotations

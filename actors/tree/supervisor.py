@@ -5,7 +5,7 @@ Thespian's ChildActorExited, and reports it to Node. The Supervisor itself resta
 node has: Controller, Node and Gateways. Node decides about the workers. SIGTERM stops all actors in order: first the
 Gateways, then the actors that they talk to. From then on nothing is restarted.
 
-The runner of a job has the same Supervisor with other children (``logeion/runner/supervisor.py``).
+The runner of a program has the same Supervisor with other children (``logeion/runner/supervisor.py``).
 """
 
 from __future__ import annotations
