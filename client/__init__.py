@@ -1,12 +1,14 @@
 """A Kafka client: it speaks only the wire protocol, so it works against any Kafka.
 
-async with connect("localhost:9092") as client:
-    async with client.producer() as producer:
-        print(await producer.send("orders", b"9.50", b"ada"))
-    async with client.consumer() as consumer:
-        await consumer.assign("orders", Start("start"), to_end=True)
-        async for partition, record in consumer:
-            print(partition, record.offset, record.value)
+This package is the asyncio core. Most programs use ``logeion`` (blocking) or ``logeion.aio`` instead.
+
+    async with connect("localhost:9092") as client:
+        async with client.producer() as producer:
+            print(await producer.send("orders", b"9.50", b"ada"))
+        async with client.consumer() as consumer:
+            await consumer.assign("orders", Start("start"), to_end=True)
+            async for partition, record in consumer:
+                print(partition, record.offset, record.value)
 """
 
 from __future__ import annotations

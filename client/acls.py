@@ -14,20 +14,22 @@ from logeion.wire.errors import ConfigError
 
 
 class Acl(msgspec.Struct, frozen=True, order=True):
-    """One rule: ``Acl("alice", "read", "topic", "orders")``. Raises ConfigError.
-
-    A principal without a type is a user, so ``alice`` becomes ``User:alice``. ``operation`` and ``resource`` are
-    Kafka's words in any case. The name ``*`` is every resource of the type, and the cluster needs no name. With
-    ``prefixed``, the rule is about all names that begin with ``name``.
-    """
+    """One access rule: ``Acl("alice", "read", "topic", "orders")``. Raises ConfigError."""
 
     principal: str
+    """Whom the rule is about. A name without a type is a user: ``alice`` becomes ``User:alice``."""
     operation: str
+    """Kafka's name of the operation, in any case, such as "read"."""
     resource: str
+    """Kafka's name of the resource type, in any case, such as "topic"."""
     name: str = ""
+    """The resource's name. ``*`` is every resource of the type, and the cluster needs no name."""
     prefixed: bool = False
+    """Whether the rule covers all names that begin with ``name``."""
     deny: bool = False
+    """Whether the rule denies the operation. A denial wins over any permission."""
     host: str = WILDCARD
+    """The client's IP address; ``*`` is any."""
 
     def __post_init__(self) -> None:
         resource = _word(ResourceType, self.resource)

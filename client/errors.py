@@ -103,7 +103,7 @@ class TransactionStateError(TransactionError):
 
 
 def said(error: BaseException) -> str:
-    """The error's message without its hint, for use inside another error that has its own hint."""
+    """Internal: the error's message without its hint, for use inside another error that has its own hint."""
     return error.message if isinstance(error, ClientError) else str(error)
 
 

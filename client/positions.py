@@ -19,21 +19,21 @@ EPOCHS_MAX = 64
 
 
 class Start(msgspec.Struct, frozen=True):
-    """Where to begin reading each partition.
-
-    ``kind`` is "start", "end", "offset" (at offset ``value``), "last" (the last ``value`` records of each partition) or
-    "time" (the first record from ``value`` or later, in milliseconds since 1970).
-    """
+    """Where to begin reading each partition."""
 
     kind: str
+    """One of "start", "end", "offset", "last" (the last records) and "time" (the first record that is not older)."""
     value: int = 0
+    """The offset, the number of last records, or the time in milliseconds since 1970."""
 
 
 class TopicPartition(NamedTuple):
     """One partition of a topic."""
 
     topic: str
+    """The topic's name."""
     partition: int
+    """The partition's number, from 0."""
 
 
 def by_topic(partitions: Iterable[tuple[str, int]]) -> dict[str, list[int]]:

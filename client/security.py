@@ -27,31 +27,44 @@ class TokenProvider(Protocol):
 
 
 class SecuritySettings(TypedDict, total=False):
-    """Settings of TLS and SASL. Files are in PEM format; ``ssl_cadata`` is the text of such a file.
-
-    ``ssl_cafile`` and ``ssl_certfile`` may also be PKCS12 stores, with the passwords of a trust store and a key store.
-    Without ``ssl_cafile`` and ``ssl_cadata`` the system's authorities are trusted. ``ssl_context`` replaces all other
-    ``ssl_*`` settings. The user's name and password serve SCRAM as well as PLAIN.
-    """
+    """Settings of TLS and SASL."""
 
     security_protocol: Literal["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]
+    """The listener's protocol. The other TLS and SASL settings are refused without it. Default: plaintext."""
     ssl_context: ssl.SSLContext | None
+    """Your own TLS context. It replaces all other ``ssl_*`` settings."""
     ssl_check_hostname: bool
+    """Whether the broker's certificate must match its host name. Default: ``True``."""
     ssl_verify: bool
+    """With ``False`` any certificate is accepted, so anybody can pose as the broker. Default: on."""
     ssl_min_version: Literal["TLSv1.2", "TLSv1.3"]
+    """The oldest TLS version to accept. Default: TLS 1.2."""
     ssl_cafile: str | os.PathLike[str] | None
+    """The trusted CAs: a PEM file, a PKCS12 store, or a folder after ``openssl rehash``. Default: the system's."""
     ssl_cadata: str | None
+    """The trusted CAs, as PEM text."""
     ssl_certfile: str | os.PathLike[str] | None
+    """The client's certificate: a PEM file, or a PKCS12 store with the key."""
     ssl_keyfile: str | os.PathLike[str] | None
+    """The private key of ``ssl_certfile``."""
     ssl_password: str | None
+    """The password of an encrypted private key."""
     ssl_truststore_password: str | None
+    """The password of a PKCS12 store in ``ssl_cafile``."""
     ssl_keystore_password: str | None
+    """The password of a PKCS12 store in ``ssl_certfile``."""
     ssl_crlfile: str | os.PathLike[str] | None
+    """A certificate revocation list in PEM format."""
     ssl_ciphers: str | None
+    """The allowed ciphers, in OpenSSL's format. The list does not limit TLS 1.3."""
     sasl_mechanism: Literal["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"] | None
+    """How the client logs in. Both SASL protocols need it."""
     sasl_plain_username: str | None
+    """The user's name, for PLAIN and SCRAM."""
     sasl_plain_password: str | None
+    """The user's password, for PLAIN and SCRAM."""
     sasl_oauth_token_provider: TokenProvider | None
+    """For OAUTHBEARER: an object whose ``token()``, plain or async, returns a valid token."""
 
 
 @dataclass(frozen=True)

@@ -23,118 +23,158 @@ from .security import SecuritySettings, TokenProvider, security_of
 
 
 class RegistrySettings(TypedDict, total=False):
-    """Settings of the schema registry, for topics with the codec "avro", "json-schema" or "protobuf".
-
-    Without ``schema_registry_url`` the brokers are asked for their own registry. ``basic_auth_user_info`` is
-    ``user:password``, and ``basic_auth_credentials_source="SASL_INHERIT"`` takes the brokers' login instead. With
-    ``auto_register_schemas=False`` a producer uses only schemas that are registered already. With
-    ``use_latest_version=True`` it writes in the newest schema of each subject, in place of its class's own.
-    """
+    """Settings of the schema registry, for topics with the codec "avro", "json-schema" or "protobuf"."""
 
     schema_registry_url: str | Sequence[str]
+    """The registry's URL, or several URLs of one registry. No proxy is used. Default: the brokers' own."""
     schema_registry_ssl_cafile: str | Path | None
+    """The CA certificates for the registry. Without it, ``ssl_cafile`` and the system's CAs count."""
     schema_registry_ssl_certfile: str | Path | None
+    """Replaces ``ssl_certfile`` for the registry."""
     schema_registry_ssl_keyfile: str | Path | None
+    """Replaces ``ssl_keyfile`` for the registry."""
     schema_registry_ssl_password: str | None
+    """Replaces ``ssl_password`` for the registry."""
     schema_registry_ssl_truststore_password: str | None
+    """Replaces ``ssl_truststore_password`` for the registry."""
     schema_registry_ssl_keystore_password: str | None
+    """Replaces ``ssl_keystore_password`` for the registry."""
     basic_auth_user_info: str | None
+    """The registry's login, as ``user:password``. It may also be part of the URL."""
     basic_auth_credentials_source: str
+    """With ``"SASL_INHERIT"`` the registry gets the brokers' login. SCRAM without TLS needs this even for the brokers'
+    own registry, because HTTP then carries the password in the clear."""
     bearer_auth_token: str | TokenProvider | None
+    """A token for the registry, or an object whose ``token()`` returns one."""
     auto_register_schemas: bool
+    """With ``False`` a producer uses only schemas that are registered already. Default: ``True``."""
     use_latest_version: bool
+    """Whether a producer writes in the subject's newest schema, not its class's own. Default: ``False``."""
 
 
 class ClientSettings(SecuritySettings, RegistrySettings, total=False):
-    """Settings of a connection. ``default_api_timeout_ms`` limits a whole call, including its retries.
-
-    ``profile`` is the name or the file of a profile of the command line. Other settings replace its values.
-    """
+    """Settings of a connection."""
 
     profile: str | Path
+    """The name or the file of a profile of the command line. Other settings replace its values."""
     bootstrap_servers: str | Sequence[str]
+    """The brokers to ask first: ``host:port,…``, or a list. The port defaults to 9092, and the host is required. An
+    IPv6 address with a port needs brackets: ``[::1]:9092``. Default: localhost:9092, or the brokers of ``logeion
+    run``."""
     client_id: str
+    """The client's name in the brokers' logs, groups and quotas. Default: ``"logeion"``."""
     request_timeout_ms: int
+    """The timeout of one request. Default: ``30_000``."""
     socket_connection_setup_timeout_ms: int
+    """The timeout for connecting to one broker. Default: ``5_000``."""
     default_api_timeout_ms: int
+    """The timeout of a whole call, including its retries. Default: ``60_000``."""
 
 
 class ProducerSettings(TypedDict, total=False):
-    """Settings of a producer; ``logeion.client.Producer`` has their defaults.
-
-    The serializers apply only to topics that are given as a str, not to a ``Topic``. A producer with a
-    ``transactional_id`` sends only inside transactions. ``max_transaction_version=1`` keeps the producer to the
-    protocol before KIP-890, even if the cluster has the newer one.
-    """
+    """Settings of a producer."""
 
     acks: Literal["all", 0, 1, -1]
+    """Who must have a record before it counts as sent: all in-sync replicas (``"all"`` or -1), the leader (1), or
+    nobody (0). Default: ``"all"``."""
     enable_idempotence: bool
+    """Keeps retries from duplicating or reordering records. Default: on with ``acks="all"``, which it needs."""
     linger_ms: float
+    """How long a batch waits for more records before it is sent. Default: ``5``."""
     batch_size: int
+    """The size at which a partition's batch is full. Default: ``1_000_000``."""
     max_request_size: int
+    """The size limit of a produce request. Default: ``4_194_304``."""
     buffer_memory: int
+    """The most bytes of unacknowledged records. ``send`` waits while the buffer is full. Default: ``33_554_432``."""
     compression_type: Literal["none", "gzip", "snappy", "lz4", "zstd"] | None
+    """The codec that compresses each batch. Default: ``None``."""
     delivery_timeout_ms: int
+    """A record fails if it is not acknowledged within this time, retries included. Default: ``120_000``."""
     request_timeout_ms: int
+    """The timeout of one produce request. Default: ``30_000``."""
     max_block_ms: int
+    """How long ``send`` waits for schemas, metadata or buffer space, and a transaction's call for its result. Default:
+    ``60_000``."""
     partitioner: Literal["murmur2", "crc32"] | Partitioner
+    """Maps a key to a partition: ``"murmur2"`` as Java's client does, ``"crc32"`` as librdkafka does, or your own
+    function. Default: ``"murmur2"``."""
     key_serializer: Callable[[Any], bytes | None]
+    """Turns a key into bytes. It applies to topics that are given as a str, not to a ``Topic``."""
     value_serializer: Callable[[Any], bytes | None]
+    """Turns a value into bytes. It applies to topics that are given as a str, not to a ``Topic``."""
     transactional_id: str | None
+    """Makes the producer send only inside transactions. A new producer with this id fences the earlier one."""
     transaction_timeout_ms: int
+    """The broker aborts a transaction that stays open for longer. Default: ``60_000``."""
     max_transaction_version: int
+    """With 1 the producer keeps to the protocol before KIP-890, whatever the cluster has. Default: ``2``."""
 
 
 class FetchSettings(TypedDict, total=False):
-    """Settings of fetching. ``auto_offset_reset``: where to continue if the position is no longer in the log."""
+    """Settings of fetching."""
 
     fetch_min_bytes: int
+    """The broker waits for this much data before it answers a fetch. Default: ``1``."""
     fetch_max_wait_ms: int
+    """How long the broker waits for ``fetch_min_bytes``. Default: ``500``."""
     fetch_max_bytes: int
+    """The size limit of a fetch response. A larger first batch is still returned. Default: ``8_388_608``."""
     max_partition_fetch_bytes: int
+    """The size limit for one partition in a fetch response. Default: ``1_048_576``."""
     buffer_bytes: int
+    """How much the consumer fetches ahead of the program. Default: ``33_554_432``."""
     auto_offset_reset: Literal["earliest", "latest", "none"]
+    """Where to read without a committed offset, or if the position is no longer in the log. ``"none"`` raises an error.
+    Default: ``"latest"``."""
     isolation_level: Literal["read_uncommitted", "read_committed"]
+    """With ``"read_committed"`` the records of open and aborted transactions are left out. Default:
+    ``"read_uncommitted"``."""
 
 
 class ConsumerSettings(FetchSettings, total=False):
-    """Settings of a consumer. Without ``group_id`` it reads every partition and commits nothing.
-
-    ``group_protocol="consumer"`` selects the protocol of KIP-848. The coordinator then assigns the partitions, with
-    ``group_remote_assignor`` if given, and sets the session timeout and the heartbeat interval.
-    ``partition_assignment_strategy``, ``session_timeout_ms`` and ``heartbeat_interval_ms`` are for the classic protocol
-    only. ``max_poll_records`` is the default size limit of a batch.
-    """
+    """Settings of a consumer."""
 
     group_id: str | None
+    """The consumer group. Without one, the consumer reads every partition and commits nothing."""
     group_instance_id: str | None
+    """Makes the member static: a restart within the session timeout moves no partition."""
     group_protocol: Literal["classic", "consumer"]
+    """With ``"consumer"`` (KIP-848) the broker assigns the partitions, and sets the session timeout and the heartbeat
+    interval. Default: ``"classic"``."""
     group_remote_assignor: str | None
+    """For the consumer protocol: the broker's assignor, ``"uniform"`` or ``"range"``."""
     enable_auto_commit: bool
+    """Whether finished records are committed without a call of ``commit``. Default: ``True``."""
     auto_commit_interval_ms: int
+    """The interval of automatic commits. Default: ``5_000``."""
     session_timeout_ms: int
+    """For the classic protocol: a member without a heartbeat for this long is removed. Default: ``45_000``."""
     heartbeat_interval_ms: int
+    """For the classic protocol: the interval of heartbeats. Default: 3 s; less under ``logeion run``."""
     max_poll_interval_ms: int
+    """A member that asks for no record for this long loses its partitions. Default: ``300_000``."""
     max_poll_records: int
+    """The default size limit of a batch of ``batches()``. Default: ``500``."""
     partition_assignment_strategy: Sequence[str]
+    """For the classic protocol: the assignors, by preference. With ``"cooperative-sticky"`` alone, members go on
+    reading during a rebalance. Default: ``("range", "cooperative-sticky")``."""
 
 
 class QueueSettings(TypedDict, total=False):
-    """Settings of a queue's worker.
-
-    ``max_jobs`` (1) limits the jobs that the worker holds: those that run, and those that were fetched with them. A job
-    that runs longer than ``job_timeout_ms`` (12 hours) is released. ``auto_offset_reset`` ("earliest") says where a new
-    group begins; "latest" leaves that to the group's own setting.
-
-    ``safe=True`` gives the queue what it lacks of these: growing delays before retries, whole dead letters in the topic
-    ``dlq.<group>``, and read_committed. ``safe=False`` only turns off the warning about a queue that drops jobs.
-    """
+    """Settings of a queue's worker."""
 
     safe: bool
+    """With ``True`` the queue gets what it lacks of these: retries with backoff, whole dead letters in the topic
+    ``dlq.<group>``, and read_committed. ``False`` only turns off the warning about a queue that drops jobs."""
     max_jobs: int
+    """The most jobs that the worker holds: those that run, and those fetched with them. Default: ``1``."""
     job_timeout_ms: int
+    """A job that runs longer is released at the next renewal of its lock. Default: ``43_200_000``."""
     auto_offset_reset: Literal["earliest", "latest"]
+    """Where a new queue begins. ``"latest"`` leaves that to the group's own setting. Default: ``"earliest"``."""
     fetch_max_bytes: int
+    """The size limit of a fetch response. Default: ``8_388_608``."""
 
 
 class StandaloneProducerSettings(ProducerSettings, SecuritySettings, RegistrySettings, total=False):

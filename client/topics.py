@@ -40,18 +40,22 @@ ReadPart = Callable[[bytes, list[tuple[str, bytes | None]]], Any]
 
 
 class Record(msgspec.Struct, Generic[K, V], frozen=True):
-    """One record, with key and value decoded to the topic's types.
-
-    ``timestamp_ms`` counts from 1970. Headers keep their order, and names may repeat.
-    """
+    """One record, with key and value decoded to the topic's types."""
 
     topic: str
+    """The topic's name."""
     partition: int
+    """The partition's number, from 0."""
     offset: int
+    """The record's position in its partition."""
     timestamp_ms: int
+    """The record's timestamp, in milliseconds since 1970."""
     key: K | None
+    """The record's key; None if it has none."""
     value: V
+    """The record's decoded value."""
     headers: list[tuple[str, bytes | None]]
+    """The headers as (name, value), in order. Names may repeat."""
 
 
 class DecodeError(ClientError):
@@ -87,8 +91,9 @@ class Topic(Generic[K, V]):
     """
 
     decode_key: Callable[[bytes], Any]
-    # The codecs of the parts whose schemas are in a registry, by "key" and "value".
+    """Decodes the bytes of a key."""
     schemas: dict[str, SchemaCodec]
+    """The codecs of the parts, "key" and "value", that have a schema in a registry."""
 
     @overload
     def __init__(self: Topic[bytes, bytes], name: str, *, codec: Codec = ..., on_decode_error: str = ...) -> None: ...
@@ -141,6 +146,7 @@ class Topic(Generic[K, V]):
             raise ConfigError(f"on_decode_error={on_decode_error!r}: must be 'raise', 'skip' or 'dead-letter:<topic>'")
         self._types = key, value, codec
         self.name = name
+        """The topic's name."""
         self.policy = policy
         self.dead_letters = where
         self._make_coders()
@@ -158,12 +164,14 @@ class Topic(Generic[K, V]):
 
     @property
     def coders(self) -> tuple[Callable[[K], bytes], Callable[[V], bytes], Callable[[bytes], V]]:
-        """The functions that encode a key, encode a value and decode a value, for loops that never pass them None."""
+        """Internal: the functions that encode a key, encode a value and decode a value, for loops that never pass them
+        None."""
         return self._encode_key, self._encode_value, self._decode_value
 
     @property
     def state_coders(self) -> tuple[Callable[[K], bytes], Callable[[V], bytes], Callable[[bytes], V]]:
-        """``coders`` that also refuse a change in an untyped place, such as a tuple that would come back as a list."""
+        """Internal: ``coders`` that also refuse a change in an untyped place, such as a tuple that would come back as a
+        list."""
         return self._coders_of("key", converts=False)[0], *self._coders_of("value", converts=False)
 
     def with_tombstones(self) -> Topic[K, V | None]:
@@ -232,7 +240,7 @@ class Topic(Generic[K, V]):
     def read_by(
         self, read_key: ReadPart | None, read_value: ReadPart | None, where: TopicPartition, raw: RawRecord
     ) -> Record[K, V]:
-        """``read``, with a consumer's functions for the parts whose schemas are in a registry."""
+        """Internal: ``read``, with a consumer's functions for the parts whose schemas are in a registry."""
         key: Any = raw.key
         value: Any = raw.value
         part = "key"

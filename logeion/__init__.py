@@ -1,7 +1,10 @@
 """Logeion: a replicated, partitioned commit log whose parts are actors.
 
-The public names are loaded when they are first used, because an import of a subpackage (``logeion.wire``,
-``logeion.log``) must load neither the client nor asyncio.
+``logeion.connect`` and the classes here block. ``logeion.aio.connect`` is the same client for asyncio, and
+``logeion.client.connect`` is another name of that asyncio function.
+
+    with logeion.connect("localhost:9092") as client, client.producer() as producer:
+        producer.send("orders", b"9.50")
 """
 
 from __future__ import annotations
@@ -50,6 +53,7 @@ if TYPE_CHECKING:
     from .errors import StorageError as StorageError
     from .errors import WireError as WireError
 
+# Names are loaded at their first use: an import of ``logeion.wire`` must load neither the client nor asyncio.
 # Public name -> the module that defines it, or the module itself if the name is that of a module.
 _HOMES = {
     "aio": "logeion.aio",

@@ -1,4 +1,4 @@
-"""The client for programs that use asyncio."""
+"""The client for programs that use asyncio. ``logeion`` itself has the blocking client."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every error that Logeion raises; ``logeion.wire.errors`` shows the tree."""
+"""The base classes of all errors, and the errors that brokers answer. The client's own errors are in ``logeion``."""
 
 from __future__ import annotations
 

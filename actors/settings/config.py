@@ -44,57 +44,69 @@ class NodeSection(Section, frozen=True, kw_only=True):
     """The node's identity, its data directory and its processes."""
 
     id: NodeId = 1
+    """This node's id, unique in the cluster."""
     data_dir: str = "./logeion-data"
+    """The data directory. It belongs to one node of one cluster."""
     rack: str | None = None
-    # How many Partitions, Replicas and Coordinators may be starting at the same time; 0: 32 for each core, or two where
-    # each of them may need a process of its own.
+    """This node's rack. The replicas of a partition are spread over racks."""
     starts: Annotated[int, Meta(ge=0, le=1000)] = 0
-    # How many Gateways share the Kafka port (with SO_REUSEPORT if more than one); 0: see ``Config.with_gateways``.
+    """How many partitions, replicas and group coordinators may be starting at once. 0: 32 for each core, or 2 if there
+    are more than four workers for each core."""
     gateways: Annotated[int, Meta(ge=0, le=64)] = 0
-    # How many processes the Partitions, Replicas and Coordinators of this node share; 0: one for each core. With 1000
-    # each of them has most likely a process of its own.
+    """How many processes serve the Kafka ports. 0: one for up to four cores, and one more for every three further
+    cores, up to 8."""
     workers: Annotated[int, Meta(ge=0, le=1000)] = 0
-    # Has no effect. Earlier releases forked so many processes ahead.
+    """How many processes the node's partitions, replicas and groups share. 0: one for each core, within a container's
+    limits. With 1000, each of the first thousand actors has its own process."""
     spares: Annotated[int, Meta(ge=-1, le=64)] = -1
-    # A Node or Supervisor that gives no sign of life for this long is killed (see tree/hang_detector.py); 0: never.
+    """Accepted for older files; has no effect."""
     hung_ms: Milliseconds = 2_000
-    # A node whose disk has not ended a small sync after this time lets other nodes lead (node/disk/watch.py); 0: never.
+    """A Node or Supervisor process that is silent for this long and uses no CPU is killed and restarted. One that
+    computes, or waits for a CPU or a disk, gets ten times as long. 0: never, which suits a debugger."""
     disk_hung_ms: Milliseconds = 4_000
+    """If a small sync takes longer than this, the node lets other nodes lead. It tries four syncs in that time. 0:
+    never. A single node and the only voter ignore it."""
 
 
 class StorageSection(Section, frozen=True, kw_only=True):
-    """How durable an append is before it is acknowledged, unless the topic sets ``logeion.flush``."""
+    """Durability and disk space."""
 
     flush: Literal["ack", "interval", "os"] = "ack"
-    # The size of the metadata log at which a snapshot replaces it, at the latest.
+    """When records are synced to disk, unless the topic sets ``logeion.flush``. ``ack``: before each acknowledgement.
+    ``interval``: by ``flush.ms`` and ``flush.messages``. ``os``: left to the operating system."""
     metadata_snapshot_bytes: Bytes = 4_194_304
-    # Producers are refused when only this much of the disk is free, or a sixteenth of a small disk; 0: no reserve.
+    """The size of the metadata log at which a snapshot replaces it, at the latest."""
     reserve_bytes: Annotated[int, Meta(ge=0, le=2**40)] = 268_435_456
+    """Producers are refused when only this much disk space is free, or a sixteenth of a small disk. 0: no reserve."""
 
 
 class ClusterSection(Section, frozen=True, kw_only=True):
-    """The cluster that the node belongs to, and its cluster port.
-
-    ``id`` names the cluster of a new data directory (empty: a random id). ``secret_file`` holds the secret
-    that all hosts of the cluster share. ``voters`` are the nodes of the metadata quorum as ID@HOST:PORT, with the
-    cluster port of each; without voters this node is alone and opens no cluster port. The node accepts the lanes of
-    other hosts at ``bind`` and ``port``; they connect to ``advertise`` (HOST[:PORT], empty: see ``cluster_address``).
-    """
+    """The cluster that the node belongs to, and the port for traffic between nodes."""
 
     id: Annotated[str, Meta(max_length=64, pattern=r"^[A-Za-z0-9._-]*$")] = ""
+    """The cluster id for a new data directory. Empty: a random id."""
     secret_file: str = ""
+    """A file of 16 bytes or more, the same on all hosts, that only its owner and the node's group can read. A node with
+    voters needs this secret or certificates, also on loopback."""
     voters: list[str] = []
+    """The first voters of the metadata quorum, as ``ID@HOST:PORT`` with their cluster ports: one, three or five, and
+    the same on all nodes. Empty: a single node, without a cluster port."""
     bind: str = "127.0.0.1"
+    """The address on which the cluster port listens."""
     port: Port = 9645
+    """The cluster port. A voter's default is its port in ``voters``."""
     advertise: str = ""
-    # TLS between hosts, in place of the secret. Every certificate of the authorities in ``ca_file`` is a node's.
+    """The ``HOST[:PORT]`` at which other nodes reach this one. Empty: its entry in ``voters``, else ``bind``."""
     cert_file: str = ""
+    """This node's certificate for TLS between nodes, in place of the secret."""
     key_file: str = ""
+    """The private key of ``cert_file``."""
     ca_file: str = ""
-    # While a running cluster changes to TLS: nodes without certificates still take part, with the secret.
+    """The CA certificates for TLS between nodes. Every certificate that they have signed counts as a node's."""
     tls_optional: bool = False
-    # Raised for each ``logeion recover``. Nodes of different generations refuse each other's connections.
+    """Also accepts nodes that have only the secret, while a running cluster changes to TLS."""
     generation: Annotated[int, Meta(ge=0, le=1000)] = 0
+    """Raised for each ``logeion recover``. Nodes of different generations refuse each other's connections."""
 
     @property
     def tls_only(self) -> bool:
@@ -103,157 +115,203 @@ class ClusterSection(Section, frozen=True, kw_only=True):
 
 
 class ControllerSection(Section, frozen=True, kw_only=True):
-    """The intervals and timeouts of the Controller.
-
-    ``heartbeat_ms`` is Kafka's broker.heartbeat.interval.ms and ``session_ms`` its broker.session.timeout.ms.
-    ``election_ms`` is controller.quorum.election.timeout.ms: the shortest timeout, to which each voter adds a random
-    part of it. ``rebalance_ms`` is how often leaders are moved back to their preferred replicas (0: never).
-    """
+    """Failure detection and elections."""
 
     heartbeat_ms: Annotated[int, Meta(ge=10, le=60_000)] = 100
+    """The interval of a node's heartbeats (Kafka's ``broker.heartbeat.interval.ms``). A single node takes ten times as
+    long."""
     session_ms: Annotated[int, Meta(ge=100, le=600_000)] = 1_000
+    """A node without a heartbeat for this long is fenced, and its leaders move (``broker.session.timeout.ms``). A
+    single node gets ten times as long."""
     election_ms: Annotated[int, Meta(ge=50, le=60_000)] = 500
+    """How long a voter waits for the quorum's leader before it asks for votes
+    (``controller.quorum.election.timeout.ms``). Each voter adds a random part of it."""
     rebalance_ms: Milliseconds = 30_000
+    """How often leaders move back to their preferred replicas. 0: never."""
 
 
 class ReplicaSection(Section, frozen=True, kw_only=True):
-    """How followers fetch. ``lag_time_max_ms`` is replica.lag.time.max.ms, ``fetch_wait_ms`` is how long a leader parks
-    a fetch before that fetch stands, and ``fetch_max_bytes`` is the most that one answer carries."""
+    """How followers fetch from leaders."""
 
     lag_time_max_ms: Annotated[int, Meta(ge=100, le=INT_MAX)] = 1_500
+    """How long a follower may delay ``acks=all`` before it leaves the ISR (Kafka's ``replica.lag.time.max.ms``). A
+    follower that is slow but steady gets longer."""
     fetch_wait_ms: Annotated[int, Meta(ge=10, le=600_000)] = 30_000
+    """How long a follower's fetch may wait for new records (``replica.fetch.wait.max.ms``)."""
     fetch_max_bytes: Annotated[int, Meta(ge=1, le=2**30)] = 4_194_304
+    """The size limit of one response to a follower."""
 
 
 class TopicsSection(Section, frozen=True, kw_only=True):
-    """The defaults of topics: Kafka's num.partitions, default.replication.factor and auto.create.topics.enable.
-    ``configs`` are defaults of topic configs, by Kafka's names."""
+    """The defaults of topics."""
 
     partitions: Annotated[int, Meta(ge=1, le=100_000)] = 1
-    # 0: three, or the number of nodes if that is smaller.
+    """The number of partitions of a new topic (Kafka's ``num.partitions``)."""
     replication_factor: Annotated[int, Meta(ge=0, le=32_767)] = 0
+    """The replicas of a new topic (``default.replication.factor``). 0: three, or the number of nodes if that is
+    smaller. Stopped nodes count, and a starting cluster waits up to 5 s for its voters."""
     auto_create: bool = True
+    """Whether a missing topic is created when a client asks for it (``auto.create.topics.enable``)."""
     configs: dict[str, str] = {}
+    """Defaults of topic settings, by Kafka's names, such as ``retention.ms``."""
 
 
 class GatewaySection(Section, frozen=True, kw_only=True):
-    """The Gateways. ``failover_wait_ms`` is how long a request waits for a partition's next leader."""
+    """The processes that serve Kafka clients."""
 
     failover_wait_ms: Milliseconds = 3_000
+    """How long a produce request waits for a partition's next leader before the client is told to retry; at most a
+    third of the request's timeout. 0: the client is told at once."""
 
 
 class LimitsSection(Section, frozen=True, kw_only=True):
-    """Limits on what clients may use. ``frame_bytes`` is socket.request.max.bytes. At most ``first_frame_bytes`` are
-    held for a connection that has not yet sent a whole frame. ``in_flight_bytes`` and ``in_flight_requests`` are per
-    connection. ``idle_ms`` is connections.max.idle.ms."""
+    """Limits on what clients may use."""
 
     frame_bytes: Bytes = 104_857_600
+    """The largest request (Kafka's ``socket.request.max.bytes``)."""
     first_frame_bytes: Bytes = 16_384
+    """The most bytes that are buffered for a connection that has not yet sent a whole request."""
     in_flight_bytes: Bytes = 134_217_728
+    """The most bytes in flight on one connection."""
     in_flight_requests: Count = 1_000
+    """The most unanswered requests on one connection."""
     connections: Count = 10_000
+    """The most client connections to this node."""
     connections_per_address: Count = 2_000
+    """The most connections from one IP address."""
     idle_ms: Milliseconds = 600_000
-    # How many connections may be in their TLS and SASL handshakes (each Gateway has an equal share), and for how long.
+    """A connection that is idle for this long is closed (``connections.max.idle.ms``)."""
     handshakes: Count = 1_500
+    """How many connections may be in their TLS and SASL handshakes at once. Each Gateway has an equal share."""
     handshake_ms: Count = 10_000
-    # Partitions of the whole cluster.
+    """The timeout of a connection's TLS and SASL handshakes."""
     partitions: Count = 20_000
+    """The most partitions in the whole cluster."""
 
 
 class AclsSection(Section, frozen=True, kw_only=True):
-    """The authorizer. If it is ``enabled``, a client may do only what an ACL allows. ``super_users`` (such as
-    ``User:admin``) may do everything. ``allow_if_no_acl`` is Kafka's allow.everyone.if.no.acl.found: a resource that no
-    ACL is about is open to all clients."""
+    """Authorization."""
 
     enabled: bool = False
+    """Whether a client may do only what an ACL allows."""
     super_users: list[Annotated[str, Meta(pattern=r"^User:.")]] = []
+    """The principals that may do everything, such as ``User:admin``."""
     allow_if_no_acl: bool = False
+    """Whether a resource without any ACL is open to all clients (Kafka's ``allow.everyone.if.no.acl.found``)."""
 
 
 class GroupsSection(Section, frozen=True, kw_only=True):
-    """Kafka's group settings. ``offsets_partitions`` applies only when ``__consumer_offsets`` is created."""
+    """Consumer groups and queues (share groups)."""
 
     offsets_partitions: Annotated[int, Meta(ge=1, le=1000)] = 1
-    # 0: three, or the number of nodes when the topic is created, if that is smaller.
+    """The partitions of ``__consumer_offsets``. It applies only when the first group creates that topic."""
     offsets_replication_factor: Annotated[int, Meta(ge=0, le=32_767)] = 0
+    """The replicas of ``__consumer_offsets``. 0: three, or the number of nodes at its creation if that is smaller."""
     min_session_timeout_ms: Milliseconds = 6_000
+    """The shortest session timeout that a member of a classic group may ask for."""
     max_session_timeout_ms: Milliseconds = 1_800_000
+    """The longest session timeout that a member of a classic group may ask for."""
     initial_rebalance_delay_ms: Milliseconds = 0
+    """How long an empty classic group waits for more members before its first rebalance."""
     max_size: Count = INT_MAX
+    """The most members of a classic group."""
     offset_metadata_max_bytes: Annotated[int, Meta(ge=0, le=INT_MAX)] = 4_096
+    """The size limit of the metadata text of a committed offset."""
     offsets_retention_ms: Annotated[int, Meta(ge=1)] = 7 * 24 * 3600 * 1000
+    """How long the committed offsets of a group without members are kept."""
     consumer_session_timeout_ms: Milliseconds = 45_000
+    """The default session timeout of groups with the consumer protocol (KIP-848)."""
     consumer_heartbeat_interval_ms: Milliseconds = 5_000
+    """The default heartbeat interval of groups with the consumer protocol."""
     consumer_max_size: Count = INT_MAX
+    """The most members of a group with the consumer protocol."""
     share_session_timeout_ms: Milliseconds = 45_000
+    """The default session timeout of a queue's workers."""
     share_heartbeat_interval_ms: Milliseconds = 5_000
+    """The default heartbeat interval of a queue's workers."""
     share_max_size: Count = 200
-    # The share sessions of one gateway.
+    """The most workers of a queue."""
     share_max_sessions: Count = 2_000
-    # The ranges of the values that a share group may set.
+    """The most share sessions on this node."""
     share_min_record_lock_duration_ms: Count = 1_000
+    """The lowest ``share.record.lock.duration.ms`` that a queue may set."""
     share_max_record_lock_duration_ms: Count = 12 * 3600 * 1000
+    """The highest ``share.record.lock.duration.ms`` that a queue may set; at most 12 hours."""
     share_min_delivery_count_limit: Count = 2
+    """The lowest ``share.delivery.count.limit`` that a queue may set."""
     share_max_delivery_count_limit: Count = 10
+    """The highest ``share.delivery.count.limit`` that a queue may set; at most 25."""
     share_min_partition_max_record_locks: Count = 100
+    """The lowest ``share.partition.max.record.locks`` that a queue may set."""
     share_max_partition_max_record_locks: Count = 4_000
-    # Coordinators that run at the same time on this node, about 7 MB each. A group whose Coordinator does not run costs
-    # only its committed offsets.
+    """The highest ``share.partition.max.record.locks`` that a queue may set; at most 10,000."""
     coordinators_max: Count = 1_000
+    """How many groups can be in use on this node at once. As many pairs of a queue and a partition can be in use
+    besides. An idle group costs only its committed offsets."""
     idle_exit_ms: Milliseconds = 60_000
+    """The actor of an unused group or queue ends after this time. The next request starts it again."""
 
 
 class TransactionsSection(Section, frozen=True, kw_only=True):
-    """Kafka's transaction settings. The first three apply only when ``__transaction_state`` is created."""
+    """Transactions. The first three settings apply only when ``__transaction_state`` is created."""
 
     state_partitions: Annotated[int, Meta(ge=1, le=1000)] = 1
-    # 0: three, or the number of nodes if that is smaller.
+    """The partitions of that topic (Kafka's ``transaction.state.log.num.partitions``)."""
     state_replication_factor: Annotated[int, Meta(ge=0, le=32_767)] = 0
-    # A topic with fewer replicas needs only as many as it has.
+    """Its replicas (``transaction.state.log.replication.factor``). 0: three, or all nodes of a smaller cluster."""
     state_min_isr: Count = 2
+    """Its ``min.insync.replicas`` (``transaction.state.log.min.isr``); at most all of its replicas."""
     max_timeout_ms: Count = 900_000
+    """The longest transaction timeout that a producer may ask for (``transaction.max.timeout.ms``)."""
     id_expiration_ms: Count = 7 * 24 * 3600 * 1000
-    # Transactional ids in one partition of the topic.
+    """How long an unused transactional id is kept (``transactional.id.expiration.ms``)."""
     ids_max: Count = 1_000_000
+    """The most transactional ids in one partition of ``__transaction_state``."""
 
 
 class HttpSection(Section, frozen=True, kw_only=True):
-    """The admin HTTP: addresses, and a port (0: any free one)."""
+    """The admin HTTP port, which serves the console, the metrics and the health checks."""
 
     bind: list[str] = msgspec.field(default_factory=lambda: ["127.0.0.1"])
+    """The addresses to listen on."""
     port: Port = 9644
-    # With a certificate (PEM) the port speaks HTTPS.
+    """The port. 0: any free port."""
     cert_file: str = ""
+    """A certificate in PEM format. With it, the port speaks HTTPS."""
     key_file: str = ""
-    # A file with the admin token. Empty: a cluster derives the token from its secret, and a single node draws one.
+    """The private key of ``cert_file``."""
     token_file: str = ""
-    # Whether all reading needs a token, also of the metrics.
+    """A file with the admin token. Empty: a cluster derives it from its secret, and a single node generates one."""
     private: bool = False
-    # Further DNS names under which the console can be read without a token.
+    """Whether all reading needs a token, also of the metrics."""
     hosts: list[str] = []
-    # How long a user's login to the console lasts; 0: users cannot log in.
+    """Further DNS names under which the console can be read without a token."""
     login_ms: Milliseconds = 28_800_000
-    # The path under which a proxy passes requests on, such as "/kafka". All routes answer with it and without it.
+    """How long a user's login to the console lasts. 0: users cannot log in."""
     prefix: Annotated[str, Meta(max_length=200, pattern=r"^[A-Za-z0-9._~/-]*$")] = ""
+    """The path under which a proxy forwards requests, such as ``/kafka``. All routes answer with and without it."""
 
 
 class RegistrySection(Section, frozen=True, kw_only=True):
-    """The schema registry. It runs only with a ``port`` (0: any free one), which all nodes of a cluster need then."""
+    """The schema registry."""
 
     port: Port | None = None
-    # Empty: the addresses of the first listener.
+    """Turns the registry on; set it on all nodes of a cluster. 0: any free port."""
     bind: list[str] = []
-    # HOST[:PORT], as commands are told it; empty: the host of the listener that they have connected to.
+    """The addresses to listen on. Empty: those of the first listener."""
     advertise: str = ""
-    # The port speaks HTTPS with this certificate, or else with that of [tls]. ``tls = false`` is for a proxy in front.
+    """The ``HOST[:PORT]`` that Logeion's client and commands are told. Empty: the host of their broker."""
     cert_file: str = ""
+    """The certificate for HTTPS. Empty: that of ``[tls]``, else that of the first listener."""
     key_file: str = ""
+    """The private key of ``cert_file``."""
     tls: bool = True
-    # Whether a client may come without a login, as User:ANONYMOUS, although a listener asks for one.
+    """With ``false`` the port speaks plain HTTP although the node has a certificate, for a proxy in front."""
     anonymous: bool = False
-    # The bytes of all versions in each node's memory: their texts, and 1,000 for each version.
+    """Lets clients in without a login, as ``User:ANONYMOUS``, although a listener asks for one."""
     max_size: Count = 268_435_456
+    """The most bytes of schemas in each node's memory. A version counts with its text and 1,000 more. After a failover
+    a node briefly holds two copies."""
 
     @property
     def on(self) -> bool:
@@ -261,23 +319,28 @@ class RegistrySection(Section, frozen=True, kw_only=True):
 
 
 class ScrubSection(Section, frozen=True, kw_only=True):
-    """The scrubber reads all logs of the node at this rate, and then pauses for ``interval_ms``; 0 turns it off."""
+    """The scrubber, which reads all logs of the node in the background to find damage."""
 
     bytes_per_s: Bytes = 8 * 1024 * 1024
+    """The rate at which the scrubber reads."""
     interval_ms: Milliseconds = 86_400_000
+    """The pause between two passes. 0 turns the scrubber off."""
 
 
 class ChaosSection(Section, frozen=True, kw_only=True):
-    """Whether ``logeion chaos`` may inject faults here. ``logeion up`` allows that unless it is told otherwise."""
+    """Fault injection."""
 
     enabled: bool = False
+    """Whether ``logeion chaos`` may inject faults into this node. ``logeion up`` turns it on by default."""
 
 
 class LogSection(Section, frozen=True, kw_only=True):
     """The node's own log lines, on standard error."""
 
     level: Literal["debug", "info", "warning", "error"] = "info"
+    """The lowest level that is logged."""
     format: Literal["text", "json"] = "text"
+    """Plain lines, or one JSON object a line."""
 
 
 class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

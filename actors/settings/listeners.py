@@ -23,20 +23,24 @@ ANONYMOUS = "User:ANONYMOUS"
 class Listener(Section, frozen=True, kw_only=True):
     """One Kafka port. A client is told the addresses that the other nodes have for the listener of the same name."""
 
-    # Empty: the listener is called as its protocol.
     name: Annotated[str, Meta(max_length=64, pattern=r"^[A-Za-z0-9_-]*$")] = ""
+    """The listener's name, the same on all nodes. Empty: the name of its protocol."""
     protocol: SecurityProtocol = "PLAINTEXT"
+    """The ``security.protocol`` that clients must use."""
     bind: list[str] = msgspec.field(default_factory=lambda: ["127.0.0.1", "::1"])
-    # 0: any free port.
+    """The addresses to listen on."""
     port: Port = 9092
-    # HOST[:PORT]; empty: the address that each client connected to.
+    """The Kafka port. 0: any free port. ``logeion up -n 3`` takes three ports in a row."""
     advertise: str = ""
-    # Kafka's ssl.client.auth: whether clients show a certificate of ``tls.ca_file``.
+    """The ``HOST[:PORT]`` that clients are told. Empty: the address that each client connected to."""
     client_auth: ClientAuth = "none"
-    # These three replace the settings of [tls] and [sasl] for this listener.
+    """Whether clients show a certificate that ``tls.ca_file`` has signed (Kafka's ``ssl.client.auth``)."""
     cert_file: str = ""
+    """Replaces ``tls.cert_file`` for this listener."""
     key_file: str = ""
+    """Replaces ``tls.key_file`` for this listener."""
     mechanisms: list[Mechanism] = []
+    """Replaces ``sasl.mechanisms`` for this listener."""
 
     @property
     def label(self) -> str:
@@ -58,6 +62,7 @@ class ListenersSection(Listener, frozen=True, kw_only=True):
     """The first listener, and in ``more`` the other listeners. Each listener has a port of its own."""
 
     more: list[Listener] = []
+    """Further listeners: a table ``[[listeners.more]]`` for each, with the other keys of this section."""
 
     def all(self) -> list[Listener]:
         """The first listener and the others."""
@@ -81,35 +86,43 @@ class ListenersSection(Listener, frozen=True, kw_only=True):
 class TlsSection(Section, frozen=True, kw_only=True):
     """TLS of the listeners. The files are PEM, and are read again when they change."""
 
-    # The node's certificate, followed by those of intermediate authorities.
     cert_file: str = ""
-    # Empty: the key is in ``cert_file``.
+    """The node's certificate, followed by those of intermediate CAs."""
     key_file: str = ""
-    # The password of every encrypted key of this node.
+    """The private key. Empty: the key is in ``cert_file``."""
     key_password_file: str = ""
-    # The authorities that sign the certificates of clients.
+    """A file with the password of every encrypted key of this node."""
     ca_file: str = ""
+    """The CA certificates that sign the certificates of clients."""
     min_version: Literal["1.2", "1.3"] = "1.2"
-    # Kafka's ssl.principal.mapping.rules: from the subject of a client's certificate to its user.
+    """The oldest TLS version that clients may use."""
     principal_rules: str = "DEFAULT"
+    """Maps the subject of a client's certificate to its user (Kafka's ``ssl.principal.mapping.rules``)."""
 
 
 class SaslSection(Section, frozen=True, kw_only=True):
     """SASL of the listeners. PLAIN and SCRAM know the users of the metadata log and those of ``users_file``."""
 
     mechanisms: list[Mechanism] = msgspec.field(default_factory=lambda: ["SCRAM-SHA-256", "SCRAM-SHA-512"])
-    # Lines of NAME=PASSWORD, read again when they change. The first administrator of a cluster stands here.
+    """The SASL mechanisms that clients may use."""
     users_file: str = ""
-    # Kafka's connections.max.reauth.ms; 0: only the expiry of a token ends a session.
+    """A file of ``NAME=PASSWORD`` lines, read again when it changes. It holds a cluster's first administrator."""
     max_reauth_ms: Milliseconds = 0
-    # OAUTHBEARER: the keys that sign tokens, as a file or as an https address.
+    """Clients must authenticate again after this time (Kafka's ``connections.max.reauth.ms``). 0: only the expiry of a
+    token ends a session."""
     jwks_file: str = ""
+    """For OAUTHBEARER: a JWKS file with the keys that sign tokens."""
     jwks_url: str = ""
-    # The authorities that sign the certificate of ``jwks_url``; empty: those of the operating system.
+    """For OAUTHBEARER: the HTTPS address of these keys, without a query or a password."""
     jwks_ca_file: str = ""
+    """The CA certificates for ``jwks_url``. Empty: those of the operating system."""
     jwks_refresh_ms: Annotated[int, Meta(ge=100, le=INT_MAX)] = 3_600_000
-    # A token must have this issuer, if one is set, and one of these audiences.
+    """How often the keys are loaded again."""
     issuer: str = ""
+    """The issuer that a token must have. Empty: any."""
     audience: list[str] = []
+    """A token must have one of these audiences."""
     user_claim: str = "sub"
+    """The claim that holds the user's name."""
     clock_skew_ms: Milliseconds = 30_000
+    """The tolerance for the times in a token."""

@@ -46,7 +46,7 @@ R = TypeVar("R")
 
 
 class ConfigValue(msgspec.Struct, frozen=True):
-    """One setting. ``value`` is None if the broker hides it; ``source`` is one of the values of ``SOURCES``."""
+    """One setting. ``value`` is None if the broker hides it; ``source`` says where it was set, such as "topic"."""
 
     name: str
     value: str | None

@@ -17,7 +17,7 @@ GRACE_MS = 60_000
 
 
 class TransactionListing(msgspec.Struct, frozen=True):
-    """One transactional id. ``state`` is one of ``STATES``, ``coordinator`` a node id."""
+    """One transactional id. ``state`` is Kafka's word, such as "Ongoing"; ``coordinator`` is a node id."""
 
     transactional_id: str
     state: str
@@ -52,6 +52,7 @@ class ProducerInfo(msgspec.Struct, frozen=True):
 
     @property
     def tp(self) -> TopicPartition:
+        """The topic and the partition together."""
         return TopicPartition(self.topic, self.partition)
 
     def open_for(self, seconds: float, now_ms: int) -> bool:

@@ -39,6 +39,7 @@ class Client:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.admin: Admin = Admin(cluster)
+        """The admin client on this connection."""
         self._open_clients = OpenClients()
 
     async def __aenter__(self) -> Client:

@@ -108,7 +108,7 @@ class Queue(Generic[K, V]):
             raise first from first.__cause__
 
     async def next_readable(self) -> Job[K, V] | None:
-        """Like ``poll(None)``, but the errors of single jobs are only logged."""
+        """Internal: like ``poll(None)``, but the errors of single jobs are only logged."""
         while not self.stopped:
             try:
                 return await self._poll(None, logs=True)

@@ -38,6 +38,7 @@ class Batch(list[Record[K, V]]):
     """Records that count as finished together: when the loop asks for the next batch, or at ``commit``."""
 
     def __init__(self, records: Iterable[Record[K, V]], subscriber: Subscriber[K, V]) -> None:
+        """Internal: ``Subscriber.batches`` makes it."""
         super().__init__(records)
         self._subscriber = subscriber
 
@@ -116,7 +117,8 @@ class Subscriber(Generic[K, V]):
         await self.close()
 
     def usable(self) -> None:
-        """Raises ClosedError if the consumer was closed before its first use; a loop would end without an error."""
+        """Internal: raises ClosedError if the consumer was closed before its first use; a loop would end without an
+        error."""
         if not self._started:
             self.closing.check()
 
@@ -192,7 +194,8 @@ class Subscriber(Generic[K, V]):
         return Batch(self._hand_out(gathered), self)
 
     def ready_batch(self, max_records: int) -> list[Record[K, V]]:
-        """Up to ``max_records`` records that are already fetched. Records handed out before count as finished.
+        """Internal: up to ``max_records`` records that are already fetched. Records handed out before count as
+        finished.
 
         Raises what ``take`` raises.
         """
@@ -258,7 +261,7 @@ class Subscriber(Generic[K, V]):
     # The steps of iterating. They run on the thread of the program's own loop.
 
     def fetched(self) -> Iterator[Record[K, V]]:
-        """Yields the records that are already fetched; then call ``fill``.
+        """Internal: yields the records that are already fetched; then call ``fill``.
 
         A record counts as finished when the next one is asked for. Raises DecodeError, and again at every call until
         the program seeks past the record.
@@ -305,7 +308,7 @@ class Subscriber(Generic[K, V]):
     here = fetched  # the name in earlier releases
 
     def take(self) -> Record[K, V] | None:
-        """The next record that is already fetched, or None: then call ``fill``.
+        """Internal: the next record that is already fetched, or None: then call ``fill``.
 
         Records handed out before count as finished. Raises DecodeError, and again at every call until the program seeks
         past the record.
@@ -367,7 +370,7 @@ class Subscriber(Generic[K, V]):
         return None
 
     def finish(self) -> None:
-        """Marks all records handed out so far as finished."""
+        """Internal: marks all records handed out so far as finished."""
         if self._handed:
             # A copy: ``close`` may run in another thread, or in a signal handler that interrupts this loop.
             for position, offset in list(self._handed.items()):
@@ -375,7 +378,7 @@ class Subscriber(Generic[K, V]):
             self._handed.clear()
 
     async def fill(self, timeout_s: float | None = None, *, idle: bool = True) -> None:
-        """Waits until there is a record to take, or ``timeout_s`` is over.
+        """Internal: waits until there is a record to take, or ``timeout_s`` is over.
 
         Raises fetch errors, RegistryError and ClosedError.
         """
@@ -452,19 +455,21 @@ class Subscriber(Generic[K, V]):
         return self._consumer.position(*tp)
 
     def stand(self) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
-        """The ``position`` of each assigned partition, and the leader epoch of the record before it (-1: unknown)."""
+        """Internal: the ``position`` of each assigned partition, and the leader epoch of the record before it (-1:
+        unknown)."""
         where = {tp: self.position(tp) for tp in self.assignment}
         known = {tp: self._consumer.at(tp) for tp in where}
         return where, {tp: at.epoch_before(where[tp]) for tp, at in known.items() if at is not None}
 
     @property
     def ready(self) -> bool:
-        """Whether ``take`` probably has a record: whether it can be decoded is only known once it is taken."""
+        """Internal: whether ``take`` probably has a record: whether it can be decoded is only known once it is
+        taken."""
         return any(records and not at.gone and not at.paused for at, records in self._chunks)
 
     @property
     def reader(self) -> Consumer:
-        """The consumer that fetches for this subscriber."""
+        """Internal: the consumer that fetches for this subscriber."""
         return self._consumer
 
     @property

@@ -53,10 +53,11 @@ class Client:
             self._background.run(self._cluster.close())
             raise
         self.admin: Admin = Admin(self._cluster, self._background)
+        """The admin client on this connection."""
 
     @property
     def cluster(self) -> Cluster:
-        """The connections and metadata. They belong to the loop of the background thread."""
+        """Internal: the connections and metadata. They belong to the loop of the background thread."""
         return self._cluster
 
     def __enter__(self) -> Client:

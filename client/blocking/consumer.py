@@ -28,6 +28,7 @@ class Batch(list[Record[K, V]]):
     """Records that count as finished together: when the loop asks for the next batch, or at ``commit``."""
 
     def __init__(self, records: Iterable[Record[K, V]], consumer: Consumer[K, V]) -> None:
+        """Internal: ``Consumer.batches`` makes it."""
         super().__init__(records)
         self._consumer = consumer
 
@@ -107,7 +108,8 @@ class Consumer(Generic[K, V]):
         told: tuple[Callback | None, Callback | None, Callback | None],
         settings: dict[str, Any],
     ) -> Consumer[Any, Any]:
-        """A consumer on a shared connection, from settings that are already ``checked``. Raises ConfigError."""
+        """Internal: a consumer on a shared connection, from settings that are already ``checked``. Raises
+        ConfigError."""
         self = cls.__new__(cls)
         self._begin(cluster, background, topics, told, settings)
         return self
@@ -197,7 +199,7 @@ class Consumer(Generic[K, V]):
 
     @property
     def subscriber(self) -> Subscriber[K, V]:
-        """The asyncio consumer behind this one. It runs on the client's own thread."""
+        """Internal: the asyncio consumer behind this one. It runs on the client's own thread."""
         return self._core
 
     @property
@@ -260,7 +262,7 @@ class Consumer(Generic[K, V]):
                 await self._own_cluster.close()
 
     def close_at_exit(self, timeout_s: float) -> None:
-        """Closes the consumer at the interpreter's exit.
+        """Internal: closes the consumer at the interpreter's exit.
 
         Leaving the group spares the other members the wait for this member's session timeout.
         """

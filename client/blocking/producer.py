@@ -115,7 +115,7 @@ class SendFuture(msgspec.Struct, eq=False):
     # On the background loop only
 
     def attach(self, notify: Callable[[], object]) -> None:
-        """Calls ``notify`` once the record is acknowledged or has failed."""
+        """Internal: calls ``notify`` once the record is acknowledged or has failed."""
         if self._batch is not None:
             batch, index = self._batch.part(self._index)
             if batch.done:
@@ -130,7 +130,7 @@ class SendFuture(msgspec.Struct, eq=False):
             self._waiting.append(notify)
 
     def given(self, batch: OutgoingBatch, index: int, timestamp_ms: int) -> None:
-        """The core producer has put the record into ``batch``, at ``index``."""
+        """Internal: the core producer has put the record into ``batch``, at ``index``."""
         self._index = index
         self._timestamp_ms = timestamp_ms
         self._batch = batch  # set last: other threads read the rest once ``_batch`` is set
@@ -140,11 +140,11 @@ class SendFuture(msgspec.Struct, eq=False):
                 self.attach(notify)
 
     def abandon(self, error: BaseException) -> None:
-        """Fails the future in a forked child, without callbacks: the record belongs to the parent process."""
+        """Internal: fails the future in a forked child, without callbacks: the record belongs to the parent process."""
         self._error, self._waiting = error, None
 
     def refused(self, error: BaseException) -> None:
-        """The core producer has not taken the record."""
+        """Internal: the core producer has not taken the record."""
         self._error = error
         waiting, self._waiting = self._waiting, None
         for notify in waiting or ():
@@ -194,7 +194,8 @@ class Producer:
 
     @classmethod
     def of(cls, cluster: Cluster, background: Background, settings: dict[str, Any]) -> Producer:
-        """A producer on a shared connection, from settings that are already ``checked``. Raises ConfigError."""
+        """Internal: a producer on a shared connection, from settings that are already ``checked``. Raises
+        ConfigError."""
         self = cls.__new__(cls)
         self._begin(cluster, background, settings)
         return self
@@ -224,7 +225,8 @@ class Producer:
         opened(self)
 
     def forked(self) -> None:
-        """Makes every ``send`` in a forked child fail: with no topic known, ``send`` asks the loop, which raises."""
+        """Internal: makes every ``send`` in a forked child fail: with no topic known, ``send`` asks the loop, which
+        raises."""
         self._topics = set()
         self._lock = threading.RLock()
         self._room = threading.Condition(self._lock)
@@ -438,7 +440,8 @@ class Producer:
                 self.background.run(self._own_cluster.close())
 
     def close_at_exit(self, timeout_s: float) -> None:
-        """Closes the producer at the interpreter's exit: sends what it can, and logs what it could not send."""
+        """Internal: closes the producer at the interpreter's exit: sends what it can, and logs what it could not
+        send."""
         try:
             self.close(timeout_s)
         except (LogeionError, CancelledError) as error:
@@ -448,7 +451,7 @@ class Producer:
         return len(self._stage) + self._core.unacknowledged
 
     def await_future(self, future: SendFuture, timeout: float | None) -> None:
-        """Waits until the future's record is acknowledged or has failed. Raises TimeoutError."""
+        """Internal: waits until the future's record is acknowledged or has failed. Raises TimeoutError."""
         if self.background.elsewhere:
             raise of_the_parent()
         if threading.current_thread() is self.background.thread:

@@ -92,5 +92,5 @@ class Queue(Generic[K, V]):
             log.warning("a queue is not closed yet after %g s", CLOSE_S)
 
     def close_at_exit(self, timeout_s: float) -> None:
-        """Closes the queue at the interpreter's exit, so that the last outcomes reach the broker."""
+        """Internal: closes the queue at the interpreter's exit, so that the last outcomes reach the broker."""
         self.close()

@@ -88,7 +88,7 @@ class Consumer:
         watch(self)
 
     def forked(self) -> None:
-        """Drops fetched records and tasks in a forked child: they belong to the parent process."""
+        """Internal: drops fetched records and tasks in a forked child: they belong to the parent process."""
         for position in self._positions.values():
             position.gone = True
         self._keeper, self._fetchers = None, {}
@@ -143,7 +143,7 @@ class Consumer:
             self.place(tp, offset, end if to_end else None)
 
     def place(self, tp: TopicPartition, offset: int, stop_at: int | None = None, *, epoch: int = -1) -> Position:
-        """Reads this partition from ``offset`` on, and drops what was fetched of it before.
+        """Internal: reads this partition from ``offset`` on, and drops what was fetched of it before.
 
         ``epoch`` is the leader epoch of the record before that offset, if known.
         """
@@ -158,7 +158,7 @@ class Consumer:
         return position
 
     def drop(self, tp: TopicPartition) -> bool:
-        """Stops reading this partition. Returns whether it was paused."""
+        """Internal: stops reading this partition. Returns whether it was paused."""
         position = self._positions.pop(tp, None)
         if position is None:
             return False
@@ -172,17 +172,17 @@ class Consumer:
         self._wanted.set()
 
     def release(self, partitions: Iterable[TopicPartition]) -> None:
-        """Removes these partitions from ``held``, so that their records are handed out."""
+        """Internal: removes these partitions from ``held``, so that their records are handed out."""
         self.held.difference_update(partitions)
         self._arrived.set()
 
     def at(self, tp: TopicPartition) -> Position | None:
-        """The Position in this partition; None if the partition is not assigned."""
+        """Internal: the Position in this partition; None if the partition is not assigned."""
         return self._positions.get(tp)
 
     @property
     def positions(self) -> list[Position]:
-        """The Position of each assigned partition."""
+        """Internal: the Position of each assigned partition."""
         return list(self._positions.values())
 
     @property
@@ -251,7 +251,7 @@ class Consumer:
     async def getchunks(
         self, *, timeout_s: float | None = None, idle: bool = True
     ) -> list[tuple[Position, list[Record]]]:
-        """The records of ``getmany``, each list with its Position.
+        """Internal: the records of ``getmany``, each list with its Position.
 
         Records are outdated once their ``Position.gone`` is set. ``idle`` says that the program has finished all of its
         records. Only then may a position move to the offset that a reset has chosen: a commit of that offset would
@@ -389,7 +389,7 @@ class Consumer:
             self.fail(cause if isinstance(cause, LogeionError) else LogeionError(f"fetching stopped: {cause!r}"))
 
     def fail(self, error: LogeionError) -> None:
-        """Makes every read raise this error from now on: the consumer does not recover from it."""
+        """Internal: makes every read raise this error from now on: the consumer does not recover from it."""
         self._error = error
         self._arrived.set()
 

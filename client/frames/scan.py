@@ -60,7 +60,7 @@ class TopicScan:
         wait: bool = True,
         allow_gaps: bool = False,
     ) -> None:
-        """See ``Client.scan``."""
+        """Internal: ``Client.scan`` makes it. See ``Client.scan``."""
         need_pyarrow()
         from .rows import Rows
 
@@ -77,13 +77,16 @@ class TopicScan:
         bounds = run(bounds_of(cluster, self.topic, self._since, wait=wait))
         self.topic_id: str = bounds.topic_id
         self.spans: list[Span] = bounds.spans
+        """The range of offsets that the scan reads in each partition."""
         # After the offsets are fixed: a record's schema is registered before the record is written.
         parts = parts_of(cluster, run, topic, [subjects] if isinstance(subjects, str) else subjects, text)
         # A Topic's "skip" is meant for records that no consumer reads, not for values that are too large for a column.
         self._rows = Rows(self.topic, *parts, self.policy, misfits_raise=on_decode_error is None and own == "skip")
-        self.gaps: int = 0  # how often ``allow_gaps`` has passed over deleted records
+        self.gaps: int = 0
+        """How often ``allow_gaps`` has skipped deleted records."""
         self.columns: Kind = self._rows.columns
         self.schema: Any = self._rows.schema
+        """The ``pyarrow.Schema`` of the rows."""
 
     def __repr__(self) -> str:
         offsets = sum(span.end - span.start for span in self.spans)
@@ -112,7 +115,8 @@ class TopicScan:
             log.warning("the scan of %r has left out %d records that cannot be decoded", self.topic, undecoded)
 
     def pieces(self, span: Span, most: int = BATCH_ROWS) -> Iterator[Piece]:
-        """Like ``batches``, for any span below the scan's ends. A piece has at most ``most`` rows, or none."""
+        """Internal: like ``batches``, for any span below the scan's ends. A piece has at most ``most`` rows, or
+        none."""
         most = max(1, min(most, BATCH_ROWS, BATCH_CELLS // width(self.columns)))
         source = chunks(self._cluster, self.topic, self.topic_id, span, most, self._gap)
         while (chunk := self._run(_next(source))) is not None:

@@ -76,13 +76,15 @@ class Cluster:
         watch(self)
 
     def forked(self) -> None:
-        """Makes every call in a forked child raise ClosedError: the tasks that it would wait for run in the parent."""
+        """Internal: makes every call in a forked child raise ClosedError: the tasks that it would wait for run in the
+        parent."""
         self.elsewhere = self._closed = True
         self._connections, self._opening, self._trying, self._refreshing = {}, {}, {}, {}
         self._watch = None
 
     def check_here(self) -> None:
-        """Raises ClosedError in a forked child, and after the end of the event loop in which the cluster was used.
+        """Internal: raises ClosedError in a forked child, and after the end of the event loop in which the cluster was
+        used.
 
         In both cases the tasks that a call waits for no longer run.
         """
@@ -122,17 +124,19 @@ class Cluster:
             await connection.wait_closed()
 
     def own_purpose(self, kind: str) -> str:
-        """A new ``purpose`` for connections that are not shared (see ``call``); ``release`` them at the end."""
+        """Internal: a new ``purpose`` for connections that are not shared (see ``call``); ``release`` them at the
+        end."""
         self._purposes += 1
         return f"{kind} {self._purposes}"
 
     def release(self, purpose: str) -> None:
-        """Closes the connections of this purpose."""
+        """Internal: closes the connections of this purpose."""
         for key in [key for key in self._connections if len(key) == 3 and key[2] == purpose]:
             self._connections.pop(key).close()
 
     async def retrying(self, attempt: Callable[[], Awaitable[T]], *, what: str, deadline_s: float | None = None) -> T:
-        """Runs ``attempt`` until it succeeds, fails for good (see ``retries.advise``), or the deadline passes.
+        """Internal: runs ``attempt`` until it succeeds, fails for good (see ``retries.advise``), or the deadline
+        passes.
 
         Raises the last attempt's error, or DeadlineError if the first attempt was still running.
         """
@@ -172,7 +176,7 @@ class Cluster:
         purpose: str = "",
         by_id: bool = False,
     ) -> Struct:
-        """The answer to one request to this node, or to any node that answers. Does not retry.
+        """Internal: the answer to one request to this node, or to any node that answers. Does not retry.
 
         A request that the broker may answer late (a waiting fetch, a join) names its ``purpose`` and gets its own
         connection. Brokers answer each connection in order, so a produce request would have to wait behind it. See
@@ -229,7 +233,7 @@ class Cluster:
         return self.metadata.topic(name)
 
     async def connection(self, node: int, purpose: str = "") -> Connection:
-        """The connection to this broker; opens it if necessary. Raises ConnectError."""
+        """Internal: the connection to this broker; opens it if necessary. Raises ConnectError."""
         self.check_here()
         address = self.metadata.brokers.get(node)
         if address is None:
@@ -237,13 +241,13 @@ class Cluster:
         return await self._connection((node, address, purpose), address, "metadata")
 
     def open_connection(self, node: int) -> Connection | None:
-        """The connection to this broker if it is already open, else None."""
+        """Internal: the connection to this broker if it is already open, else None."""
         address = self.metadata.brokers.get(node)
         connection = None if address is None else self._connections.get((node, address, ""))
         return None if connection is None or connection.closed else connection
 
     async def any_connection(self, but: Collection[Connection] = ()) -> Connection:
-        """A connection to any broker, except those in ``but``. Raises ConnectError.
+        """Internal: a connection to any broker, except those in ``but``. Raises ConnectError.
 
         Prefers an open connection whose broker answers. Otherwise connects to the first broker that can be reached,
         bootstrap addresses last. If there is none, returns an open connection whose broker is silent.

@@ -15,16 +15,16 @@ log: logging.Logger = logging.getLogger("logeion.client")
 
 
 class RecordMetadata(NamedTuple):
-    """The place of an acknowledged record.
-
-    ``offset`` is -1 if it is unknown: with acks=0, or for a duplicate whose offset the broker has forgotten.
-    ``timestamp_ms`` is the broker's time if the topic uses LogAppendTime.
-    """
+    """Where an acknowledged record is stored."""
 
     topic: str
+    """The topic's name."""
     partition: int
+    """The partition's number, from 0."""
     offset: int
+    """The record's offset. It is -1 with acks=0, and for a duplicate whose offset the broker has forgotten."""
     timestamp_ms: int
+    """The record's timestamp; the broker's time if the topic uses LogAppendTime."""
 
 
 class Delivery:
@@ -33,6 +33,7 @@ class Delivery:
     __slots__ = ("_batch", "_index", "_timestamp_ms")
 
     def __init__(self, batch: OutgoingBatch, index: int, timestamp_ms: int) -> None:
+        """Internal: ``Producer.send_nowait`` makes it."""
         self._batch = batch
         self._index = index
         self._timestamp_ms = timestamp_ms

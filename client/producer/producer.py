@@ -156,12 +156,12 @@ class Producer:
         return self._placement.known(topic)
 
     def lacks(self, topic: str, partition: int | None) -> bool:
-        """Whether a record for this partition needs newer metadata: the topic is new, or may have grown."""
+        """Internal: whether a record for this partition needs newer metadata: the topic is new, or may have grown."""
         count = self._partitions.get(topic)
         return count is None or (partition is not None and partition >= count)
 
     async def look_up(self, topic: str, partition: int | None) -> None:
-        """Fetches once the metadata that the producer ``lacks``.
+        """Internal: fetches once the metadata that the producer ``lacks``.
 
         Raises KafkaError for a missing topic. For a missing partition, ``place`` raises the error later.
         """
@@ -246,7 +246,8 @@ class Producer:
         return await Delivery(batch, index, stamp)
 
     def encoded(self, topic: Any, value: Any, key: Any) -> tuple[str, bytes | None, bytes | None]:
-        """(topic name, value, key) as they are sent. Raises what the serializers or the topic's codec raise."""
+        """Internal: (topic name, value, key) as they are sent. Raises what the serializers or the topic's codec
+        raise."""
         if self.plain and type(value) is bytes and (key is None or type(key) is bytes) and type(topic) is str:
             return topic, value, key
         if isinstance(topic, Topic):
@@ -314,7 +315,7 @@ class Producer:
         partition: int | None,
         timestamp_ms: int,
     ) -> tuple[OutgoingBatch, int]:
-        """Like ``send_nowait``, but for encoded records; returns the record's batch and its index there.
+        """Internal: like ``send_nowait``, but for encoded records; returns the record's batch and its index there.
 
         ``headers`` and ``timestamp_ms`` have passed ``checked_headers`` and ``checked_timestamp``. Raises what
         ``send_nowait`` raises, and what the program's own partitioner raises.
@@ -354,7 +355,7 @@ class Producer:
 
     @property
     def transactions(self) -> TransactionSender:
-        """The sender of a transactional producer. Raises TransactionStateError for any other producer."""
+        """Internal: the sender of a transactional producer. Raises TransactionStateError for any other producer."""
         if not isinstance(self._sender, TransactionSender):
             raise TransactionStateError("this producer has no transactions", "create it with transactional_id=…")
         return self._sender

@@ -41,6 +41,7 @@ class Receipt:
     __slots__ = ("_home", "_lock")
 
     def __init__(self, home: Home, lock: Lock) -> None:
+        """Internal: ``accept``, ``release`` and ``reject`` of a ``Job`` make it."""
         self._home, self._lock = home, lock
 
     def __await__(self) -> Generator[Any, None, None]:
@@ -68,17 +69,27 @@ class Job(Generic[K, V]):
     """
 
     def __init__(self, home: Home, lock: Lock, record: Record[K, V]) -> None:
+        """Internal: a ``Queue`` makes its jobs."""
         self._home, self._lock = home, lock
         self._ended: dict[str, int] = {}
         self.record: Record[K, V] = record
+        """The job's record. Unlike the job, it can be pickled."""
         self.topic: str = record.topic
+        """The topic's name."""
         self.partition: int = record.partition
+        """The partition's number, from 0."""
         self.offset: int = record.offset
+        """The record's position in its partition."""
         self.timestamp_ms: int = record.timestamp_ms
+        """The record's timestamp, in milliseconds since 1970."""
         self.key: K | None = record.key
+        """The record's key; None if it has none."""
         self.value: V = record.value
+        """The record's decoded value."""
         self.headers: list[tuple[str, bytes | None]] = record.headers
+        """The headers as (name, value), in order. Names may repeat."""
         self.delivery_count: int = lock.delivery_count
+        """The number of this attempt, from 1."""
 
     def __repr__(self) -> str:
         return f"Job({self._lock}, delivery {self.delivery_count})"
@@ -92,15 +103,15 @@ class Job(Generic[K, V]):
         return self._lock.error is not None
 
     def accept(self) -> Receipt:
-        """The job is done: the group does not get it again."""
+        """Marks the job as done: the queue does not deliver it again."""
         return self._end(ACK_ACCEPT)
 
     def release(self) -> Receipt:
-        """The job shall be tried again, by any worker, unless its attempts are used up."""
+        """Gives the job back for a retry by any worker, unless its attempts are used up."""
         return self._end(ACK_RELEASE)
 
     def reject(self) -> Receipt:
-        """The job can never succeed. It becomes a dead letter if the group has a topic for these."""
+        """Fails the job without a retry. It becomes a dead letter if the queue has a dead-letter topic."""
         return self._end(ACK_REJECT)
 
     def __enter__(self) -> Job[K, V]:

@@ -25,6 +25,10 @@ from .windows import Tumbling as Tumbling
 from .windows import Window as Window
 
 SECOND: int = 1000
+"""A second, in milliseconds."""
 MINUTE: int = 60 * SECOND
+"""A minute, in milliseconds."""
 HOUR: int = 60 * MINUTE
+"""An hour, in milliseconds."""
 DAY: int = 24 * HOUR
+"""A day of 24 hours, in milliseconds."""

@@ -146,7 +146,9 @@ class Task:
     """The owner of one partition of each input, as a handler sees it. Times are milliseconds since 1970."""
 
     def __init__(self, partition: int, draft: Draft) -> None:
+        """Internal: handlers get their task as an argument."""
         self.partition: int = partition
+        """The number of the partition that this task reads."""
         self._draft = draft
 
     @property

@@ -45,8 +45,11 @@ class Driver:
         if partitions < 1:
             raise ConfigError(f"partitions={partitions}: must be 1 or more")
         self.processor: Processor = processor
+        """The processor under test."""
         self.now_ms: int = now_ms
+        """The wall clock, in milliseconds since 1970."""
         self.counts: Counts = Counts()
+        """What was committed so far."""
         self._partitions = partitions
         self._notices = Notices()
         self._logs: defaultdict[TopicPartition, list[RawRecord]] = defaultdict(list)

@@ -38,13 +38,18 @@ ERROR_TEXT_MAX = 1000
 
 
 class Counts(msgspec.Struct):
-    """What was committed: records of inputs, late records, failed calls. ``restored`` counts changelogs' records."""
+    """What a processor has committed."""
 
     records: int = 0
+    """The processed input records."""
     late: int = 0
+    """The records that came too late."""
     failed: int = 0
+    """The failed calls of handlers."""
     restored: int = 0
+    """The changelog records that were read to restore state."""
     commits: int = 0
+    """The number of commits."""
 
 
 class Machine:

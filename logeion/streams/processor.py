@@ -258,7 +258,8 @@ class Processor:
 
     @property
     def first_input(self) -> str:
-        """The topic whose partitions the group hands out. A task takes the same partition of all other topics."""
+        """Internal: the topic whose partitions the group hands out. A task takes the same partition of all other
+        topics."""
         for name, source in self.sources.items():
             if not source.is_table:
                 return name
@@ -266,12 +267,12 @@ class Processor:
 
     @property
     def handled(self) -> dict[str, Source]:
-        """The inputs with handlers, repartitioned or not."""
+        """Internal: the inputs with handlers, repartitioned or not."""
         return {name: source for name, source in self.sources.items() if source.handlers} | self.routes
 
     @property
     def has_state(self) -> bool:
-        """Whether its tasks keep more than their offsets."""
+        """Internal: whether its tasks keep more than their offsets."""
         return bool(self.states or self.routes)
 
     @property

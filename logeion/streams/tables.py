@@ -40,6 +40,7 @@ class State(Generic[K, V]):
     """Something that a processor keeps by key. ``topic`` holds its rows; ``shape`` must not change while it has any."""
 
     def __init__(self, name: str, topic: Topic[K, V], kind: str) -> None:
+        """Internal: a ``Processor`` makes its tables and timers."""
         self.name: str = name
         self.topic: Topic[K, V] = topic
         self.shape: str = f"{kind} with keys of {_described(topic.types[0])}"
@@ -55,7 +56,7 @@ class State(Generic[K, V]):
 
     @property
     def schema(self) -> Schema:
-        """Its types. They are described at the start of a task, when all their classes are defined."""
+        """Internal: its types. They are described at the start of a task, when all their classes are defined."""
         if self._schema is None:
             (key, value, codec), of_key = self.topic.types, self.topic.schemas.get("key")
             avro_key = of_key.source if of_key and codec == "avro" else None
@@ -63,22 +64,22 @@ class State(Generic[K, V]):
         return self._schema
 
     def parts(self, key: bytes, value: bytes) -> tuple[bytes, list[bytes]]:
-        """The encoded key and values in a row."""
+        """Internal: the encoded key and values in a row."""
         return key, [value]
 
     def value_in(self, schemas: Schemas, stored: bytes) -> Any:
-        """Decodes a value of the task with these schemas. Raises ValueError, StreamsError."""
+        """Internal: decodes a value of the task with these schemas. Raises ValueError, StreamsError."""
         if self.avro is None:
             return self.topic.decode_value(stored)
         return schemas.avro_value(self.copy_of or self.name, self.avro, stored)
 
     def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due | None:
-        """Removes a row that is due. Returns what the program has to do about it."""
+        """Internal: removes a row that is due. Returns what the program has to do about it."""
         draft.put(rows, key, None)
         return None
 
     def encoded_key(self, key: K | None) -> bytes:
-        """The key as it is stored. Raises TypeError."""
+        """Internal: the key as it is stored. Raises TypeError."""
         if key is None:
             raise TypeError(f"{self!r} needs a key, not None")
         if (used := USED_KEYS.get()) is not None and len(used) < 100:
@@ -86,7 +87,7 @@ class State(Generic[K, V]):
         return self._encode_key(key)
 
     def encoded_value(self, value: V) -> bytes:
-        """The value as it is stored. Raises TypeError, also for a value that would not come back equal."""
+        """Internal: the value as it is stored. Raises TypeError, also for a value that would not come back equal."""
         try:
             return self._encode_value(value)
         except (TypeError, ValueError) as cause:
@@ -96,7 +97,7 @@ class State(Generic[K, V]):
         return f"{self!r} cannot hold {value!r:.80}: {cause}"
 
     def decoded(self, decode: Callable[[bytes], D], stored: bytes) -> D:
-        """A stored key or value. Raises StreamsError."""
+        """Internal: a stored key or value. Raises StreamsError."""
         try:
             return decode(stored)
         except ValueError as cause:
@@ -204,6 +205,7 @@ class Table(Lookup[K, V]):
     """A table that handlers write. Only an assignment changes it. ``topic`` is its changelog."""
 
     def __init__(self, name: str, topic: Topic[K, V], ttl_ms: int | None) -> None:
+        """Internal: ``Processor.table`` makes it."""
         super().__init__(name, topic, "a table")
         self._ttl_ms = ttl_ms
 
@@ -235,6 +237,7 @@ class Timer(State[K, bytes]):
     """A function that is called once for a key, at a time. Each key has at most one such time."""
 
     def __init__(self, name: str, topic: Topic[K, bytes], clock: str, fire: Callable[[K, Task], object]) -> None:
+        """Internal: ``Processor.timer`` makes it."""
         super().__init__(name, topic, f"a timer by {clock} time")
         self.by_wall_clock: bool = clock == "wall"
         self._fire = fire
@@ -255,7 +258,7 @@ class Timer(State[K, bytes]):
             draft.put(rows, self.encoded_key(key), None)
 
     def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due:
-        """Removes the key's time. Returns the call of the program's function."""
+        """Internal: removes the key's time. Returns the call of the program's function."""
         decoded = self.decoded(self.topic.decode_key, key)
         draft.put(rows, key, None)
         return Due(lambda task: self._fire(decoded, task), key, None)

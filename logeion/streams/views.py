@@ -36,7 +36,8 @@ class View(Lookup[K, V]):
     """
 
     def __init__(self, client: Client, table: Lookup[K, V]) -> None:
-        """Raises StreamsError if the processor has never run, and the errors of the client."""
+        """Internal: ``view`` makes it. Raises StreamsError if the processor has never run, and the errors of the
+        client."""
         if not isinstance(client, Client):
             raise ConfigError(
                 "streams.view takes the client of logeion.connect, not that of logeion.aio. Under asyncio, make the "

@@ -39,14 +39,14 @@ def _check_zone(zone: str | None, *spans_ms: int) -> None:
 
 
 class Tumbling(msgspec.Struct, frozen=True):
-    """Windows of ``size`` ms, one after the other from 1970 on. Each stays open for ``grace`` ms after its end.
-
-    With a ``zone``, such as "Europe/Berlin", windows of whole days go from midnight to midnight there.
-    """
+    """Windows of a fixed size, one after the other from 1970 on."""
 
     size: int
+    """The length of a window, in milliseconds."""
     grace: int = 0
+    """How long a window accepts late records after its end, in milliseconds."""
     zone: str | None = None
+    """A time zone, such as "Europe/Berlin". Windows of whole days then go from midnight to midnight there."""
 
     def __post_init__(self) -> None:
         check_span("size", self.size)
@@ -55,12 +55,16 @@ class Tumbling(msgspec.Struct, frozen=True):
 
 
 class Hopping(msgspec.Struct, frozen=True):
-    """Windows of ``size`` ms that overlap: one begins ``every`` ms. ``grace`` and ``zone`` are as in Tumbling."""
+    """Windows of a fixed size that overlap."""
 
     size: int
+    """The length of a window, in milliseconds."""
     every: int
+    """The time between the starts of two windows, in milliseconds."""
     grace: int = 0
+    """How long a window accepts late records after its end, in milliseconds."""
     zone: str | None = None
+    """A time zone, such as "Europe/Berlin". Windows of whole days then go from midnight to midnight there."""
 
     def __post_init__(self) -> None:
         check_span("every", self.every)
@@ -70,10 +74,12 @@ class Hopping(msgspec.Struct, frozen=True):
 
 
 class Session(msgspec.Struct, frozen=True):
-    """A window for each run of a key's records that are at most ``gap`` ms apart."""
+    """A window for each burst of a key's records."""
 
     gap: int
+    """The longest time between two records of one session, in milliseconds."""
     grace: int = 0
+    """How long a window accepts late records after its end, in milliseconds."""
 
     def __post_init__(self) -> None:
         check_span("gap", self.gap)
@@ -81,12 +87,16 @@ class Session(msgspec.Struct, frozen=True):
 
 
 class Window(msgspec.Struct, Generic[K, A], frozen=True):
-    """A closed window: the total of a key's records from ``start_ms`` on and before ``end_ms``."""
+    """A closed window of one key."""
 
     key: K
+    """The key of its records."""
     start_ms: int
+    """The window's start, inclusive, in milliseconds since 1970."""
     end_ms: int
+    """The window's end, exclusive."""
     value: A
+    """The aggregate of its records."""
 
 
 class Aggregation(msgspec.Struct, frozen=True):

@@ -1,4 +1,4 @@
-"""A real broker for tests: pytest fixtures (see ``plugin``), and ``broker()`` and ``cluster()`` for other programs.
+"""A real broker for tests: pytest fixtures, and ``broker()`` and ``cluster()`` for other programs.
 
     with logeion.testing.broker() as broker:
         my_program(broker.bootstrap)

@@ -45,14 +45,14 @@ T = TypeVar("T")
 
 
 class Actor(NamedTuple):
-    """One actor of a node: "partition/orders-0", "gateway/2", "controller/2", …
-
-    ``pid`` is the process that it runs in, which it may share with other actors.
-    """
+    """One actor of a node."""
 
     node: int
+    """The id of its node."""
     id: str
+    """Its name, such as "partition/orders-0", "gateway/2" or "controller/2"."""
     pid: int
+    """The process that it runs in, which it may share with other actors."""
 
 
 class Cluster(Running):

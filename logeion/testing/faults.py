@@ -40,6 +40,7 @@ class Fault:
     """One active fault. It applies to every request of its API until the test ends, or as ``times`` or ``once`` say."""
 
     def __init__(self, control: Control, number: int) -> None:
+        """Internal: the methods of ``Faults`` make it."""
         self._control = control
         self.number = number
 
@@ -66,6 +67,7 @@ class Faults:
     """
 
     def __init__(self, control: Control) -> None:
+        """Internal: use the fixture ``faults``, or ``Broker.faults``."""
         self._control = control
         self._set: list[int] = []
 

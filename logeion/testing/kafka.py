@@ -31,14 +31,20 @@ T = TypeVar("T")
 
 
 class Read(NamedTuple):
-    """A record as it is stored in the topic; ``timestamp_ms`` counts from 1970."""
+    """A record as it is stored in the topic."""
 
     partition: int
+    """The partition's number, from 0."""
     offset: int
+    """The record's position in its partition."""
     key: bytes | None
+    """The record's key; None if it has none."""
     value: bytes | None
+    """The record's value; None for a tombstone."""
     headers: list[tuple[str, bytes | None]]
+    """The headers as (name, value), in order. Names may repeat."""
     timestamp_ms: int
+    """The record's timestamp, in milliseconds since 1970."""
 
 
 class Kafka:
@@ -50,6 +56,7 @@ class Kafka:
 
     def __init__(self, bootstrap: str) -> None:
         self.bootstrap = bootstrap
+        """The address for clients, as ``host:port,…``."""
         self._security = PLAINTEXT
         self._cluster: Cluster | None = None
         self._producer: Producer | None = None

@@ -44,7 +44,7 @@ class TopicFactory(Protocol):
         name: str = "",
         replication_factor: int = -1,
     ) -> str:
-        """``configs`` have Kafka's names. A ``replication_factor`` of -1 is the broker's default."""
+        """Creates a topic. ``configs`` have Kafka's names. A ``replication_factor`` of -1 is the broker's default."""
         ...
 
 

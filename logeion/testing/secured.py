@@ -27,6 +27,7 @@ class SecuredBroker(Running):
         authority = Authority(folder / "certs")
         cert_file, key_file = authority.issue("node", hosts=LOOPBACK)
         self.ca_file: str = str(authority.cert_file)
+        """The path of the CA certificate that clients must trust."""
         self._password = secrets.token_urlsafe()
         users = folder / "users"
         users.touch(mode=0o600)

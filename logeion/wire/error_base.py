@@ -24,20 +24,20 @@ class LogeionError(Portable):
 
 
 class KafkaError(LogeionError):
-    """An error of Kafka's protocol.
-
-    ``code`` is the number on the wire and ``name`` is Kafka's constant for it. ``retriable``: the same request may
-    succeed later. ``refreshes_metadata``: it can succeed only after the client has refreshed its metadata. ``hint``
-    says what a person can do. ``records`` lists the bad records of a refused batch: their number in the batch, and what
-    is wrong with them.
-    """
+    """An error of Kafka's protocol. Each error code has a subclass."""
 
     code: ClassVar[int] = -1
+    """The error's number in the protocol."""
     name: ClassVar[str] = "UNKNOWN_SERVER_ERROR"
+    """Kafka's constant for the error."""
     retriable: ClassVar[bool] = False
+    """Whether the same request may succeed later."""
     refreshes_metadata: ClassVar[bool] = False
+    """Whether a retry needs fresh metadata."""
     hint: ClassVar[str] = ""
+    """What the user can do."""
     records: tuple[tuple[int, str], ...] = ()
+    """The bad records of a refused batch: each one's index, and the reason."""
 
     def __init_subclass__(
         cls, *, code: int | None = None, retriable: bool = False, refreshes_metadata: bool = False, name: str = ""
@@ -57,6 +57,7 @@ class KafkaError(LogeionError):
 
 # The classes by their code; complete once ``errors`` is imported.
 ERRORS: dict[int, type[KafkaError]] = {}
+"""The class of each error code."""
 
 
 def for_code(code: int) -> type[KafkaError]:
@@ -70,7 +71,7 @@ def for_code(code: int) -> type[KafkaError]:
 
 
 class WireError(LogeionError):
-    """Bytes that are not what they claim to be, or a message that cannot be written."""
+    """Bytes that break Kafka's protocol, or a message that cannot be encoded."""
 
 
 class TruncatedError(WireError):

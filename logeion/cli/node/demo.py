@@ -40,7 +40,13 @@ KILL_WITHIN_S = 10.0
 
 @click.command()
 @click.option("--lines", type=click.IntRange(min=1000), help="Publish about this many lines.  [default: all]")
-@click.option("--flush", type=click.Choice(["ack", "interval", "os"]), default="ack", show_default=True)
+@click.option(
+    "--flush",
+    type=click.Choice(["ack", "interval", "os"]),
+    default="ack",
+    show_default=True,
+    help="When to sync to disk: before each acknowledgement, at intervals, or never.",
+)
 @click.option(
     "--kill",
     type=click.Choice(["leader", "node"]),

@@ -78,8 +78,20 @@ def _headers(context: click.Context, option: click.Parameter, texts: tuple[str, 
     help="Add this header to every record; may be repeated. NAME alone has no value.",
 )  # fmt: skip
 @click.option("-p", "--partition", type=click.IntRange(min=0), help="Publish to this partition.  [default: by key]")
-@click.option("-z", "--compression", type=click.Choice(["none", "gzip", "snappy", "lz4", "zstd"]), default="none")
-@click.option("--acks", type=click.Choice(["all", "1", "0"]), default="all", show_default=True)
+@click.option(
+    "-z",
+    "--compression",
+    type=click.Choice(["none", "gzip", "snappy", "lz4", "zstd"]),
+    default="none",
+    help="Compress each batch with this codec.",
+)
+@click.option(
+    "--acks",
+    type=click.Choice(["all", "1", "0"]),
+    default="all",
+    show_default=True,
+    help="Wait for all in-sync replicas, for the leader (1), or for nobody (0).",
+)
 @click.option("--subject", help="Each value is JSON: encode it by the latest schema of this subject.")
 @click.option("--schema-version", type=click.IntRange(min=1), metavar="N", help="Take this version of --subject.")
 @click.option("--message", metavar="NAME", help="Take this Protobuf message of --subject.  [default: the first]")

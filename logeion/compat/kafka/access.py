@@ -70,7 +70,7 @@ class ACLFilter:
 
 @dataclass(unsafe_hash=True)
 class ACL(ACLFilter):
-    """One rule."""
+    """One access rule: it allows or denies a principal an operation on a resource."""
 
     def __post_init__(self) -> None:
         _refuse_filter_words(self.operation, self.permission_type)

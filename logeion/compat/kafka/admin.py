@@ -53,6 +53,31 @@ from .transactions import TransactionDescription as TransactionDescription
 from .transactions import TransactionListing as TransactionListing
 from .transactions import TransactionState as TransactionState
 
+__all__ = [
+    "ACL",
+    "ACLFilter",
+    "ACLOperation",
+    "ACLPermissionType",
+    "ACLResourcePatternType",
+    "AbortTransactionSpec",
+    "ConfigResource",
+    "ConfigResourceType",
+    "KafkaAdminClient",
+    "NewPartitions",
+    "NewTopic",
+    "PartitionProducerState",
+    "ProducerState",
+    "ResourcePattern",
+    "ResourcePatternFilter",
+    "ResourceType",
+    "ScramMechanism",
+    "TransactionDescription",
+    "TransactionListing",
+    "TransactionState",
+    "UserScramCredentialDeletion",
+    "UserScramCredentialUpsertion",
+]
+
 T = TypeVar("T")
 ZEROS = "0" * 32
 

@@ -353,7 +353,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._run(self._reading().pause(*(TopicPartition(*tp) for tp in partitions)))
 
     def resume(self, *partitions: TopicPartition) -> None:
-        """The opposite of ``pause``."""
+        """Returns records of these paused partitions again."""
         self._run(self._reading().resume(*(TopicPartition(*tp) for tp in partitions)))
 
     def paused(self) -> set[TopicPartition]:
@@ -518,7 +518,8 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             await self._cluster.close()
 
     def close_at_exit(self, timeout_s: float) -> None:
-        """Leaves the group when the interpreter exits. Otherwise the other members wait for the session timeout."""
+        """Internal: leaves the group when the interpreter exits. Otherwise the other members wait for the session
+        timeout."""
         try:
             if self._core is not None:
                 self._run(self._core.close())  # commits only records known to be processed

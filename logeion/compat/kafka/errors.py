@@ -1,6 +1,7 @@
 """kafka-python's errors. The errors that a broker answers are this client's own classes, under both names.
 
-``KafkaError`` is the base of all of them, so ``except KafkaError`` catches the errors of both libraries.
+``KafkaError`` is the base of all of them, so ``except KafkaError`` catches the errors of both libraries. Every error
+class of ``logeion.errors`` can be imported from here, too.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ def __getattr__(name: str) -> type[Exception]:
 
 @contextlib.contextmanager
 def translated() -> Iterator[None]:
-    """Turns this client's errors into those that kafka-python raises."""
+    """Internal: turns this client's errors into those that kafka-python raises."""
     try:
         yield
     except (DeadlineError, BufferFullError, TimeoutError, TransactionPendingError) as error:

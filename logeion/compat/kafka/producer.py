@@ -40,11 +40,13 @@ class FutureRecordMetadata:
     __slots__ = ("_future", "_sizes")
 
     def __init__(self, future: SendFuture, sizes: tuple[int, int, int]) -> None:
+        """Internal: ``KafkaProducer.send`` makes it."""
         self._future = future
         self._sizes = sizes
 
     @property
     def is_done(self) -> bool:
+        """Whether the record is acknowledged or has failed."""
         return self._future.done()
 
     def succeeded(self) -> bool:
@@ -61,10 +63,12 @@ class FutureRecordMetadata:
 
     @property
     def value(self) -> RecordMetadata | None:
+        """Where the record is stored; None unless it is acknowledged."""
         return self.get(0) if self.succeeded() else None
 
     @property
     def exception(self) -> BaseException | None:
+        """The record's error; None unless it has failed."""
         return self._future.exception() if self.is_done else None
 
     def get(self, timeout: float | None = None) -> RecordMetadata:
@@ -87,7 +91,7 @@ class FutureRecordMetadata:
         return self
 
     def add_both(self, f: Callable[..., object], *args: Any, **kwargs: Any) -> FutureRecordMetadata:
-        """Calls ``f`` in both cases."""
+        """Adds ``f`` as a callback and as an errback."""
         return self.add_callback(f, *args, **kwargs).add_errback(f, *args, **kwargs)
 
 
