@@ -58,11 +58,11 @@ test-compiled: compile ## unit tests, clusters, foreign clients and faults, with
 	$(PYTEST) -p tests.compiled -m '$(MARKS)' $(TESTS)
 
 .PHONY: test-all
-test-all: tools compile ## what CI tests: adds foreign clients, test hosts and an upgrade (needs root, and the tools of .ci/run)
+test-all: tools docs compile ## what CI tests: adds foreign clients, test hosts and an upgrade (needs root, and the tools of .ci/run)
 	$(PYTEST) -m 'not release' $(TESTS)
 
 .PHONY: second-tier
-second-tier: tools compile ## only what `make test-all` adds to `make test`
+second-tier: tools docs compile ## only what `make test-all` adds to `make test`
 	$(PYTEST) -m 'second_tier and not release' --durations 25 $(TESTS)
 
 .PHONY: long-tests
@@ -84,6 +84,7 @@ check: install ## lint, format, types, layers, house rules, links, documents, wh
 	$(BIN)/mypy -p logeion
 	$(BIN)/lint-imports --no-logo
 	$(PY) .ci/check_tree.py
+	$(PY) -m docs.tools.reference --check
 	$(PY) -m pytest -q tests/test_tidy.py
 
 .PHONY: types
@@ -97,6 +98,20 @@ types: install ## what a user's type checker sees of the built wheel: everything
 .PHONY: blocking-admin
 blocking-admin: install ## generate the operations of the blocking Admin from those of the asyncio Admin
 	$(PY) -m tests.client.blocking_admin
+
+.PHONY: reference
+reference: install ## write docs/reference again, from the code
+	$(PY) -m docs.tools.reference
+
+.tools/docs/.installed: docs/tools/requirements.txt
+	test -x .tools/docs/bin/pip || $(PYTHON) -m venv .tools/docs
+	.tools/docs/bin/pip install -qq --disable-pip-version-check --requirement $<
+	@touch $@
+
+.PHONY: docs
+docs: .tools/docs/.installed ## build the manual as a searchable site, in build/site
+	NO_MKDOCS_2_WARNING=1 .tools/docs/bin/mkdocs build
+	@echo "to read it: $(PYTHON) -m http.server --bind 127.0.0.1 --directory build/site"
 
 .PHONY: format
 format: install ## write what `make check` asks of the layout

@@ -1,0 +1,221 @@
+"""The pages of the Python API: each public name, and the classes that their signatures mention."""
+
+from __future__ import annotations
+
+import ast
+import importlib
+import inspect
+import re
+import sys
+from collections.abc import Iterator
+from typing import Any, is_typeddict
+
+from logeion.errors import ERRORS
+from logeion.testing import plugin
+
+from .markup import anchor, code, fenced, inline, prose, table
+from .source import Function, assignments, definitions, fields, is_ours, signature, tree
+
+# A name that several modules offer is described on the first of their pages.
+PAGES = {
+    "logeion": ("client.md", "Blocking client"),
+    "logeion.aio": ("aio.md", "Asyncio client"),
+    "logeion.streams": ("streams.md", "Streams API"),
+    "logeion.testing": ("testing.md", "Testing API"),
+    "logeion.errors": ("errors.md", "Errors"),
+    "logeion.compat.kafka": ("kafka-python.md", "kafka-python API"),
+    "logeion.compat.kafka.admin": ("kafka-python-admin.md", "kafka-python admin types"),
+    "logeion.compat.kafka.errors": ("kafka-python-errors.md", "kafka-python errors"),
+    "logeion.client": ("low-level.md", "Low-level client"),
+}
+# The first word in the docstring of what has a public name, but is meant for Logeion's own code.
+INTERNAL = "Internal: "
+SYNTAX = {
+    "__enter__": "with",
+    "__aenter__": "async with",
+    "__iter__": "for",
+    "__aiter__": "async for",
+    "__await__": "await",
+    "__contains__": "in",
+    "__len__": "len(x)",
+    "__getitem__": "x[key]",
+    "__setitem__": "x[key] = value",
+    "__delitem__": "del x[key]",
+}
+
+
+def offered(module: str) -> dict[str, Any]:
+    loaded = importlib.import_module(module)
+    constants = assignments(tree(module).body)
+    names = [name for name, thing in vars(loaded).items() if is_ours(thing) or name in constants]
+    names = getattr(loaded, "__all__", names)
+    found = {name: getattr(loaded, name) for name in sorted(names, key=lambda name: (name.lower(), name))}
+    return {name: thing for name, thing in found.items() if name[0] != "_" and not inspect.ismodule(thing)}
+
+
+def is_error(thing: object) -> bool:
+    return inspect.isclass(thing) and issubclass(thing, Exception)
+
+
+def doc(thing: Any) -> str:
+    text = prose(inspect.cleandoc(thing.__doc__ or ""))
+    return re.sub(r"\bdocs/([\w/-]+\.md)", r"[\1](../../\1)", text)
+
+
+def summary(text: str) -> str:
+    return re.split(r"(?<=\.)\s", text)[0]
+
+
+def methods_of(kind: type) -> dict[str, Any]:
+    """The functions behind the methods and properties that our source defines."""
+    found = {}
+    for base in filter(is_ours, reversed(kind.__mro__)):
+        for node in definitions(base)[-1].body:
+            if isinstance(node, Function):
+                value = vars(base)[node.name]
+                found[node.name] = inspect.unwrap(getattr(value, "fget", getattr(value, "func", value)))
+    return found
+
+
+class Api:
+    def __init__(self) -> None:
+        self.links: dict[Any, str] = {}
+        self.mentioned: list[type] = []
+        for module, (page, _) in PAGES.items():
+            for name, thing in offered(module).items():
+                if is_ours(thing):
+                    self.links.setdefault(thing, page + anchor(self.heading(name, thing)))
+
+    @staticmethod
+    def heading(name: str, thing: object) -> str:
+        """The word keeps the anchors of ``Broker`` and ``broker`` apart."""
+        return f"{'class ' if inspect.isclass(thing) else ''}{name}"
+
+    def pages(self) -> Iterator[tuple[str, list[str]]]:
+        for module, (page, title) in PAGES.items():
+            yield page, [f"# {title}: `{module}`", *self.module(module, page)]
+        # The list grows while its classes are described.
+        types = sorted(list(self.of_class(kind.__name__, kind, imported=True)) for kind in self.mentioned)
+        intro = "The classes that calls return or take, beside those that the public modules offer by name."
+        yield "types.md", ["# Result and argument types", intro, *(block for blocks in types for block in blocks)]
+
+    def module(self, module: str, page: str) -> Iterator[str]:
+        names = offered(module)
+        yield doc(sys.modules[module])
+        if module == "logeion.testing":
+            yield from fixtures()
+        linked = {name: thing for name, thing in names.items() if is_ours(thing) and thing not in ERRORS.values()}
+        yield "## Names"
+        listed = [name for name in names if module != "logeion.errors" or names[name] not in ERRORS.values()]
+        yield table(("name", "description"), (self.row(module, name, names[name]) for name in listed))
+        for name, thing in sorted(linked.items(), key=lambda item: (is_error(item[1]), inspect.isclass(item[1]))):
+            if self.links[thing] != page + anchor(self.heading(name, thing)):
+                continue
+            if inspect.isclass(thing):
+                yield from self.of_class(name, thing)
+            else:
+                yield f"## `{name}`"
+                yield from self.function(name, thing)
+        if module == "logeion.errors":
+            yield from protocol_errors()
+
+    def row(self, module: str, name: str, thing: Any) -> tuple[str, str]:
+        if not is_ours(thing):
+            home = "logeion.wire.error_base" if thing is ERRORS else module
+            return code(name), inline(assignments(tree(home).body)[name].doc)
+        link = "errors.md#protocol-errors" if thing in ERRORS.values() else self.links[thing]
+        alias = f"The same as `{thing.__name__}`. " if name != thing.__name__ else ""
+        return f"[`{name}`]({link.removeprefix(PAGES[module][0])})", alias + summary(doc(thing))
+
+    def of_class(self, name: str, kind: type, *, imported: bool = False) -> Iterator[str]:
+        bases = list(filter(is_ours, kind.__mro__))
+        own, node = fields(kind), definitions(kind)[-1]
+        methods = methods_of(kind)
+        yield f"## class `{name}`"
+        yield doc(kind)
+        facts = {
+            "Module": [kind.__module__] * imported,
+            "Base": [base.__name__ for base in bases[1:] if base in self.links][:1]
+            if bases[1:]
+            else list(map(ast.unparse, node.bases)),
+            "Members": list(getattr(kind, "__members__", ())),
+            "Supports": [syntax for method, syntax in SYNTAX.items() if method in methods],
+        }
+        yield " ".join(f"{title}: {', '.join(map(code, items))}." for title, items in facts.items() if items)
+        if "__init__" in methods and not is_error(kind) and not doc(methods["__init__"]).startswith(INTERNAL):
+            yield from self.function(name, methods["__init__"])
+        rows = [(code(n), code(field.type), code(field.default), inline(field.doc)) for n, field in own.items()]
+        yield table(("attribute", "type", "default", "description"), rows)
+        yield self.see(kind, " ".join(field.type for field in own.values()), follow=imported)
+        public = {n: value for n, value in sorted(methods.items()) if n == "__call__" or not n.startswith("_")}
+        for base in bases[1:]:
+            if self.links.get(base, "").partition("#")[0] == self.links[kind].partition("#")[0]:
+                same = [n for n, value in public.items() if methods_of(base).get(n) is value]
+                public = {n: value for n, value in public.items() if n not in same}
+                if same:
+                    yield f"Inherited from [`{base.__name__}`]({self.links[base]}): {', '.join(map(code, same))}."
+        internal = {n: doc(value) for n, value in public.items() if doc(value).startswith(INTERNAL)}
+        for method, value in public.items():
+            if method not in internal:
+                yield f"### `{name}.{method}`"
+                yield from self.function(method, value)
+        if internal:
+            yield f"### Internal members of `{name}`"
+            yield table(
+                ("name", "description"),
+                ((code(n), summary(text.removeprefix(INTERNAL))) for n, text in internal.items()),
+            )
+
+    def function(self, name: str, function: Any) -> Iterator[str]:
+        *overloads, last = definitions(function)
+        lines = []
+        for node in overloads or [last]:
+            marks = [ast.unparse(mark).rpartition(".")[2] for mark in node.decorator_list]
+            lines += [f"@{mark}" for mark in marks if mark not in ("overload", "abstractmethod")]
+            keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
+            lines.append(signature(name if node.name == "__init__" else f"{keyword} {name}", node))
+        yield fenced("\n".join(lines))
+        yield doc(function)
+        yield self.see(function, " ".join(lines), follow=last.name != "__init__")
+
+    def see(self, owner: Any, text: str, *, follow: bool = True) -> str:
+        """Links to the classes that this text of a signature mentions."""
+        found = []
+        for name in dict.fromkeys(re.findall(r"\b[A-Z]\w+", text)):
+            kind = vars(sys.modules[owner.__module__]).get(name)
+            if not is_ours(kind) or owner.__qualname__.split(".")[0] == name:
+                continue
+            if is_typeddict(kind) and name.endswith("Settings"):
+                self.links[kind] = "../client-options.md"
+            elif follow and kind not in self.links and name != "Struct":
+                self.links[kind] = "types.md" + anchor(self.heading(kind.__name__, kind))
+                self.mentioned.append(kind)
+            if kind in self.links:
+                found.append(f"[`{name}`]({self.links[kind]})")
+        return f"See {', '.join(found)}." if found else ""
+
+
+def fixtures() -> Iterator[str]:
+    rows = []
+    for node in ast.walk(tree(plugin.__name__)):
+        if isinstance(node, Function) and node.name[0] != "_" and "fixture" in ast.unparse(node.decorator_list):
+            scope = "session" if "session" in ast.unparse(node.decorator_list) else "function"
+            value = ast.unparse(getattr(node.returns, "slice", node.returns))
+            rows.append((code(node.name), scope, code(value), inline(ast.get_docstring(node) or "")))
+    yield "## Fixtures"
+    yield table(("fixture", "scope", "value", "description"), rows)
+
+
+def protocol_errors() -> Iterator[str]:
+    rows = [
+        (
+            f"`{kind.__name__}` ({number}, `{kind.name}`)",
+            "yes" if kind.retriable else "no",
+            doc(kind),
+            inline(kind.hint),
+        )
+        for number, kind in sorted(ERRORS.items())
+    ]
+    yield "## Protocol errors"
+    yield "Each error code of Kafka's protocol has a subclass of `KafkaError`."
+    yield table(("class and code", "retriable", "description", "what to do"), rows)
