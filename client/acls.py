@@ -43,18 +43,22 @@ class Acl(msgspec.Struct, frozen=True, order=True):
 
 
 class AclFilter(TypedDict, total=False):
-    """Selects ACLs; a field that is left out or None selects every value.
-
-    The ``pattern`` "match" selects all ACLs that apply to ``name``: also those of its prefixes, and of ``*``.
-    """
+    """Selects ACLs; a field that is left out or None selects every value."""
 
     principal: str | None
+    """The user that the ACLs are about."""
     operation: str | None
+    """Kafka's name of the operation, such as "read"."""
     resource: str | None
+    """Kafka's name of the resource type, such as "topic"."""
     name: str | None
+    """The resource's name."""
     pattern: Literal["literal", "prefixed", "match"] | None
+    """How ``name`` is compared. "match" selects all ACLs that apply to it: also those of its prefixes, and of ``*``."""
     deny: bool | None
+    """True selects the ACLs that deny, False those that allow."""
     host: str | None
+    """The client's IP address in the ACLs."""
 
 
 def _word(kind: type[IntEnum], text: str) -> IntEnum:

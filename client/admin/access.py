@@ -26,19 +26,25 @@ ACLS_AT_ONCE = 1_000
 
 
 class User(msgspec.Struct, frozen=True):
-    """A user with a password. ``mechanisms`` has the iterations of each SCRAM mechanism."""
+    """A user with a password."""
 
     name: str
+    """The name for the login."""
     mechanisms: dict[str, int]
+    """The number of iterations for each SCRAM mechanism."""
 
 
 class Quota(msgspec.Struct, frozen=True):
     """The quotas of a user, a client id, both together, or an address. A name may be ``"<default>"``."""
 
     values: dict[str, float]
+    """The limits by Kafka's names, such as ``producer_byte_rate``."""
     user: str | None = None
+    """The user that they apply to, if any."""
     client_id: str | None = None
+    """The client id that they apply to, if any."""
     ip: str | None = None
+    """The address that they apply to, if any."""
 
 
 def checked_result(result: Any) -> Any:

@@ -46,21 +46,29 @@ R = TypeVar("R")
 
 
 class ConfigValue(msgspec.Struct, frozen=True):
-    """One setting. ``value`` is None if the broker hides it; ``source`` says where it was set, such as "topic"."""
+    """One setting of a topic, a broker or a group."""
 
     name: str
+    """Kafka's name of the setting."""
     value: str | None
+    """The value as text; None if the broker hides it."""
     source: str
+    """Where the value was set, such as "topic"."""
     read_only: bool = False
+    """Whether changes at run time are refused."""
     sensitive: bool = False
+    """Whether the value is a secret."""
 
 
 class ClusterInfo(msgspec.Struct, frozen=True):
-    """The brokers by node id, and the controller, which takes administrative requests."""
+    """A cluster and its current brokers."""
 
     cluster_id: str | None
+    """The cluster's id."""
     controller_id: int
+    """The node that takes administrative requests."""
     brokers: dict[int, Address]
+    """The brokers' addresses by node id."""
 
 
 class _Answer(Protocol):

@@ -19,33 +19,48 @@ DESCRIBE_GROUPS, LIST_GROUPS, DELETE_GROUPS, CONSUMER_GROUP_DESCRIBE = 15, 16, 4
 
 
 class GroupListing(msgspec.Struct, frozen=True):
-    """One entry of the list of groups; ``kind`` is "classic" or "consumer" (KIP-848)."""
+    """One entry of the list of groups."""
 
     group: str
+    """The group's name."""
     kind: str
+    """The group's type, such as "classic" or "consumer" (KIP-848)."""
     state: str
+    """Kafka's name of the state, such as "Stable" or "Empty"."""
     protocol_type: str
+    """What the members are, such as "consumer" or "connect"."""
 
 
 class GroupMember(msgspec.Struct, frozen=True):
     """One member of a group and its assigned partitions."""
 
     member_id: str
+    """The member's id in its group."""
     instance_id: str | None
+    """The id of a static member, else None."""
     client_id: str
+    """The ``client_id`` of the member's client."""
     host: str
+    """The address from which the member has connected."""
     partitions: list[TopicPartition]
+    """The assigned partitions."""
 
 
 class GroupInfo(msgspec.Struct, frozen=True):
-    """One group with its members. ``assignor`` is its assignment strategy, ``coordinator`` a node id."""
+    """One group with its members."""
 
     group: str
+    """The group's name."""
     kind: str
+    """The group's type, such as "classic" or "consumer" (KIP-848)."""
     state: str
+    """Kafka's name of the state, such as "Stable" or "Empty"."""
     assignor: str
+    """The assignment strategy in use."""
     coordinator: int
+    """The coordinator's node id."""
     members: list[GroupMember]
+    """The current members."""
 
 
 class Groups(AdminBase):

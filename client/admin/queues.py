@@ -25,19 +25,22 @@ NO_QUEUES = (
 
 
 class Backlog(msgspec.Struct, frozen=True):
-    """A queue's state in one partition. Every record below ``start_offset`` is finished; ``lag`` counts the others.
-
-    A figure that the broker does not know is None. Only Logeion tells the counts from ``waiting`` on. ``archiving``
-    records are dead, but their dead letters are not written yet.
-    """
+    """A queue's state in one partition. An unknown figure is None; Apache Kafka tells only the first two."""
 
     start_offset: int | None
+    """Every record below this offset is finished."""
     lag: int | None
+    """The number of unfinished records."""
     waiting: int | None = None
+    """The records that wait for a worker."""
     locked: int | None = None
+    """The records that workers hold."""
     delayed: int | None = None
+    """The records that wait for a retry."""
     dead: int | None = None
+    """The records that were rejected or out of attempts."""
     archiving: int | None = None
+    """The dead records whose dead letters are not written yet."""
 
 
 @contextlib.contextmanager

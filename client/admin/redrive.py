@@ -38,10 +38,12 @@ RECORD_OVERHEAD = 64
 
 
 class Redriven(msgspec.Struct, frozen=True):
-    """The number of sent letters by topic, and of ``empty`` letters: no copy of the job, and the original is gone."""
+    """The result of sending dead letters back."""
 
     sent: dict[str, int]
+    """The number of sent letters, by topic."""
     empty: int
+    """The number of letters that have no copy of their job, and whose original is gone."""
 
 
 @dataclass(frozen=True, eq=False)

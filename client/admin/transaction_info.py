@@ -17,21 +17,29 @@ GRACE_MS = 60_000
 
 
 class TransactionListing(msgspec.Struct, frozen=True):
-    """One transactional id. ``state`` is Kafka's word, such as "Ongoing"; ``coordinator`` is a node id."""
+    """One entry of the list of transactions."""
 
     transactional_id: str
+    """The producer's transactional id."""
     state: str
+    """Kafka's name of the state, such as "Ongoing" or "CompleteCommit"."""
     producer_id: int
+    """The id that the brokers gave the producer."""
     coordinator: int
+    """The coordinator's node id."""
 
 
 class TransactionInfo(TransactionListing, frozen=True):
-    """A transaction as its coordinator knows it. ``started_ms`` is in milliseconds since 1970."""
+    """A transaction as its coordinator knows it."""
 
     producer_epoch: int
+    """The producer's epoch; a higher one fences it."""
     timeout_ms: int
+    """The producer's ``transaction_timeout_ms``."""
     started_ms: int | None
+    """When the transaction began, in milliseconds since 1970."""
     partitions: list[TopicPartition]
+    """The partitions that take part in it."""
 
     def open_ms(self, now_ms: int) -> int | None:
         """For how long the transaction has been open; None if it is not open."""
@@ -39,16 +47,24 @@ class TransactionInfo(TransactionListing, frozen=True):
 
 
 class ProducerInfo(msgspec.Struct, frozen=True):
-    """A producer as one partition knows it. ``open_from`` is the first offset of its open transaction, or None."""
+    """A producer as one partition knows it."""
 
     topic: str
+    """The topic's name."""
     partition: int
+    """The partition's number, from 0."""
     producer_id: int
+    """The id that the brokers gave the producer."""
     producer_epoch: int
+    """The producer's epoch; a higher one fences it."""
     last_sequence: int
+    """The sequence number of the producer's last record."""
     last_timestamp_ms: int
+    """The timestamp of the producer's last batch."""
     coordinator_epoch: int
+    """The epoch of the coordinator that wrote the last marker."""
     open_from: int | None
+    """The first offset of the open transaction; None without one."""
 
     @property
     def tp(self) -> TopicPartition:
@@ -61,10 +77,12 @@ class ProducerInfo(msgspec.Struct, frozen=True):
 
 
 class HangingTransaction(msgspec.Struct, frozen=True):
-    """A transaction that stays open in one partition. ``transactional_id`` is None if no coordinator has it."""
+    """A transaction that stays open in one partition."""
 
     producer: ProducerInfo
+    """The producer, as that partition knows it."""
     transactional_id: str | None
+    """The producer's transactional id; None if no coordinator has it."""
 
     @property
     def reason(self) -> str:

@@ -16,10 +16,12 @@ LABEL = re.compile(r"\w[\w-]{0,62}")
 
 
 class Address(NamedTuple):
-    """A host (name or address, IPv6 without brackets) and a TCP port."""
+    """A broker's address."""
 
     host: str
+    """A name or an IP address; IPv6 without brackets."""
     port: int
+    """The TCP port."""
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"

@@ -11,23 +11,33 @@ from .addresses import Address
 
 
 class PartitionInfo(msgspec.Struct, frozen=True):
-    """One partition: its leader's node id (-1: none), leader epoch (-1: unknown), replicas and ISR."""
+    """One partition and its replicas."""
 
     index: int
+    """The partition's number, from 0."""
     leader: int
+    """The leader's node id; -1 without a leader."""
     epoch: int
+    """The leader epoch; -1 if unknown."""
     replicas: tuple[int, ...]
+    """The node ids of all replicas."""
     in_sync: tuple[int, ...]
+    """The node ids of the in-sync replicas (ISR)."""
     error_code: int = 0
+    """Kafka's error code for this partition; 0 for none."""
 
 
 class TopicInfo(msgspec.Struct, frozen=True):
-    """One topic, with its partitions in order. ``topic_id`` is all zeros if the broker has no topic ids."""
+    """One topic with its partitions."""
 
     name: str
+    """The topic's name."""
     topic_id: str
+    """The topic's unique id; all zeros if the broker has no topic ids."""
     internal: bool
+    """Whether it is one of the brokers' own topics."""
     partitions: tuple[PartitionInfo, ...]
+    """The partitions, in order."""
 
 
 class Metadata:

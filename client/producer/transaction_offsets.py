@@ -17,9 +17,13 @@ class GroupIdentity(NamedTuple):
     """The member that commits offsets. The coordinator refuses an outdated member (KIP-447)."""
 
     group: str
+    """The group's name."""
     generation: int = -1
+    """The group's generation, or the member's epoch."""
     member_id: str = ""
+    """The member's id in its group."""
     instance_id: str | None = None
+    """The id of a static member, else None."""
 
 
 # By partition, the offset of the next record to read.

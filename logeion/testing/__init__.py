@@ -1,10 +1,8 @@
 """A real broker for tests: pytest fixtures, and ``broker()`` and ``cluster()`` for other programs.
 
-    with logeion.testing.broker() as broker:
-        my_program(broker.bootstrap)
-        broker.assert_produced("orders", value=b"42")
-
-Names are loaded when first used: pytest imports this package in every session, whether a test uses it or not.
+with logeion.testing.broker() as broker:
+    my_program(broker.bootstrap)
+    broker.assert_produced("orders", value=b"42")
 """
 
 from __future__ import annotations
@@ -28,6 +26,7 @@ if TYPE_CHECKING:
     from .secured import SecuredBroker as SecuredBroker
     from .secured import secured_broker as secured_broker
 
+# Names are loaded when first used: pytest imports this package in every session, whether a test uses it or not.
 _HOMES = {
     "Actor": "clusters",
     "Broker": "running",

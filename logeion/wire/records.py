@@ -32,17 +32,19 @@ from .varints import get_varint, put_varint
 
 
 class Record(msgspec.Struct, gc=False):
-    """One record. ``timestamp`` in milliseconds since 1970; headers in order, keys may repeat.
-
-    A header's key is UTF-8 by convention only. Other bytes are decoded with ``surrogateescape``, as Python does for
-    names of files, so they are written back unchanged.
-    """
+    """One record, with key and value as bytes."""
 
     offset: int = 0
+    """The record's position in its partition."""
     timestamp: int = -1
+    """The record's timestamp, in milliseconds since 1970."""
     key: bytes | None = None
+    """The record's key; None if it has none."""
     value: bytes | None = None
+    """The record's value; None for a tombstone."""
     headers: list[tuple[str, bytes | None]] = []
+    """The headers in order; names may repeat. A name is UTF-8 by convention only. Other bytes are decoded with
+    ``surrogateescape``, so they are written back unchanged."""
 
 
 def read_records(view: Bytes, *, max_bytes: int, check_crc: bool = True, control: bool = False) -> list[Record]:

@@ -43,8 +43,11 @@ class ResourcePatternFilter:
     """Selects the resources of ACLs; the name None selects every name."""
 
     resource_type: ResourceType
+    """The kind of resource, such as TOPIC."""
     resource_name: str | None
+    """The resource's name, or a prefix."""
     pattern_type: ACLResourcePatternType
+    """How the name is compared."""
 
 
 @dataclass(unsafe_hash=True)
@@ -62,10 +65,15 @@ class ACLFilter:
     """Selects ACLs; None and ANY select every value."""
 
     principal: str | None
+    """The user, such as ``User:alice``."""
     host: str | None
+    """The client's IP address, or ``*``."""
     operation: ACLOperation
+    """What the user does with the resource."""
     permission_type: ACLPermissionType
+    """Whether that is allowed or denied."""
     resource_pattern: ResourcePatternFilter
+    """The resources that the rule covers."""
 
 
 @dataclass(unsafe_hash=True)

@@ -38,46 +38,67 @@ class TransactionListing(NamedTuple):
     """One transactional id."""
 
     transactional_id: str
+    """The producer's transactional id."""
     producer_id: int
+    """The id that the brokers gave the producer."""
     state: TransactionState
+    """The transaction's state at its coordinator."""
 
 
 class TransactionDescription(NamedTuple):
     """A transaction as its coordinator knows it."""
 
     coordinator_id: int
+    """The coordinator's node id."""
     state: TransactionState
+    """The transaction's state at its coordinator."""
     producer_id: int
+    """The id that the brokers gave the producer."""
     producer_epoch: int
+    """The producer's epoch; a higher one fences it."""
     transaction_timeout_ms: int
+    """The timeout that the producer has asked for."""
     transaction_start_time_ms: int
+    """When the transaction began, in milliseconds since 1970."""
     topic_partitions: set[TopicPartition]
+    """The partitions that take part in it."""
 
 
 class ProducerState(NamedTuple):
-    """A producer as one partition knows it. The start offset is -1 without an open transaction."""
+    """A producer as one partition knows it."""
 
     producer_id: int
+    """The id that the brokers gave the producer."""
     producer_epoch: int
+    """The producer's epoch; a higher one fences it."""
     last_sequence: int
+    """The sequence number of the producer's last record."""
     last_timestamp: int
+    """The timestamp of the producer's last batch."""
     coordinator_epoch: int
+    """The epoch of the coordinator that wrote the last marker."""
     current_transaction_start_offset: int
+    """The first offset of the open transaction; -1 without one."""
 
 
 class PartitionProducerState(NamedTuple):
     """The producers of one partition."""
 
     active_producers: list[ProducerState]
+    """The producers that the partition remembers."""
 
 
 class AbortTransactionSpec(NamedTuple):
     """The transaction that ``abort_transaction`` aborts in one partition."""
 
     topic_partition: TopicPartition
+    """The partition that gets the abort marker."""
     producer_id: int
+    """The id that the brokers gave the producer."""
     producer_epoch: int
+    """The producer's epoch; a higher one fences it."""
     coordinator_epoch: int = -1
+    """The epoch of the coordinator that wrote the last marker."""
 
 
 class TransactionCalls:
