@@ -37,7 +37,7 @@ def option(parameter: click.Option) -> Row:
     if not (parameter.is_flag or parameter.count):
         flags[-1] += f" {value_of(parameter)}"
     text, _, default = (parameter.help or "").partition("[default: ")
-    notes = [inline(text)]
+    notes = [inline(re.sub(r"\[env var: (\w+)\]", r"Environment: `\1`.", text))]
     if isinstance(kind := parameter.type, click.IntRange | click.FloatRange):
         notes.append(f"Range: {span(kind.min, kind.max, low_open=kind.min_open)}.")
     if parameter.required:

@@ -44,8 +44,10 @@ def anchor(heading: str) -> str:
     return "#" + re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
 
 
-def span(low: float | None, high: float | None, *, low_open: bool = False) -> str:
-    """A range in words. The largest integers of Kafka's types count as no limit."""
-    if high in (None, 2**31 - 1, 2**63 - 1):
+def span(low: float, high: float | None, *, low_open: bool = False) -> str:
+    """A range in words. The ends of a 64-bit integer count as no limit."""
+    if low == -(2**63):
+        return "any integer"
+    if high in (None, 2**63 - 1):
         return f"above {low}" if low_open else f"{low} or more"
-    return f"up to {high}" if low is None else f"{'above ' * low_open}{low} to {high}"
+    return f"{'above ' * low_open}{low} to {high}"

@@ -14,7 +14,7 @@ from logeion.errors import ERRORS
 from logeion.testing import plugin
 
 from .markup import anchor, code, fenced, inline, prose, table
-from .source import Function, assignments, definitions, fields, is_ours, signature, tree
+from .source import Function, assignments, definition, fields, is_ours, signature, tree
 
 # A name that several modules offer is described on the first of their pages.
 PAGES = {
@@ -30,6 +30,8 @@ PAGES = {
 }
 # The first word in the docstring of what has a public name, but is meant for Logeion's own code.
 INTERNAL = "Internal: "
+# Signatures mention these classes, but programs never handle them.
+PLUMBING = ("Background", "OpenClients", "Struct")
 SYNTAX = {
     "__enter__": "with",
     "__aenter__": "async with",
@@ -70,7 +72,7 @@ def methods_of(kind: type) -> dict[str, Any]:
     """The functions behind the methods and properties that our source defines."""
     found = {}
     for base in filter(is_ours, reversed(kind.__mro__)):
-        for node in definitions(base)[-1].body:
+        for node in definition(base).body:
             if isinstance(node, Function):
                 value = vars(base)[node.name]
                 found[node.name] = inspect.unwrap(getattr(value, "fget", getattr(value, "func", value)))
@@ -115,7 +117,7 @@ class Api:
                 yield from self.of_class(name, thing)
             else:
                 yield f"## `{name}`"
-                yield from self.function(name, thing)
+                yield from self.function(name, inspect.unwrap(thing))
         if module == "logeion.errors":
             yield from protocol_errors()
 
@@ -124,12 +126,12 @@ class Api:
             home = "logeion.wire.error_base" if thing is ERRORS else module
             return code(name), inline(assignments(tree(home).body)[name].doc)
         link = "errors.md#protocol-errors" if thing in ERRORS.values() else self.links[thing]
-        alias = f"The same as `{thing.__name__}`. " if name != thing.__name__ else ""
+        alias = f"Logeion's `{thing.__name__}`. " if name != thing.__name__ else ""
         return f"[`{name}`]({link.removeprefix(PAGES[module][0])})", alias + summary(doc(thing))
 
     def of_class(self, name: str, kind: type, *, imported: bool = False) -> Iterator[str]:
         bases = list(filter(is_ours, kind.__mro__))
-        own, node = fields(kind), definitions(kind)[-1]
+        own, node = fields(kind), definition(kind)
         methods = methods_of(kind)
         yield f"## class `{name}`"
         yield doc(kind)
@@ -167,16 +169,13 @@ class Api:
             )
 
     def function(self, name: str, function: Any) -> Iterator[str]:
-        *overloads, last = definitions(function)
-        lines = []
-        for node in overloads or [last]:
-            marks = [ast.unparse(mark).rpartition(".")[2] for mark in node.decorator_list]
-            lines += [f"@{mark}" for mark in marks if mark not in ("overload", "abstractmethod")]
-            keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
-            lines.append(signature(name if node.name == "__init__" else f"{keyword} {name}", node))
+        node = definition(function)
+        keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
+        head = name if node.name == "__init__" else f"{keyword} {name}"
+        lines = [*(f"@{ast.unparse(mark)}" for mark in node.decorator_list), signature(head, function)]
         yield fenced("\n".join(lines))
         yield doc(function)
-        yield self.see(function, " ".join(lines), follow=last.name != "__init__")
+        yield self.see(function, lines[-1], follow=node.name != "__init__")
 
     def see(self, owner: Any, text: str, *, follow: bool = True) -> str:
         """Links to the classes that this text of a signature mentions."""
@@ -187,7 +186,7 @@ class Api:
                 continue
             if is_typeddict(kind) and name.endswith("Settings"):
                 self.links[kind] = "../client-options.md"
-            elif follow and kind not in self.links and name != "Struct":
+            elif follow and kind not in self.links and name not in PLUMBING:
                 self.links[kind] = "types.md" + anchor(self.heading(kind.__name__, kind))
                 self.mentioned.append(kind)
             if kind in self.links:

@@ -87,7 +87,7 @@ def run_time_rows(configs: Mapping[str, TopicConfig]) -> Iterator[tuple[str, str
         text = re.sub(r"^[a-z]+\b", lambda word: word[0].capitalize(), config.doc) + "."
         if configs is resources.BROKER_CONFIGS and BROKER_NAMES.get(name) in TOPIC_CONFIGS:
             text += f" It is the default of a topic's `{BROKER_NAMES[name]}`."
-        default = "no limit" if config.default == str(LONG_MAX) else code(config.default) or "empty"
+        default = "unset" if config.default == str(LONG_MAX) else code(config.default) or "empty"
         yield code(name), default, described(text, values)
 
 

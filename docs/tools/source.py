@@ -28,11 +28,11 @@ def tree(module: str) -> ast.Module:
     return ast.parse(inspect.getsource(sys.modules[module]))
 
 
-def definitions(thing: Any) -> list[Any]:
-    """The statement that defines a class or a function, after those of its overloads."""
-    found: list[Any] = [tree(thing.__module__)]
+def definition(thing: Any) -> Any:
+    """The statement that defines a class or a function. Of overloads it is the last, which has the defaults."""
+    found: Any = tree(thing.__module__)
     for name in thing.__qualname__.split("."):
-        found = [node for node in found[-1].body if getattr(node, "name", "") == name]
+        found = [node for node in found.body if getattr(node, "name", "") == name][-1]
     return found
 
 
@@ -52,7 +52,7 @@ def fields(kind: type) -> dict[str, Field]:
     """The public fields of a class and its bases, and the attributes that ``__init__`` describes."""
     found = {}
     for base in filter(is_ours, reversed(kind.__mro__)):
-        body = definitions(base)[-1].body
+        body = definition(base).body
         found |= {name: field for name, field in assignments(body).items() if field.type}
         for init in (node for node in body if getattr(node, "name", "") == "__init__"):
             described = {name: field for name, field in assignments(init.body).items() if field.doc}
@@ -60,10 +60,18 @@ def fields(kind: type) -> dict[str, Field]:
     return {name: field for name, field in found.items() if not name.startswith("_")}
 
 
-def signature(head: str, node: Function) -> str:
+def signature(head: str, function: Any) -> str:
     def shown(argument: ast.arg, default: ast.expr | None) -> str:
+        if isinstance(default, ast.Name) and type(value := function.__globals__.get(default.id)) in (
+            int,
+            float,
+            str,
+            tuple,
+        ):
+            default = ast.Constant(value)
         return ast.unparse(argument) + (f" = {ast.unparse(default)}" if default else "")
 
+    node = definition(function)
     given = node.args
     positional = given.posonlyargs + given.args
     parts = list(map(shown, positional, [None] * (len(positional) - len(given.defaults)) + given.defaults))
