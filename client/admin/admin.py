@@ -99,7 +99,7 @@ class Admin(Queues, Access, Transactions):
 
     @classmethod
     def of(cls, cluster: Cluster) -> Admin:
-        """An admin client on a shared connection."""
+        """Internal: an admin client on a shared connection."""
         return cls(cluster)
 
     async def __aenter__(self) -> Admin:

@@ -71,7 +71,8 @@ class Producer(CoreProducer):
 
     @classmethod
     def of(cls, cluster: Cluster, left: OpenClients, settings: Mapping[str, Any]) -> Producer:
-        """A producer on a shared connection, from settings that are already ``checked``. Raises ConfigError."""
+        """Internal: a producer on a shared connection, from settings that are already ``checked``. Raises
+        ConfigError."""
         self = cls.__new__(cls)
         CoreProducer.__init__(self, cluster, **settings)
         self._own_cluster, self._open_clients = None, left
@@ -231,7 +232,8 @@ class Consumer(Subscriber[K, V]):
         told: tuple[Callback | None, Callback | None, Callback | None],
         settings: Mapping[str, Any],
     ) -> Consumer[Any, Any]:
-        """A consumer on a shared connection, from settings that are already ``checked``. Raises ConfigError."""
+        """Internal: a consumer on a shared connection, from settings that are already ``checked``. Raises
+        ConfigError."""
         self = cls.__new__(cls)
         assigned, revoked, lost = told
         Subscriber.__init__(

@@ -54,7 +54,7 @@ class Admin:
 
     @classmethod
     def of(cls, cluster: Cluster, background: Background) -> Admin:
-        """An admin client on a shared connection."""
+        """Internal: an admin client on a shared connection."""
         return cls(cluster, background)
 
     def __enter__(self) -> Admin:

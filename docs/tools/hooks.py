@@ -15,6 +15,7 @@ ROOT = DOCS.parent
 IMAGES = (".png", ".svg")
 # Code is matched too, so that nothing in it counts as a link.
 LINK = re.compile(r"(`+).*?\1|(?<=\]\()(?P<path>[^)\s#:]+)(?=[)#])", re.DOTALL)
+ITEM = re.compile(r"(`+).*?\1|(?<=[^\n]\n)(?= *- )", re.DOTALL)
 UNSEARCHED = "---\nsearch:\n  exclude: true\n---\n"
 
 
@@ -59,6 +60,11 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
     while waiting:
         path, file = waiting.pop()
         file.content_string = LINK.sub(relink, file.content_string)
+
+
+def on_page_markdown(markdown: str, **_: object) -> str:
+    """MkDocs can miss a list item that has no blank line before it."""
+    return ITEM.sub(lambda found: found[0] or "\n", markdown)
 
 
 def on_page_content(html: str, page: Page, **_: object) -> str:

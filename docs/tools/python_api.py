@@ -12,6 +12,7 @@ from typing import Any, is_typeddict
 
 from logeion.errors import ERRORS
 from logeion.testing import plugin
+from logeion.wire.fields import Struct
 
 from .markup import anchor, code, fenced, inline, prose, table
 from .source import Function, assignments, definition, fields, is_ours, signature, tree
@@ -30,8 +31,6 @@ PAGES = {
 }
 # The first word in the docstring of what has a public name, but is meant for Logeion's own code.
 INTERNAL = "Internal: "
-# Signatures mention these classes, but programs never handle them.
-PLUMBING = ("Background", "OpenClients", "Struct")
 SYNTAX = {
     "__enter__": "with",
     "__aenter__": "async with",
@@ -72,10 +71,11 @@ def methods_of(kind: type) -> dict[str, Any]:
     """The functions behind the methods and properties that our source defines."""
     found = {}
     for base in filter(is_ours, reversed(kind.__mro__)):
-        for node in definition(base).body:
-            if isinstance(node, Function):
-                value = vars(base)[node.name]
-                found[node.name] = inspect.unwrap(getattr(value, "fget", getattr(value, "func", value)))
+        body = definition(base).body
+        for name in [*(node.name for node in body if isinstance(node, Function)), *assignments(body)]:
+            value = vars(base).get(name)
+            if inspect.isfunction(function := inspect.unwrap(getattr(value, "fget", getattr(value, "func", value)))):
+                found[name] = function
     return found
 
 
@@ -186,7 +186,7 @@ class Api:
                 continue
             if is_typeddict(kind) and name.endswith("Settings"):
                 self.links[kind] = "../client-options.md"
-            elif follow and kind not in self.links and name not in PLUMBING:
+            elif follow and kind not in self.links and kind is not Struct:
                 self.links[kind] = "types.md" + anchor(self.heading(kind.__name__, kind))
                 self.mentioned.append(kind)
             if kind in self.links:

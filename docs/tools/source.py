@@ -53,7 +53,11 @@ def fields(kind: type) -> dict[str, Field]:
     found = {}
     for base in filter(is_ours, reversed(kind.__mro__)):
         body = definition(base).body
-        found |= {name: field for name, field in assignments(body).items() if field.type}
+        for name, field in assignments(body).items():
+            if field.type:
+                found[name] = field
+            elif name in found:
+                found[name] = found[name]._replace(default=field.default)
         for init in (node for node in body if getattr(node, "name", "") == "__init__"):
             described = {name: field for name, field in assignments(init.body).items() if field.doc}
             found |= {name.removeprefix("self."): field._replace(default="") for name, field in described.items()}

@@ -41,7 +41,8 @@ class Running(Kafka, abc.ABC):
     ``settings`` are those of ``logeion config``, such as {"limits.idle_ms": "500"}.
     """
 
-    title = "broker"
+    title: str = "broker"
+    """What error messages and test reports call it."""
 
     def __init__(self, folder: Path, settings: Mapping[str, str] | None = None) -> None:
         super().__init__("")

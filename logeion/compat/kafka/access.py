@@ -55,6 +55,7 @@ class ResourcePattern(ResourcePatternFilter):
     """The resources that an ACL is about."""
 
     pattern_type: ACLResourcePatternType = ACLResourcePatternType.LITERAL
+    """Whether the name is LITERAL or PREFIXED."""
 
     def __post_init__(self) -> None:
         _refuse_filter_words(self.resource_type, self.pattern_type)

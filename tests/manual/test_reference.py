@@ -1,0 +1,192 @@
+"""Everything public is in docs/reference, with a description.
+
+The names come from what users see, not from the generator: ``dir``, ``--help``, pytest's fixtures, a running node.
+"""
+
+from __future__ import annotations
+
+import ast
+import importlib
+import inspect
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import httpx
+import pytest
+from click.testing import CliRunner
+from prometheus_client.parser import text_string_to_metric_families
+
+import logeion
+from docs.tools import reference
+from logeion.actors.settings.resources import TABLES
+from logeion.cli.main import cli
+from logeion.client import Cluster, Consumer, Producer, settings
+from logeion.testing import secured_broker
+from tests.harness.browser import address, token
+from tests.harness.polling import until
+from tests.harness.tools import ROOT
+
+FOLDER = ROOT / "docs/reference"
+PAGES = {path.relative_to(FOLDER).as_posix(): path.read_text(encoding="utf-8") for path in FOLDER.rglob("*.md")}
+MODULES = [
+    "",
+    ".aio",
+    ".client",
+    ".errors",
+    ".streams",
+    ".testing",
+    ".compat.kafka",
+    ".compat.kafka.admin",
+    ".compat.kafka.errors",
+]
+
+
+def rows(text: str) -> dict[str, list[str]]:
+    """The other cells of each row that begins with a name."""
+    found = re.findall(r"^\| \[?`([^`]+)`.*? \| (.*) \|$", text, re.M)
+    return {name: cells.split(" | ") for name, cells in found}
+
+
+def sections(text: str, marks: str = "##") -> dict[str, str]:
+    parts = (part.partition("\n") for part in re.split(rf"^{marks} ", text, flags=re.M)[1:])
+    return {title.replace("`", ""): body for title, _, body in parts}
+
+
+def output(*words: str) -> str:
+    result = CliRunner().invoke(cli, words)
+    assert result.exit_code == 0, result.output
+    return result.output
+
+
+@pytest.mark.parametrize("module", [f"logeion{name}" for name in MODULES])
+def test_every_public_name_member_and_parameter_is_there(module: str) -> None:
+    loaded = importlib.import_module(module)
+    (page,) = (text for text in PAGES.values() if text.partition("\n")[0].endswith(f"`{module}`"))
+    listed = rows(page)
+    for name in getattr(loaded, "__all__", dir(loaded)):
+        thing = getattr(loaded, name)
+        if name[0] == "_" or inspect.ismodule(thing) or not getattr(thing, "__module__", module).startswith("logeion"):
+            continue
+        assert name in listed
+        if not inspect.isclass(thing) or issubclass(thing, Exception):
+            continue
+        home = re.search(rf"^\| \[`{name}`\]\((.*?)#", page, re.M)[1]
+        text = sections(PAGES[f"python/{home}"] if home else page)[f"class {name}"]
+        ours = (base for base in thing.__mro__ if base.__module__.startswith("logeion"))
+        for member in {member for base in ours for member in vars(base) if member[0] != "_"}:
+            entry = sections(text, "###").get(f"{name}.{member}")
+            assert entry or f"`{member}`" in text, f"{name}.{member}"
+            if entry and callable(method := getattr(thing, member)):
+                assert set(inspect.signature(method).parameters) <= {"self", *re.findall(r"(\w+): ", entry)}
+                assert "async def" in entry or not inspect.iscoroutinefunction(method)
+
+
+@pytest.mark.second_tier
+def test_every_fixture_is_there(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "pytest", "--fixtures", "-p", "logeion.testing.plugin"]
+    alone = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    shown = subprocess.check_output(command, cwd=tmp_path, env=alone, text=True).partition("defined from logeion")[2]
+    ours = {name: scope or "function" for name, scope in re.findall(r"^(\w+)(?: \[(\w+) scope\])? -- ", shown, re.M)}
+    assert {name: cells[0] for name, cells in rows(sections(PAGES["python/testing.md"])["Fixtures"]).items()} == ours
+
+
+def test_every_command_and_flag_is_there() -> None:
+    entries, paths = sections(PAGES["commands.md"], "###?"), ["logeion"]
+    flag = re.compile(r"(?<![\w-])--?[a-zA-Z][\w-]*")
+    for path in paths:
+        options, _, below = output(*path.split()[1:], "--help").partition("\nCommands:\n")
+        paths += [f"{path} {name}" for name in re.findall(r"^  ([a-z][\w-]*)  ", below, re.M)]
+        heads = re.findall(r"^  (-.*?)(?:  |$)", options.partition("\nOptions:\n")[2], re.M)
+        shared = flag.findall(entries[path].partition("(#common-options)")[2].partition("\n")[0])
+        cells = re.findall(r"^\| (`.*?) \| ", entries[path], re.M)
+        cells += [
+            cell
+            for cell in re.findall(r"^\| (`.*?) \| ", entries["Common options"], re.M)
+            if {*flag.findall(cell)} & {*shared}
+        ]
+        assert {*flag.findall(" ".join(heads))} == {"-h", "--help", *flag.findall(" ".join(cells))}, path
+    assert set(entries) == {*paths, "Common options"}
+
+
+def test_every_setting_is_there() -> None:
+    of_nodes = {line.split()[0] for line in output("config", "show", "--origin").splitlines()[1:] if line}
+    assert set(rows(PAGES["settings.md"])) == of_nodes.union(*TABLES.values())
+    kinds = [kind for name, kind in vars(settings).items() if name.endswith("Settings")]
+    assert set(rows(PAGES["client-options.md"])) == set(settings.ABSENT).union(*(k.__optional_keys__ for k in kinds))
+
+
+def test_the_stated_defaults_of_client_options_are_those_of_the_code() -> None:
+    """A default stands in a constructor, or where the client looks the option up."""
+    source = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "client").rglob("*.py"))
+    signatures = {"Connection": Cluster, "Producer": Producer, "Fetching": Consumer}
+    in_seconds = {
+        "request_timeout_ms": "request_timeout_s",
+        "socket_connection_setup_timeout_ms": "connect_timeout_s",
+        "default_api_timeout_ms": "deadline_s",
+    }
+    stated = [
+        (title, name, ast.literal_eval(cells[0].strip("`")))
+        for title, text in sections(PAGES["client-options.md"]).items()
+        for name, cells in rows(text).items()
+        if cells[0].startswith("`")
+    ]
+    assert len(stated) > 30
+    for title, name, default in stated:
+        if title in signatures:
+            taken = inspect.signature(signatures[title]).parameters
+            assert default == (taken[name].default if name in taken else 1000 * taken[in_seconds[name]].default), name
+        else:
+            written = re.findall(rf'"{name}"[,:] (\(.*?\)|"\w+"|True|False|\d[\d_ *]*)', source)
+            assert default in map(eval, written), name
+
+
+def test_every_entry_has_a_description() -> None:
+    generated = r"```.*?```|^(See \[|Base: |Module: |Members: |Supports: |Commands: |Inherited |\[Common|\|)[^\n]*"
+    for page, text in PAGES.items():
+        for line in re.findall(r"^\| \[?`.*", text, re.M):
+            assert re.split(r"Values:|Range:|Type:|Required", line[:-1].rpartition(" | ")[2])[0].strip(), (page, line)
+        for title, body in re.findall(r"^#+ ((?:class )?`.*?`)\n(.*?)(?=^##|\Z)", text, re.M | re.S):
+            assert re.sub(generated, "", body, flags=re.M | re.S).strip(), (page, title)
+
+
+@pytest.mark.second_tier
+def test_a_node_serves_exactly_these_metrics_with_these_types_and_labels() -> None:
+    stated = {
+        (title.split()[-1], name, kind, frozenset(re.findall(r"\w+", "".join(labels))))
+        for title, text in sections(PAGES["metrics.md"]).items()
+        for name, (kind, *labels, _) in rows(text).items()
+    }
+    served = set()
+
+    def scraped() -> bool:
+        for path in ("/metrics", "/metrics/cluster"):
+            headers = {"authorization": f"Bearer {token(node)}"}
+            page = httpx.get(address(node) + path, headers=headers, timeout=60, trust_env=False).raise_for_status()
+            for family in text_string_to_metric_families(page.text):
+                name = family.name + "_total" * (family.type == "counter")
+                served.update((path, name, family.type, frozenset(sample.labels) - {"le"}) for sample in family.samples)
+        return served >= stated
+
+    with secured_broker() as node, logeion.connect(**node.admin) as client:
+        topic = node.topic()
+        node.produce(topic, b"first")
+        client.admin.commit_group_offsets("readers", {logeion.TopicPartition(topic, 0): 0})
+        client.queue(topic, group="workers", safe=False).poll(60).accept().result(60)
+        with client.producer(transactional_id="open") as producer, producer.transaction():
+            producer.send(topic, b"second").result(60)
+            until(scraped, 40, lambda: stated - served, pause_s=0.2)
+    assert served == stated
+
+
+@pytest.mark.second_tier
+def test_the_check_names_changed_missing_and_surplus_pages_and_a_run_mends_them(tmp_path: Path) -> None:
+    reference.main([], tmp_path)
+    (tmp_path / "commands.md").write_text("changed")
+    (tmp_path / "metrics.md").rename(tmp_path / "surplus.md")
+    with pytest.raises(SystemExit, match=r": commands\.md, metrics\.md, surplus\.md; run `make reference`"):
+        reference.main(["--check"], tmp_path)
+    reference.main([], tmp_path)
+    reference.main(["--check"], tmp_path)
