@@ -74,7 +74,7 @@ upgrades: compile ## upgrade a cluster of each release under load
 	$(PY) -m pytest tests/soak/test_upgrade.py
 
 .PHONY: release-check
-release-check: compile ## hours of checks, each recorded with its commit: PARTS="tests sim chaos kills upgrades matrix"
+release-check: compile ## hours of checks, each recorded with its commit: PARTS="tests sim chaos kills upgrades matrix containers"
 	$(PY) -m tests.release $(PARTS)
 
 .PHONY: check
@@ -199,8 +199,12 @@ securing: install ## secure a running cluster of three nodes under load
 	$(PY) -m tests.soak.securing
 
 .PHONY: deploying
-deploying: install ## try the generated deployments with systemd, Ansible and Compose, in namespaces (needs root)
+deploying: install ## try the generated deployments with systemd and Ansible, in namespaces (needs root)
 	$(PY) -m pytest -rs tests/deploy/trial.py
+
+.PHONY: containers
+containers: install ## build the image, and run it alone, by Compose and as Kubernetes pods (needs root, and Debian's Podman)
+	$(PY) -m tests.deploy.containers
 
 .PHONY: client-peer
 client-peer: tools ## run the integration tests of the client and of streams against a real Apache Kafka instead of Logeion

@@ -24,6 +24,7 @@ PARTS = {
     "kills": ["transaction-kills", "queue-kills", "registry-kills", "stream-kills"],
     "upgrades": ["upgrades", "rolling"],
     "matrix": ["matrix"],
+    "containers": ["containers"],
 }
 
 

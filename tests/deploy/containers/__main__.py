@@ -1,0 +1,66 @@
+"""``make containers``: builds the image, and runs the files trial_*.py of this folder against real containers.
+
+    python -m tests.deploy.containers [--quick] [pytest's arguments]
+
+``--quick`` does not compile. If the server's source has changed since the last build, the nodes run plain Python.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from pathlib import Path
+
+from tests.deploy.containers import image, podman
+from tests.hosts import sandbox
+
+DEBIAN = {name: name for name in ("podman", "runc", "catatonit", "iptables", "mmdebstrap")} | {
+    "/usr/lib/podman/netavark": "netavark",
+    "/usr/lib/podman/aardvark-dns": "aardvark-dns",
+    "/usr/bin/python3": "python3",
+    "dpkg-scanpackages": "dpkg-dev",
+}
+# The programs from conda-forge, and their packages.
+CONDA = {"docker-compose": "docker-compose"}
+PROGRAMS = image.CACHE / "conda"
+
+
+def obstacles() -> list[str]:
+    """What this machine lacks, and how to get it."""
+    found = [sandbox.obstacle(only_network=True)]
+    conda = f"micromamba {'install' if PROGRAMS.exists() else 'create'} -p {PROGRAMS} -c conda-forge"
+    for packages, install in ((DEBIAN, "apt-get install"), (CONDA, conda)):
+        if absent := {name: package for name, package in packages.items() if not shutil.which(name)}:
+            found.append(f"not installed: {', '.join(absent)}; try: {install} {' '.join(absent.values())}")
+    return list(filter(None, found))
+
+
+def in_sandbox(arguments: list[str]) -> int:
+    sandbox.prepare()
+    podman.install()
+    image.provide(quick="--quick" in arguments)
+    options = ["-p", podman.__name__, "-o", "python_files=trial_*.py", "-o", f"testpaths={Path(__file__).parent}"]
+    command = [sys.executable, "-m", "pytest", "-ra", *options, *(word for word in arguments if word != "--quick")]
+    pytest = os.posix_spawn(sys.executable, command, os.environ | {"LOGEION_REQUIRE_ALL": "1"})
+    # Process 1 inherits Podman's daemons, and must reap them.
+    while (ended := os.wait())[0] != pytest:
+        pass
+    return os.waitstatus_to_exitcode(ended[1])
+
+
+def main(arguments: list[str]) -> int | str:
+    if sandbox.inside():
+        return in_sandbox(arguments)
+    os.environ["PATH"] = f"{Path(sys.executable).parent}:{PROGRAMS}/bin:{os.environ['PATH']}"
+    if found := obstacles():
+        return "\n".join(found)
+    image.fetch()
+    try:
+        return sandbox.enter(podman.HOME, __package__, *arguments)
+    finally:
+        podman.remove_cgroups()
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
