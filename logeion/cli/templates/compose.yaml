@@ -8,8 +8,6 @@ x-node: &node
   restart: unless-stopped
   stop_grace_period: 10m
   cap_drop: [ALL]
-  ulimits:
-    nofile: 100000
   command: [serve, --config, /etc/logeion/node.toml]
 $entry
 services:
