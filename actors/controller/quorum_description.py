@@ -24,7 +24,8 @@ def described(
         if progress is None:
             found.append(VoterState(voter=voter, end=raft.log.end, contact_ms=0))
             continue
-        found.append(VoterState(voter=voter, end=progress.match, contact_ms=_silent(progress.contact, now)))
+        contact_ms, blank = _silent(progress.contact, now), progress.blank_since is not None
+        found.append(VoterState(voter=voter, end=progress.match, contact_ms=contact_ms, blank=blank))
     observers = []
     for node in nodes:
         if node not in raft.log.voters:

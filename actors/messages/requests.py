@@ -190,12 +190,14 @@ class DescribeQuorum(Message, frozen=True, kw_only=True):
 class VoterState(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One voter or observer, as the quorum's leader knows it.
 
-    ``contact_ms`` is how long ago the leader last heard from it, -1 if never.
+    ``contact_ms`` is how long ago the leader last heard from it, -1 if never. A ``blank`` voter has lost its log, and
+    does not count for a majority yet.
     """
 
     voter: int
     end: int
     contact_ms: int = -1
+    blank: bool = False
 
 
 class QuorumDescribed(Message, frozen=True, kw_only=True):

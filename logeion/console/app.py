@@ -59,6 +59,7 @@ def console(
 
     - ``/livez``: answers as long as the event loop runs.
     - ``/readyz``: 200 if clients can be served, else 503 with the reasons.
+    - ``/readyz/in-sync``: 200 if the node's replicas are in sync and its voter has caught up, else the same 503.
     - ``/api/actors``: all actors of this host.
     - ``/api/cluster``: the nodes, and the partitions with problems.
     - ``/api/access``: what the request's token or login allows.
@@ -79,7 +80,13 @@ def console(
         )
 
     async def readyz(request: Request) -> Response:
-        reasons = view.unready()
+        return readiness(request, view.unready())
+
+    async def in_sync(request: Request) -> Response:
+        await next_turn()
+        return readiness(request, await view.out_of_sync())
+
+    def readiness(request: Request, reasons: list[str]) -> Response:
         # The reasons name topics.
         shown = [] if rules.login_in(request.headers) or rules.refusal(Need.MONITOR, request.headers) else reasons
         return _response({"ready": not reasons, "node": view.node, "reasons": shown}, 503 if reasons else 200)
@@ -92,7 +99,11 @@ def console(
         methods = " and ".join(route.method for route in routes if route.path == request.scope["path"]) or "GET"
         return _response({"error": f"{request.method} is not possible here, only {methods}"}, 405)
 
-    served = [routing.Route("/api/access", access), routing.Route("/readyz", readyz)]
+    served = [
+        routing.Route("/api/access", access),
+        routing.Route("/readyz", readyz),
+        routing.Route("/readyz/in-sync", in_sync),
+    ]
     served += (_guarded(route, rules, caller_of) for route in routes)
     return Starlette(routes=served, exception_handlers={404: not_found, 405: not_allowed})
 

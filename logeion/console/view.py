@@ -96,6 +96,9 @@ class View(Protocol):
     def unready(self) -> list[str]:
         """The reasons why clients cannot be served; empty when they can."""
 
+    async def out_of_sync(self) -> list[str]:
+        """The reasons why this node's replicas or vote could not stand in for another node's; empty when they could."""
+
     def cluster(self) -> ClusterRow:
         """The cluster's state according to the metadata log."""
 

@@ -91,7 +91,7 @@ def test_a_page_reads_nothing_changes_nothing_and_cannot_log_in(
     with httpx.Client(base_url=address(node), trust_env=False, timeout=60) as own, browser.new_page() as page:
         page.goto(start)
         read = page.evaluate(TRY, [base, sorted(all_routes(own)), BODIES])
-        harmless = {"GET /", "GET /livez", "GET /readyz", "GET /api/access", "POST /api/logout"}
+        harmless = {"GET /", "GET /livez", "GET /readyz", "GET /readyz/in-sync", "GET /api/access", "POST /api/logout"}
         assert read.keys() == (harmless if base == rebound else set())
         own.headers["logeion-token"] = token(node)
         assert own.get("/api/events?match=console.").json()["events"] == []

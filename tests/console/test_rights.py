@@ -418,7 +418,15 @@ ACTS = {
     ),
 }
 # These tell nothing of the cluster's data.
-PUBLIC = {"GET /", "GET /livez", "GET /readyz", "GET /api/access", "POST /api/login", "POST /api/logout"}
+PUBLIC = {
+    "GET /",
+    "GET /livez",
+    "GET /readyz",
+    "GET /readyz/in-sync",
+    "GET /api/access",
+    "POST /api/login",
+    "POST /api/logout",
+}
 # The Kafka port has nothing like these.
 FOR_TOKENS = {
     *(f"GET /api/{name}" for name in ("actors", "cluster", "tree", "actor", "actor/log", "actor/trace", "chaos")),

@@ -41,7 +41,7 @@ def test_each_token_opens_only_its_part(tmp_path: Path) -> None:
             def refused() -> set[str]:
                 return {path for method, path in routes if http.request(method, path).status_code == 401}
 
-            public = {"/", "/livez", "/readyz", "/api/access", "/api/login", "/api/logout"}
+            public = {"/", "/livez", "/readyz", "/readyz/in-sync", "/api/access", "/api/login", "/api/logout"}
             assert {path for _, path in routes} - refused() == public
             login = http.post("/api/login", json={"user": "bob", "password": PASSWORDS["bob"]}).json()["token"]
             assert http.get("/api/records?topic=salaries", headers={"logeion-token": login}).status_code == 403

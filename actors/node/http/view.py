@@ -6,13 +6,19 @@ import asyncio
 
 from logeion.console.view import ActorRow, ClusterRow, Metric
 
+from ...lanes.lane import LaneError
+from ...messages import DescribeQuorum, QuorumDescribed
 from ...settings.config import Config
 from ..chaos.steering import NodeSteering
 from ..machine.figures import cluster_metrics, cluster_row, node_metrics
 from ..machine.machine import NodeMachine
+from ..machine.readiness import voter_lag
 from ..monitor.offset_samples import offset_metrics, queue_metrics
 from ..monitor.service import Monitor
 from ..repair.service import Repairs
+
+# Long enough for an election, and shorter than the timeout of the generated probe.
+QUORUM_S, ASK_AGAIN_S = 4.0, 0.1
 
 
 class NodeView:
@@ -30,6 +36,26 @@ class NodeView:
 
     def unready(self) -> list[str]:
         return self._machine.readiness.reasons()
+
+    async def out_of_sync(self) -> list[str]:
+        if reasons := self._machine.readiness.out_of_sync():
+            return reasons
+        if self.config.registry.on and not self.steering.inspector.is_running(f"registry/{self.node}"):
+            return ["the schema registry is not running"]
+        applied = self._state.applied
+        try:
+            return voter_lag(self.node, applied, await asyncio.wait_for(self._quorum(), QUORUM_S))
+        except TimeoutError:
+            return ["no leader of the metadata quorum answers"]
+
+    async def _quorum(self) -> QuorumDescribed:
+        """Asks until a leader answers: a question is lost when the leader changes."""
+        ask = self.monitor.peers.ask
+        while True:
+            try:
+                return await ask(self.node, "controller", DescribeQuorum(), QuorumDescribed, QUORUM_S)
+            except LaneError:
+                await asyncio.sleep(ASK_AGAIN_S)
 
     def cluster(self) -> ClusterRow:
         return cluster_row(self._state.image, self._state.quorum_leader)

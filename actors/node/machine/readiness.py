@@ -1,9 +1,10 @@
-"""Whether this node can serve its clients, and if not, why. Pure."""
+"""Whether this node can serve its clients, whether it is in sync, and if not, why. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
+from ...messages import QuorumDescribed
 from ...metadata.image import Key, PartitionChanged
 from .gateways import Gateways
 from .local import Local
@@ -11,6 +12,15 @@ from .state import NodeState
 
 # How long the announcement of a start waits for comparisons of logs. A damaged replica may never report its log.
 COMPARISONS_S = 10.0
+
+
+def voter_lag(node: int, applied: int, quorum: QuorumDescribed) -> list[str]:
+    """Why the quorum cannot count on this node's vote; empty if it can, or if the node has no vote.
+
+    ``applied`` is what the node knew to be committed before it asked. The quorum's own offset may always be ahead.
+    """
+    lags = any(voter.voter == node and (voter.blank or voter.end < applied) for voter in quorum.voters)
+    return ["this voter has not caught up with the metadata log"] if lags else []
 
 
 class Readiness:
@@ -62,6 +72,25 @@ class Readiness:
         """Why clients cannot be served yet; empty when they can."""
         lagging = (local for local in self._state.locals.values() if self._lags(local))
         return [*self._of_the_node(), *(f"{local.actor} is not running" for local in lagging)]
+
+    def out_of_sync(self) -> list[str]:
+        """Why this node's replicas could not stand in for those of another node; empty when they could.
+
+        What only another node can mend does not count, such as a partition that waits for a node that is down.
+        """
+        return list(self._of_the_node()) or [
+            f"{local.actor} {lag}" for local in self._state.locals.values() if (lag := self._replica_lag(local))
+        ]
+
+    def _replica_lag(self, local: Local) -> str:
+        node, partition = self._state.node, self._state.image.partition(*local.key)
+        # A reassignment keeps the old replicas until the new one is in sync.
+        if partition is None or node not in partition.replicas or node in partition.adding:
+            return ""
+        if partition.leader >= 0 and node not in partition.isr:
+            return "is not in sync"
+        # An actor that starts in a larger ISR only changes its role, as after the failure of another node.
+        return "is not running" if len(partition.isr) <= 1 and self._lags(local) else ""
 
     def _of_the_node(self) -> Iterator[str]:
         state = self._state

@@ -295,6 +295,19 @@ def test_a_change_of_voters_that_comes_to_nothing_is_said(net: Net) -> None:
     assert refused(net.answers[both]) == refused(net.answers[none]) == 44
 
 
+def test_a_voter_that_has_lost_its_disk_is_described_as_blank_until_it_counts(net: Net) -> None:
+    leader = net.lead()
+    emptied = leader % 3 + 1
+    net.members[emptied] = net.member(emptied)
+    net.members[emptied].join(Stored(0, None, Snapshot(0, 0, VOTERS), blank=True), RaftSettings(), 4, net.now)
+    blank = []
+    for _ in range(100):
+        net.pass_time(0.02)
+        [ticket] = net.ask(leader, m.DescribeQuorum())
+        blank.append([voter.voter for voter in net.answers[ticket].voters if voter.blank])
+    assert [emptied] in blank and not blank[-1]
+
+
 def test_who_leads_is_told_only_under_a_lease(net: Net) -> None:
     leader = net.lead()
     others = {node for node in VOTERS if node != leader}

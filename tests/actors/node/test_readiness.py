@@ -1,12 +1,14 @@
-"""When the command may announce that a cluster is ready."""
+"""When the command may announce that a cluster is ready, and when a node is in sync."""
 
 from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
+from logeion.actors.messages import QuorumDescribed, VoterState
 from logeion.actors.metadata.image import BrokerChanged, BrokerRegistered, MetadataImage, PartitionChanged, TopicCreated
-from logeion.actors.node.machine.readiness import COMPARISONS_S, Readiness
+from logeion.actors.node.machine.readiness import COMPARISONS_S, Readiness, voter_lag
+from tests.actors.node.host_world import Host
 
 COMPARED = PartitionChanged(
     topic_id="t", partition=0, replicas=[1, 2, 3], isr=[], leader=-1, leader_epoch=1, partition_epoch=1,
@@ -41,3 +43,61 @@ def test_a_comparison_that_never_ends_does_not_prevent_the_start():
 def test_only_a_command_that_starts_a_node_waits_for_that_node(nodes, announced):
     _, readiness = cluster(1, 2)
     assert readiness.may_announce(nodes, 0.0) == announced
+
+
+@pytest.fixture
+def host():
+    """Node 1 follows node 2, and is in sync."""
+    host = Host()
+    assert "not registered with the controller" in host.node.readiness.out_of_sync()
+    host.connect()
+    host.join(2)
+    host.join(3)
+    host.create("orders", replicas=[2, 1, 3])
+    host.settle()
+    return host
+
+
+@pytest.mark.parametrize(
+    ("change", "in_sync"),
+    [
+        pytest.param({"isr": [2, 3]}, False, id="catches up"),
+        pytest.param({"isr": [2], "elr": [1]}, False, id="only eligible"),
+        pytest.param({"isr": [2], "adding": [3], "removing": [1]}, False, id="still needed by a reassignment"),
+        pytest.param({"isr": [2, 1]}, True, id="another replica lags"),
+        pytest.param({"isr": [2, 3], "adding": [1]}, True, id="a new replica is being filled"),
+        pytest.param({"isr": [2, 3], "replicas": [2, 3]}, True, id="moved away"),
+        pytest.param({"isr": [], "leader": -1, "elr": [2]}, True, id="waits for another node"),
+        pytest.param({"isr": [], "leader": -1, "elr": [1, 2], "restarted": (1, 2)}, True, id="waits for a comparison"),
+    ],
+)
+def test_a_node_is_in_sync_unless_its_own_replica_lags(host, change, in_sync):
+    host.change("orders", **change)
+    host.catch_up()
+    assert host.node.readiness.out_of_sync() == ([] if in_sync else ["replica/orders-0 is not in sync"])
+
+
+def test_a_node_stays_in_sync_while_it_takes_over_from_a_failed_leader(host):
+    host.fence(2)
+    host.catch_up()
+    assert host.node.readiness.reasons() and not host.node.readiness.out_of_sync()
+
+
+def test_the_only_replica_is_not_in_sync_before_it_runs(host):
+    host.create("alone", replicas=[1])
+    host.catch_up()
+    assert host.node.readiness.out_of_sync() == ["partition/alone-0 is not running"]
+    host.settle()
+    assert not host.node.readiness.out_of_sync()
+
+
+def test_a_fenced_node_is_not_in_sync(host):
+    host.fence(1)
+    host.catch_up()
+    assert host.node.readiness.out_of_sync() == ["the controller has not let this node in yet"]
+
+
+def test_a_voter_has_caught_up_when_it_stores_what_its_node_has_applied_and_is_not_blank():
+    voters = [VoterState(voter=1, end=50), VoterState(voter=2, end=49), VoterState(voter=3, end=60, blank=True)]
+    quorum = QuorumDescribed(leader=5, term=1, committed=60, voters=voters, observers=[VoterState(voter=4, end=0)])
+    assert [node for node in (1, 2, 3, 4) if voter_lag(node, 50, quorum)] == [2, 3]
