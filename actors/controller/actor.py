@@ -440,9 +440,11 @@ class ControllerShell(Shell):
     def _on_closed(self, lane: Lane, reason: str) -> None:
         self.subscribers.gone(lane)
         if lane.peer is not None and lane.peer.kind == "controller":
-            if self._callers.get(lane.peer.node) is lane:
-                del self._callers[lane.peer.node]
-            self._broken(lane.peer.node)
+            node = lane.peer.node
+            # A voter that has dialled a stale address hangs up at once. Its real lane shows whether it still runs.
+            if node != self.spec.node and self._callers.get(node, lane) is lane:
+                self._callers.pop(node, None)
+                self._broken(node)
 
     def _broken(self, node: int) -> None:
         """A lane to or from this node's Controller has closed."""

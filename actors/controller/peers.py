@@ -14,6 +14,7 @@ from typing import Protocol
 
 from ..lanes.errors import NotReached
 from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage
+from ..lanes.lookups import to_node
 from ..lanes.pool import LanePool
 from ..messages import Message
 
@@ -63,7 +64,7 @@ class PeerLanes(LanePool[int]):
     async def _dial_voter(self, node: int) -> Lane:
         for host, port in self._addresses(node):
             try:
-                lane = await self._dial_port(host, port, on_message=self._on_message)
+                lane = to_node(node, await self._dial_port(host, port, on_message=self._on_message))
             except (OSError, LaneError):
                 continue
             if not lane.closed:

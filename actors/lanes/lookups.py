@@ -1,4 +1,4 @@
-"""Finds the addresses of other hosts, and logs the names that cannot be found."""
+"""Finds the addresses of other hosts, logs the names that cannot be found, and refuses stale addresses."""
 
 from __future__ import annotations
 
@@ -9,6 +9,9 @@ import math
 import socket
 from dataclasses import dataclass
 from functools import lru_cache
+
+from .errors import NotReached
+from .lane import Lane
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -38,6 +41,18 @@ async def addresses_of(loop: asyncio.AbstractEventLoop, host: str, port: int) ->
     except ValueError:
         return await _look_up(loop, host, port)
     return [(socket.AF_INET6 if version == 6 else socket.AF_INET, (host, port))]
+
+
+def to_node(node: int, lane: Lane) -> Lane:
+    """This new lane, if it leads to that node. Otherwise closes the lane, and raises ``NotReached``.
+
+    DNS may still give a node's old address, which another node has by now. Such a lane would never close by itself.
+    """
+    if lane.peer is not None and lane.peer.node != node:
+        reason = f"node {lane.peer.node} answers at the address of node {node}"
+        lane.close(reason)
+        raise NotReached(reason)
+    return lane
 
 
 async def _look_up(loop: asyncio.AbstractEventLoop, host: str, port: int) -> list[tuple[int, tuple[object, ...]]]:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 
 from .. import messages as m
 from ..lanes.lane import Lane, LaneClosed, LaneError, OnReply
+from ..lanes.lookups import to_node
 from ..lanes.pool import LanePool
 from ..runtime.system import System
 
@@ -38,7 +39,7 @@ class VoterLanes:
         if address is None:
             raise LaneClosed(f"there is no lane to the controller of node {voter}")
         try:
-            return await self._system.dial_host(*address, "controller")
+            return to_node(voter, await self._system.dial_host(*address, "controller"))
         except (OSError, LaneError) as error:
             log.debug("no lane to the controller of node %d: %s", voter, error)
             raise

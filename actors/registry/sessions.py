@@ -29,6 +29,7 @@ from .. import messages as m
 from ..gateway.core.cluster_view import ClusterView
 from ..gateway.core.lane_errors import checked
 from ..lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, RefusedError, socket_path
+from ..lanes.lookups import to_node
 from ..rules.schemas_topic import SCHEMAS_TOPIC
 from ..runtime.pacer import Line
 from ..storage.state_log import APPEND_MS
@@ -107,7 +108,8 @@ class Follower(Session):
             raise LaneClosed(f"{SCHEMAS_TOPIC} has no leader")
         try:
             async with asyncio.timeout(DIAL_S):
-                self.lane: Lane = await cluster.system.dial_host(broker.cluster_host, broker.cluster_port, m.REGISTRY)
+                lane = await cluster.system.dial_host(broker.cluster_host, broker.cluster_port, m.REGISTRY)
+            self.lane: Lane = to_node(broker.node, lane)
         except (OSError, LaneError) as error:
             raise LaneClosed(
                 f"node {route.leader} leads {SCHEMAS_TOPIC}, but its registry does not answer ({error}); "

@@ -59,4 +59,4 @@ class ReplicaShell(LogShell[FollowerService]):
         leader = WantedLeader(slice.topic_id, slice.partition, slice.leader_epoch)
         if self.finder is None:
             return await self.system.dial_host(host, port, name_of(leader), on_message=on_message, on_closed=on_closed)
-        return await self.finder.dial(self.system, host, port, leader, on_message, on_closed)
+        return await self.finder.dial(self.system, slice.leader, host, port, leader, on_message, on_closed)

@@ -11,8 +11,10 @@ import asyncio
 import contextlib
 import logging
 
+from ..lanes.errors import NotReached
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage
+from ..lanes.lookups import to_node
 from ..lanes.multiplexer import Multiplexer
 from ..messages import LEADERS, FindLeaders, LeadersFound, WantedLeader, leader_socket
 from ..runtime.system import System
@@ -37,15 +39,22 @@ class Finder:
 
     def __init__(self, system: System) -> None:
         self._system = system
-        self._hosts: dict[tuple[str, int], _Host] = {}
+        self._hosts: dict[tuple[int, str, int], _Host] = {}
 
     async def dial(
-        self, follower: System, host: str, port: int, leader: WantedLeader, on_message: OnMessage, on_closed: OnClosed
+        self,
+        follower: System,
+        node: int,
+        host: str,
+        port: int,
+        leader: WantedLeader,
+        on_message: OnMessage,
+        on_closed: OnClosed,
     ) -> Lane:
         """A lane from this follower to its leader, as soon as the leader runs. Raises ``OSError``, ``LaneError``."""
-        there = self._hosts.get((host, port))
+        there = self._hosts.get((node, host, port))
         if there is None:
-            there = self._hosts[host, port] = _Host(self._system, host, port)
+            there = self._hosts[node, host, port] = _Host(self._system, node, host, port)
         multiplexer, name = await there.find(leader, follower.loop), name_of(leader)
         if multiplexer is None or follower.lane_table is None:
             return await follower.dial_host(host, port, name, on_message=on_message, on_closed=on_closed)
@@ -57,7 +66,8 @@ class Finder:
 class _Host:
     """Another host. Its tasks belong to the process, so a follower that ends or hangs holds up no other follower."""
 
-    def __init__(self, system: System, host: str, port: int) -> None:
+    def __init__(self, system: System, node: int, host: str, port: int) -> None:
+        self._id = node
         self._system = system
         self._loop = system.loop
         self._address = (host, port)
@@ -113,8 +123,8 @@ class _Host:
         unreached = [0] * len(leaders)
         try:
             if self._node is None or self._node.closed:
-                self._node = await self._system.dial_host(*self._address, LEADERS)
-        except (OSError, LaneTimeout):
+                self._node = to_node(self._id, await self._system.dial_host(*self._address, LEADERS))
+        except (OSError, LaneTimeout, NotReached):
             return unreached
         except LaneError:
             # The port of an earlier release refuses this name.

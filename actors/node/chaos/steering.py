@@ -26,6 +26,7 @@ from ... import messages as m
 from ...kinds import kind_of
 from ...lanes.kept_lane import raise_errors
 from ...lanes.lane import Lane, LaneError, RefusedError
+from ...lanes.lookups import to_node
 from ...lanes.pool import LanePool
 from ...lanes.stream import Frame
 from ...runtime import node_faults
@@ -191,7 +192,9 @@ class NodeSteering:
         if broker is None or not self._shell.config.cluster.voters:
             raise LaneError("it is not in the cluster")
         try:
-            return await self._shell.system.dial_host(broker.cluster_host, broker.cluster_port, m.STEERING)
+            return to_node(
+                node, await self._shell.system.dial_host(broker.cluster_host, broker.cluster_port, m.STEERING)
+            )
         except ConnectionRefusedError as error:
             raise LaneError("connection refused") from error
 

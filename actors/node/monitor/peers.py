@@ -11,6 +11,7 @@ from typing import TypeVar
 from logeion.wire.errors import ConfigError
 
 from ...lanes.lane import Lane, LaneError, socket_path
+from ...lanes.lookups import to_node
 from ...lanes.pool import LanePool
 from ...messages import Message
 from ...metadata.features import SETTINGS, supports
@@ -75,7 +76,7 @@ class Peers:
                 raise LaneError("the partition has no leader")
             if self._alone or not supports(broker.features, SETTINGS, 1):
                 raise LaneError(f"node {node} is of a release that does not tell offsets")
-            return await self.system.dial_host(broker.cluster_host, broker.cluster_port, target)
+            return to_node(node, await self.system.dial_host(broker.cluster_host, broker.cluster_port, target))
         except (OSError, ConfigError) as error:
             raise _no_answer(node, error) from error
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import socket
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -501,3 +503,23 @@ def ask_during_the_next_write(shell: actor.ControllerShell | None) -> None:
         honest(writes)
 
     storage.carry_out = carry_out  # type: ignore[method-assign]
+
+
+@on_quorum()
+async def test_a_stale_address_is_dialled_again_and_the_voter_there_does_not_miss_its_leader(world: Quorum) -> None:
+    leader = await world.leader()
+    moved, other = world.others(leader)
+    await ids(await other.follow())
+    stale = [other.address] * 5
+
+    async def resolve(loop: object, host: str, port: int) -> list[tuple[int, tuple[str, int]]]:
+        return [(socket.AF_INET, stale.pop() if stale and (host, port) == moved.address else (host, port))]
+
+    with (
+        mock.patch("logeion.actors.lanes.cluster_port.addresses_of", resolve),
+        mock.patch.object(other.shell.probe, "broken") as broken,
+    ):
+        moved.kill()
+        await moved.start()
+        await until(lambda: not stale and moved.shell.member.leader >= 0)
+    assert mock.call(leader.node) not in broken.mock_calls

@@ -51,9 +51,11 @@ class Hosts(System):
             self.world.actor(f"partition-t-{partition}")
             self.pids[partition] = os.getpid()
 
-    def follow(self, partition: int) -> asyncio.Task[Lane]:
+    def follow(self, partition: int, node: int = 1) -> asyncio.Task[Lane]:
         leader = WantedLeader("t", partition, 0)
-        return self.loop.create_task(self.finder.dial(self, *self.address, leader, lambda *_: None, lambda *_: None))
+        return self.loop.create_task(
+            self.finder.dial(self, node, *self.address, leader, lambda *_: None, lambda *_: None)
+        )
 
 
 @contextlib.contextmanager
@@ -61,6 +63,14 @@ def two_hosts(world: World) -> Iterator[Hosts]:
     hosts = Hosts(world)
     with contextlib.closing(hosts.port):
         yield hosts
+
+
+@run_by(run)
+async def test_an_address_at_which_another_node_answers_is_dialled_again(world: World) -> None:
+    with two_hosts(world) as hosts:
+        following = hosts.follow(0, node=2)
+        await until(lambda: hosts.dialled.count(LEADERS) >= 3)
+        assert not hosts.questions and following.cancel()
 
 
 @run_by(run)
