@@ -17,7 +17,6 @@ from logeion.cli.generate.job_unit import OrJob
 from logeion.cli.generate.layout import ADMIN_PORT, KAFKA_PORT, SECURED_PORT, template
 from logeion.cli.generate.secured import CERTS, certify, secured_files
 from logeion.cli.kit.common import F
-from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import say
 
 SECRET, CONTAINER_SECRET = "/etc/logeion/cluster.secret", "/run/logeion/cluster.secret"
@@ -36,17 +35,8 @@ def _checked(context: click.Context, parameter: click.Parameter, hosts: tuple[st
 
 
 _hosts = click.argument("hosts", nargs=-1, required=True, callback=_checked)
-_OPTIONS = (
-    click.option("--secure", is_flag=True, help="With TLS, passwords and ACLs, and the console over TLS."),
-    click.option("--add", is_flag=True, is_eager=True, help="Add one host to the cluster in the folder."),
-    click.option(
-        "--out", default="deploy", show_default=True, type=UserPath(file_okay=False, path_type=Path),
-        help="The cluster's folder.",
-    ),
-    click.option(
-        "--registry-port", type=click.IntRange(1024, 65_000), help="Run the schema registry at this port, such as 8081."
-    ),
-)  # fmt: skip
+_add_option = click.option("--add", is_flag=True, is_eager=True, help="Add one host to the cluster in the folder.")
+_OPTIONS = (layout.secure_option, _add_option, layout.out_option, layout.registry_option)
 
 
 def _options(command: F) -> F:

@@ -12,6 +12,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "systemd": ("logeion.cli.generate.deploy", "Write settings, a unit and an installer for your hosts."),
     "ansible": ("logeion.cli.generate.deploy", "Write an inventory and a playbook for your hosts."),
     "compose": ("logeion.cli.generate.deploy", "Write a Compose file for one machine or for your hosts."),
+    "kubernetes": ("logeion.cli.generate.kubernetes", "Write a StatefulSet with its services and secrets."),
     "grafana": ("logeion.cli.generate.grafana", "Print a dashboard for Grafana."),
     "prometheus": ("logeion.cli.generate.prometheus", "Print alerting rules for Prometheus, or its configuration."),
 }

@@ -14,14 +14,25 @@ import click
 from logeion.actors.settings.config import show_address
 from logeion.addresses import ip_of
 from logeion.cli.kit.common import CliError, file_errors
+from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import say
 
 KAFKA_PORT, SECURED_PORT, ADMIN_PORT, CLUSTER_PORT = 9092, 9093, 9644, 9645
 SECRETS = ("cluster.secret", ".env", "users", "admin.token", "admin.properties", "client.properties")
 HOST_NETWORK = "network_mode: host"
+_EXISTS = "edit the files there, add a host with --add, or name another folder with --out"
+
+secure_option = click.option("--secure", is_flag=True, help="With TLS, passwords and ACLs, and the console over TLS.")
+out_option = click.option(
+    "--out", default="deploy", show_default=True, type=UserPath(file_okay=False, path_type=Path),
+    help="The cluster's folder.",
+)  # fmt: skip
+registry_option = click.option(
+    "--registry-port", type=click.IntRange(1024, 65_000), help="Run the schema registry at this port, such as 8081."
+)
 
 
-def template(name: str, **values: object) -> str:
+def template(name: str, /, **values: object) -> str:
     """The text of a template. Without ``values`` it stays as it is."""
     text = (files("logeion.cli") / "templates" / name).read_text(encoding="utf-8")
     return Template(text).substitute(values) if values else text
@@ -62,11 +73,10 @@ def check_registry_port(registry_port: int | None, secure: bool) -> None:
         raise click.UsageError(f"--registry-port: the nodes need {registry_port} for another port")
 
 
-def check_new(out: Path, names: Iterable[str]) -> None:
+def check_new(out: Path, names: Iterable[str], hint: str = _EXISTS) -> None:
     """Raises CliError if one of these files exists."""
     for name in names:
         if os.path.lexists(out / name):
-            hint = "edit the files there, add a host with --add, or name another folder with --out"
             raise CliError(f"{out / name} exists", hint)
 
 

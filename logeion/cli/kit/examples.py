@@ -123,6 +123,7 @@ generate systemd --add 10.0.0.4  # one more host
 generate systemd run --name billing -n 4 -- python billing.py
 generate ansible 10.0.0.1 10.0.0.2 10.0.0.3
 generate compose  # three nodes on this machine
+generate kubernetes --secure --image registry.example/logeion:1
 completion bash  # in ~/.bashrc: eval "$(logeion completion bash)"
 demo --kill node
 """
