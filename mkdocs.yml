@@ -23,7 +23,7 @@ plugins:
       # A dot separates words, so that `grow_topic` finds `Admin.grow_topic`.
       separator: '[\s\-,:;!=\[\](){}"/.]+'
 markdown_extensions:
-  - mdx_truly_sane_lists  # lists nest by two spaces, as in a forge
+  - mdx_truly_sane_lists: {truly_sane: false}  # lists nest by two spaces, as in a forge
   - pymdownx.highlight
   - pymdownx.superfences
   - toc:

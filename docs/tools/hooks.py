@@ -16,6 +16,8 @@ IMAGES = (".png", ".svg")
 # Code is matched too, so that nothing in it counts as a link.
 LINK = re.compile(r"(`+).*?\1|(?<=\]\()(?P<path>[^)\s#:]+)(?=[)#])", re.DOTALL)
 ITEM = re.compile(r"(`+).*?\1|(?<=[^\n]\n)(?= *- )", re.DOTALL)
+# Weights in the search. The API has many short headings, which would else win every search for a common word.
+BOOSTS = {"decisions/": 0.2, "internals/": 0.2, "source/": 0.2, "reference/python/": 0.2}
 UNSEARCHED = "---\nsearch:\n  exclude: true\n---\n"
 
 
@@ -68,7 +70,8 @@ def on_page_markdown(markdown: str, **_: object) -> str:
 
 
 def on_page_content(html: str, page: Page, **_: object) -> str:
-    """Search ranks the manual above background pages. In a table's code, a forge needs a backslash before a bar."""
-    if page.file.src_uri.startswith(("decisions/", "internals/", "source/")):
-        page.meta.setdefault("search", {"boost": 0.2})
+    """Sets the page's weight. In a table's code, a forge needs a backslash before a bar."""
+    for prefix, boost in BOOSTS.items():
+        if page.file.src_uri.startswith(prefix):
+            page.meta.setdefault("search", {"boost": boost})
     return re.sub(r"<td.*?</td>", lambda cell: cell[0].replace("\\|", "|"), html)

@@ -57,7 +57,7 @@ def test_a_reader_searches_follows_links_and_reads_on_a_phone(page: Page) -> Non
         box.fill(words)
         box.press("End")
         first_three = page.locator(".md-search-result__item:nth-child(-n+3)")
-        expect(first_three.locator(f"a[href*='{found}?h=']").first).to_be_visible(timeout=120_000)
+        expect(first_three.locator(f"a[href*='{found}?h='][href*='{words[-4:]}']").first).to_be_visible(timeout=120_000)
     page.goto("use/queues.html")
     page.locator("article a[href$='mail_workers.py.html']").first.click()
     expect(page.locator("article pre")).to_contain_text("import", timeout=120_000)
