@@ -92,7 +92,8 @@ def name_faults(files: list[Path]) -> Iterator[str]:
         Path(*path.parts[cut:]) for name in files for path in (name, *name.parents) for cut in range(len(path.parts))
     }
     for name in files:
-        if name.suffix == ".md":
+        # The examples of the commands name a user's files.
+        if name.suffix == ".md" and name != Path("docs/reference/commands.md"):
             text = (ROOT / name).read_text(encoding="utf-8")
             known = ends | set(map(Path, SHOWN_FILE.findall(text)))
             yield from (f"{name}: no file {path}" for path in SOURCE_PATH.findall(text) if Path(path) not in known)
