@@ -1,26 +1,34 @@
 """Reads Avro's binary form into objects, from any schema that resolves to the objects' shape. Pure.
 
-A reader is made once for each writer's schema. It takes the bytes and a position, and returns a value and the next
-position. A part without a shape is only passed over. A part that does not resolve fails only the records that use it.
+A reader is made once for each writer's schema. A part without a shape is skipped. A part that does not resolve
+fails only the records that use it.
 """
 
 from __future__ import annotations
 
-import functools
-import struct
 from collections.abc import Callable
+from functools import partial
 from typing import Any
+from uuid import UUID
 
+from logeion.schemas.avro.binary import (
+    READERS,
+    Read,
+    block_reader,
+    read_doubles,
+    read_fixed,
+    read_index,
+    read_string,
+    read_whole,
+)
+from logeion.schemas.avro.logical import TO_TIME, Convert, to_decimal
 from logeion.schemas.avro.types import Type
+from logeion.schemas.errors import PayloadError
 
-from .logical import Convert, from_plain
 from .shapes import Array, Branch, Choice, Enum, Map, Record, Scalar, Shape
 
-Read = Callable[[bytes, int], tuple[Any, int]]
 # Records that take no bytes may be nested so that a small schema stands for billions of values.
 VALUES_WITHOUT_BYTES_MAX = 100
-_IN_ONE_BYTE = [(byte >> 1) ^ -(byte & 1) for byte in range(0x80)]
-_unpack_float, _unpack_double = struct.Struct("<f").unpack_from, struct.Struct("<d").unpack_from
 
 
 def decoder(written: Type, shape: Shape) -> Callable[[bytes], Any]:
@@ -29,67 +37,15 @@ def decoder(written: Type, shape: Shape) -> Callable[[bytes], Any]:
 
     def decode(data: bytes) -> Any:
         try:
-            value, end = read(data, 0)
-        except (IndexError, struct.error):
-            raise ValueError("the data ends before its last field") from None
+            return read_whole(read, data)
         except RecursionError:
             raise ValueError("the data is nested too deeply") from None
-        except (TypeError, ArithmeticError) as cause:
+        except (PayloadError, TypeError, ArithmeticError) as cause:
             raise ValueError(str(cause)) from cause
-        if end != len(data):
-            raise ValueError(f"{len(data) - end} bytes follow the last field")
-        return value
 
     return decode
 
 
-def _long(data: bytes, at: int) -> tuple[int, int]:
-    byte = data[at]
-    if byte < 0x80:
-        return _IN_ONE_BYTE[byte], at + 1
-    zigzag, shift = byte & 0x7F, 7
-    while byte > 0x7F:
-        if shift > 63:
-            raise ValueError("a number has more than 64 bits")
-        at += 1
-        byte = data[at]
-        zigzag |= (byte & 0x7F) << shift
-        shift += 7
-    return (zigzag >> 1) ^ -(zigzag & 1), at + 1
-
-
-def _bytes(data: bytes, at: int) -> tuple[bytes, int]:
-    size, at = _long(data, at)
-    if not 0 <= size <= len(data) - at:
-        raise IndexError
-    return data[at : at + size], at + size
-
-
-def _string(data: bytes, at: int) -> tuple[str, int]:
-    first = data[at]
-    end = at + 1 + (first >> 1)
-    if first & 0x81 or end > len(data):  # not the usual length in one byte
-        content, end = _bytes(data, at)
-        return content.decode(), end
-    return data[at + 1 : end].decode(), end
-
-
-def _boolean(data: bytes, at: int) -> tuple[bool, int]:
-    if data[at] > 1:
-        raise ValueError(f"{data[at]} is not a boolean")
-    return data[at] == 1, at + 1
-
-
-PLAIN: dict[str, Read] = {
-    "null": lambda data, at: (None, at),
-    "boolean": _boolean,
-    "int": _long,
-    "long": _long,
-    "float": lambda data, at: (_unpack_float(data, at)[0], at + 4),
-    "double": lambda data, at: (_unpack_double(data, at)[0], at + 8),
-    "bytes": _bytes,
-    "string": _string,
-}
 # (the writer's type, the class's type) -> what converts the value, or None if it can stay.
 _PROMOTIONS: dict[tuple[str, str], Convert | None] = {
     ("int", "long"): None,
@@ -106,17 +62,8 @@ _PROMOTIONS: dict[tuple[str, str], Convert | None] = {
 def _plain(written: Type) -> Read:
     """The reader of a type without parts. An enum gives its symbol."""
     if written.kind == "enum":
-        return numbered([_constant(symbol) for symbol in written.symbols], f"{written.name} has no symbol")
-    if written.kind != "fixed":
-        return PLAIN[written.kind]
-    size = written.size
-
-    def read(data: bytes, at: int) -> tuple[bytes, int]:
-        if not 0 <= size <= len(data) - at:
-            raise IndexError
-        return data[at : at + size], at + size
-
-    return read
+        return indexed([_constant(symbol) for symbol in written.symbols], "symbol")
+    return partial(read_fixed, written.size) if written.kind == "fixed" else READERS[written.kind]
 
 
 def _constant(value: object) -> Read:
@@ -141,96 +88,57 @@ def converted(plain: Read, convert: Convert | None) -> Read:
     return read
 
 
-def numbered(readers: list[Read], lacks: str) -> Read:
-    """Reads a number, and goes on with the reader of that number."""
+def indexed(readers: list[Read], what: str) -> Read:
+    """Reads the index of a branch or symbol, and continues with the reader at that index."""
 
     def read(data: bytes, at: int) -> tuple[Any, int]:
-        number, at = _long(data, at)
-        if not 0 <= number < len(readers):
-            raise ValueError(f"{lacks} {number}")
-        return readers[number](data, at)
+        index, at = read_index(len(readers), what, data, at)
+        return readers[index](data, at)
 
     return read
-
-
-def _doubles(data: bytes, at: int, count: int, items: list[Any]) -> int:
-    if 8 * count > len(data) - at:
-        raise IndexError
-    items += struct.unpack_from(f"<{count}d", data, at)
-    return at + 8 * count
-
-
-@functools.cache
-def _first_place() -> Any:
-    """The table for a number's first byte: the worth of each byte, then the next byte's table and the size so far.
-
-    A look-up takes less time than a shift. There is no table for an eleventh byte.
-    """
-    place: Any = None
-    for size in range(10, 0, -1):
-        place = [*((byte & 0x7F) << 7 * (size - 1) for byte in range(256)), place, size]
-    return place
-
-
-def _longs(data: bytes, at: int, count: int, items: list[Any]) -> int:
-    place = first = _first_place()
-    zigzag = 0
-    for byte in data[at : at + 10 * count]:
-        zigzag += place[byte]
-        if byte > 0x7F:
-            place = place[256]
-            if place is None:
-                raise ValueError("a number has more than 64 bits")
-            continue
-        items.append(~(zigzag >> 1) if zigzag & 1 else zigzag >> 1)
-        size: int = place[257]
-        at += size
-        count -= 1
-        if not count:
-            return at
-        place, zigzag = first, 0
-    raise IndexError
 
 
 def blocks(read_item: Read) -> Read:
-    # A call for each number would take most of the time. These add a block's items, and return the next position.
-    at_once = _doubles if read_item is PLAIN["double"] else _longs if read_item is _long else None
+    def read_items(data: bytes, at: int, count: int, items: list[Any]) -> int:
+        for _ in range(count):
+            item, end = read_item(data, at)
+            if end == at:  # a few bytes could claim any number of such items
+                raise ValueError("an array has items that hold no data")
+            items.append(item)
+            at = end
+        return at
 
-    def read(data: bytes, at: int) -> tuple[list[Any], int]:
-        items: list[Any] = []
-        while data[at]:
-            count, at = _long(data, at)
-            if count < 0:  # the block's size in bytes follows
-                count, at = -count, _long(data, at)[1]
-            if not count:
-                raise ValueError("the end of an array has more than one byte")
-            if at_once is not None:
-                at = at_once(data, at, count, items)
-                continue
-            for _ in range(count):
-                item, end = read_item(data, at)
-                if end == at:  # a few bytes could claim any number of such items
-                    raise ValueError("an array has items that hold no data")
-                items.append(item)
-                at = end
-        return items, at + 1
-
-    return read
+    return block_reader(read_doubles if read_item is READERS["double"] else read_items)
 
 
 def _entries(read_item: Read) -> Read:
     def read(data: bytes, at: int) -> tuple[tuple[str, Any], int]:
-        key, at = _string(data, at)
+        key, at = read_string(data, at)
         item, at = read_item(data, at)
         return (key, item), at
 
     return converted(blocks(read), dict)
 
 
+def _from_plain(written: Type, shape: Scalar) -> Convert | None:
+    """Converts a plain value to the logical type of ``shape``, by the writer's unit or scale. None if types differ."""
+    base, logical = written.kind, str(written.properties.get("logicalType", ""))
+    if shape.logical == "uuid":
+        if (base, logical) == ("fixed", "uuid"):
+            return lambda data: UUID(bytes=data)
+        return UUID if base == "string" else None
+    if shape.logical == "decimal":
+        scale = written.properties.get("scale", 0)
+        fits = logical == "decimal" and base in ("bytes", "fixed") and type(scale) is int
+        return partial(to_decimal, scale) if fits else None
+    fits = base in ("int", "long") and logical.rpartition("-")[0] == shape.logical.rpartition("-")[0]
+    return TO_TIME.get(logical) if fits else None
+
+
 def _scalar(written: Type, shape: Scalar) -> Read | None:
     base = written.kind
     if shape.logical:
-        convert = from_plain(written, shape)
+        convert = _from_plain(written, shape)
         return None if convert is None else converted(_plain(written), convert)
     if base != shape.avro and (base, shape.avro) not in _PROMOTIONS:
         return None
@@ -252,7 +160,7 @@ def _enum(written: Type, shape: Enum) -> Read:
         else _constant(member)
         for symbol, member in zip(written.symbols, members, strict=True)
     ]
-    return numbered(readers, f"{written.name} has no symbol")
+    return indexed(readers, "symbol")
 
 
 def _closeness(written: Type, branch: Branch) -> tuple[bool, bool]:
@@ -283,9 +191,9 @@ class Readers:
 
     def of(self, written: Type, shape: Shape | None) -> Read:
         if written.kind == "union":
-            return numbered([self.of(branch, shape) for branch in written.inner], "the union has no branch")
+            return indexed([self.of(branch, shape) for branch in written.inner], "branch")
         if shape is None:
-            return self._passing(written)
+            return self._skipping(written)
         branches = shape.branches if isinstance(shape, Choice) else [shape]
         for branch in sorted(branches, key=lambda branch: _closeness(written, branch)):
             if (read := self._resolved(written, branch)) is not None:
@@ -303,7 +211,7 @@ class Readers:
         closest = sorted(branches, key=lambda branch: _closeness(written, branch))
         return next((branch for branch in closest if self._resolved(written, branch) is not None), None)
 
-    def _passing(self, written: Type) -> Read:
+    def _skipping(self, written: Type) -> Read:
         match written.kind:
             case "record":
                 return self._record(written, None)

@@ -11,12 +11,12 @@ from dataclasses import replace
 from functools import partial
 from uuid import UUID
 
+from logeion.schemas.avro.binary import READERS, Read, encoded, encoded_block
+from logeion.schemas.avro.logical import DECIMAL_BYTES_MAX, Convert, from_decimal, to_decimal
 from logeion.schemas.avro.types import Type
 from logeion.schemas.avro.writing import Writer
-from logeion.wire.varints import uvarint
 
-from .avro_reader import PLAIN, Read, Readers, blocks, converted, numbered, refusing
-from .logical import Convert, rescaled
+from .avro_reader import Readers, blocks, converted, indexed, refusing
 from .shapes import Array, Branch, Choice, Enum, Map, Record, Scalar, Shape
 
 _FROM_MICROSECONDS: dict[str, Convert] = {
@@ -38,14 +38,6 @@ def rewriter(shape: Shape, theirs: Type) -> Callable[[bytes], bytes]:
     return rewrite
 
 
-def _count(number: int) -> bytes:
-    return uvarint(2 * number)
-
-
-def _joined(items: list[bytes]) -> bytes:
-    return _count(len(items)) + b"".join(items) + b"\0" if items else b"\0"
-
-
 def _first_fit(tries: list[tuple[bytes, Read]]) -> Read:
     def read(data: bytes, at: int) -> tuple[bytes, int]:
         for number, rewrite in tries:
@@ -63,10 +55,23 @@ def _whole(number: float) -> int | float:
     return int(number) if number.is_integer() else number
 
 
+def _rescaled(scale: int, theirs: Type) -> Convert:
+    """Converts the bytes of a decimal with this scale to those of another decimal type. Both raise ValueError."""
+    digits, places = theirs.properties.get("precision"), theirs.properties.get("scale", 0)
+    if type(digits) is not int or not 0 <= places <= digits or max(places, theirs.size) > DECIMAL_BYTES_MAX:
+        raise ValueError(f"a decimal with precision {digits} and scale {places} cannot be written")
+
+    def convert(data: bytes) -> bytes:
+        unscaled = from_decimal(digits, places, to_decimal(scale, data))
+        return unscaled.rjust(theirs.size, b"\xff" if unscaled[0] > 0x7F else b"\0")
+
+    return convert
+
+
 def _conversion(shape: Scalar, theirs: Type) -> Convert | None:
     """From the plain value of the class's schema to that of the subject's."""
     if shape.logical == "decimal":
-        return rescaled(shape.scale, theirs)
+        return _rescaled(shape.scale, theirs)
     if shape.logical.endswith("-micros"):
         return _FROM_MICROSECONDS.get(theirs.properties["logicalType"].rpartition("-")[2])
     conversions: dict[tuple[str, str], Convert] = {
@@ -99,7 +104,7 @@ class _Rewriters:
                 reasons += [] if branch.avro == "null" else [str(cause)]
         if len(reasons) == sum(branch.avro != "null" for branch in shape.branches):
             raise ValueError(reasons[0])
-        return numbered(parts, "the union has no branch")
+        return indexed(parts, "branch")
 
     def _branch(self, branch: Branch, whole: Shape, theirs: Type) -> Read:
         is_union = theirs.kind == "union"
@@ -109,7 +114,7 @@ class _Rewriters:
         if isinstance(branch, Record | Enum) and len(fitting) > 1:
             fitting = []  # the subject has this name in several namespaces
         fitting.sort(key=lambda each: each.kind != branch.avro)
-        tries = [(_count(offered.index(each)), self._part(branch, each)) for each in fitting]
+        tries = [(encoded("long", offered.index(each)), self._part(branch, each)) for each in fitting]
         if tries:
             return _first_fit(tries) if is_union else tries[0][1]
         names = " or ".join(str(each.properties.get("logicalType", each.label)) for each in offered)
@@ -120,13 +125,13 @@ class _Rewriters:
     def _part(self, shape: Branch, theirs: Type) -> Read:
         match shape:
             case Scalar():
-                return _written(converted(PLAIN[shape.avro], _conversion(shape, theirs)), theirs)
+                return _written(converted(READERS[shape.avro], _conversion(shape, theirs)), theirs)
             case Enum():
-                return _written(converted(PLAIN["int"], list(shape.members).__getitem__), theirs)
+                return _written(converted(READERS["int"], list(shape.members).__getitem__), theirs)
             case Array():
-                return converted(blocks(self.of(shape.item, theirs.inner[0])), _joined)
+                return converted(blocks(self.of(shape.item, theirs.inner[0])), encoded_block)
             case Map():
-                return converted(blocks(_entry(self.of(shape.item, theirs.inner[0]))), _joined)
+                return converted(blocks(_entry(self.of(shape.item, theirs.inner[0]))), encoded_block)
             case Record():
                 if (shape, theirs) not in self._records:
                     try:
@@ -176,7 +181,7 @@ def _written(read: Read, theirs: Type) -> Read:
 
 def _entry(rewrite: Read) -> Read:
     def read(data: bytes, at: int) -> tuple[bytes, int]:
-        after_key = PLAIN["bytes"](data, at)[1]
+        after_key = READERS["bytes"](data, at)[1]
         item, end = rewrite(data, after_key)
         return data[at:after_key] + item, end
 

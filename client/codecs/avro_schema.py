@@ -7,8 +7,7 @@ from typing import Any
 
 from logeion.wire.errors import ConfigError
 
-from .avro_writer import encoder
-from .logical import to_plain
+from .avro_writer import encoder, to_plain
 from .shapes import NO_DEFAULT, Array, Choice, Enum, Field, Map, Record, Scalar, Shape
 
 

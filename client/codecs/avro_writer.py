@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
-import functools
-import operator
-import struct
-from array import array
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from datetime import date, datetime
-from numbers import Real
+from functools import partial
 from typing import Any
 
-from logeion.wire.varints import uvarint
+from logeion.schemas.avro.binary import (
+    WRITERS,
+    Write,
+    write_double,
+    write_doubles,
+    write_long,
+    write_string,
+    wrong_type,
+)
+from logeion.schemas.avro.logical import FROM_TIME, Convert, from_decimal
 
-from .logical import to_plain
 from .shapes import Array, Choice, Enum, Map, Record, Scalar, Shape
-
-Write = Callable[[bytearray, Any], None]
-_pack_double = struct.Struct("<d").pack
 
 
 def encoder(shape: Shape) -> Callable[[Any], bytes]:
@@ -33,79 +34,6 @@ def encoder(shape: Shape) -> Callable[[Any], bytes]:
         return bytes(out)
 
     return encode
-
-
-def _wrong(expected: str, value: object) -> TypeError:
-    return TypeError(f"expected {expected}, not {type(value).__name__}")
-
-
-def _null(out: bytearray, value: object) -> None:
-    if value is not None:
-        raise _wrong("None", value)
-
-
-def _boolean(out: bytearray, value: object) -> None:
-    if value is not True and value is not False:
-        raise _wrong("bool", value)
-    out.append(value)
-
-
-def _long(out: bytearray, value: Any) -> None:
-    if type(value) is not int:
-        if isinstance(value, bool) or not hasattr(value, "__index__"):
-            raise _wrong("int", value)
-        value = operator.index(value)
-    if 0 <= value < 64:
-        out.append(value << 1)
-        return
-    if not -0x8000000000000000 <= value <= 0x7FFFFFFFFFFFFFFF:
-        raise ValueError("the number does not fit into 64 bits")
-    zigzag = (value << 1) ^ (value >> 63)
-    while zigzag > 0x7F:
-        out.append(zigzag & 0x7F | 0x80)
-        zigzag >>= 7
-    out.append(zigzag)
-
-
-def _double(out: bytearray, value: Any) -> None:
-    if type(value) is not float:
-        if isinstance(value, bool) or not isinstance(value, Real):
-            raise _wrong("float", value)
-        try:
-            value = float(value)
-        except OverflowError as cause:
-            raise ValueError(str(cause)) from None
-    out += _pack_double(value)
-
-
-def _bytes(out: bytearray, value: Any) -> None:
-    if not isinstance(value, bytes | bytearray | memoryview):
-        raise _wrong("bytes", value)
-    data = bytes(value)
-    _long(out, len(data))
-    out += data
-
-
-def _string(out: bytearray, value: Any) -> None:
-    if not isinstance(value, str):
-        raise _wrong("str", value)
-    data = value.encode()
-    if (size := len(data)) < 64:
-        out.append(size << 1)
-    else:
-        _long(out, size)
-    out += data
-
-
-_PLAIN: dict[str, Write] = {
-    "null": _null,
-    "boolean": _boolean,
-    "int": _long,
-    "long": _long,
-    "double": _double,
-    "bytes": _bytes,
-    "string": _string,
-}
 
 
 def _writer(shape: Shape, records: dict[Record, Write]) -> Write:
@@ -124,8 +52,15 @@ def _writer(shape: Shape, records: dict[Record, Write]) -> Write:
             return records.get(shape) or _record(shape, records)
 
 
+def to_plain(shape: Scalar) -> Convert:
+    """Converts a value of a logical type to its int, str or bytes. The function raises ValueError."""
+    if shape.logical == "decimal":
+        return partial(from_decimal, shape.precision, shape.scale)
+    return str if shape.logical == "uuid" else FROM_TIME[shape.logical]
+
+
 def _scalar(shape: Scalar) -> Write:
-    plain, kind = _PLAIN[shape.avro], shape.kind
+    plain, kind = WRITERS[shape.avro], shape.kind
 
     def write_choice(out: bytearray, value: Any) -> None:
         if value not in shape.choices:
@@ -140,7 +75,7 @@ def _scalar(shape: Scalar) -> Write:
 
     def write_logical(out: bytearray, value: Any) -> None:
         if not isinstance(value, kind) or (kind is date and isinstance(value, datetime)):
-            raise _wrong(kind.__name__, value)
+            raise wrong_type(kind.__name__, value)
         plain(out, convert(value))
 
     return write_logical
@@ -152,58 +87,18 @@ def _enum(shape: Enum) -> Write:
 
     def write(out: bytearray, value: Any) -> None:
         # A pydantic model may hold a member's value in place of the member.
-        _long(out, numbers[value if type(value) is shape.kind else shape.kind(value)])
+        write_long(out, numbers[value if type(value) is shape.kind else shape.kind(value)])
 
     return write
 
 
-def _doubles(out: bytearray, items: Collection[Any]) -> bool:
-    if set(map(type, items)) != {float}:
-        return False
-    out += struct.pack(f"<{len(items)}d", *items)
-    return True
-
-
-def _longs(out: bytearray, items: Collection[Any]) -> bool:
-    if set(map(type, items)) != {int}:
-        return False
-    try:
-        array("q", items)
-    except OverflowError:
-        return False
-    continued, last = _pairs()
-    parts = []
-    for value in items:
-        if value > 0x1FFF:  # the same as below, with one large number less
-            parts.append(continued[2 * (value & 0x1FFF)])
-            rest = value >> 13
-        else:
-            rest = 2 * value if value >= 0 else -2 * value - 1
-        while rest > 0x3FFF:
-            parts.append(continued[rest & 0x3FFF])
-            rest >>= 14
-        parts.append(last[rest])
-    out += b"".join(parts)
-    return True
-
-
-@functools.cache
-def _pairs() -> tuple[list[bytes], list[bytes]]:
-    """The bytes for each 14 bits of a number: if more bits follow, and if none do."""
-    continued = [bytes((bits & 0x7F | 0x80, bits >> 7 | 0x80)) for bits in range(1 << 14)]
-    return continued, [uvarint(bits) for bits in range(1 << 14)]
-
-
 def _array(write_item: Write) -> Write:
-    # A call for each number would take most of the time. These return False for items that need a closer look.
-    at_once = _doubles if write_item is _double else _longs if write_item is _long else None
-
     def write(out: bytearray, items: Any) -> None:
         if not isinstance(items, (list, tuple, set, frozenset)):
-            raise _wrong("a list", items)
+            raise wrong_type("a list", items)
         if items:
-            _long(out, len(items))
-            if at_once is None or not at_once(out, items):
+            write_long(out, len(items))
+            if write_item is not write_double or not write_doubles(out, items):
                 for item in items:
                     write_item(out, item)
         out.append(0)
@@ -214,11 +109,11 @@ def _array(write_item: Write) -> Write:
 def _map(write_item: Write) -> Write:
     def write(out: bytearray, items: Any) -> None:
         if type(items) is not dict and not isinstance(items, Mapping):
-            raise _wrong("a dict", items)
+            raise wrong_type("a dict", items)
         if items:
-            _long(out, len(items))
+            write_long(out, len(items))
             for key, item in items.items():
-                _string(out, key)
+                write_string(out, key)
                 write_item(out, item)
         out.append(0)
 
@@ -231,8 +126,8 @@ def _choice(shape: Choice, writers: list[Write]) -> Write:
     def write(out: bytearray, value: Any) -> None:
         number = numbers.get(type(value))
         if number is None and (number := shape.index_of(value)) is None:
-            raise _wrong(" or ".join(kind.__name__ for kind in numbers), value)
-        _long(out, number)
+            raise wrong_type(" or ".join(kind.__name__ for kind in numbers), value)
+        write_long(out, number)
         writers[number](out, value)
 
     return write
@@ -244,7 +139,7 @@ def _record(shape: Record, records: dict[Record, Write]) -> Write:
 
     def write(out: bytearray, value: Any) -> None:
         if not isinstance(value, kind):
-            raise _wrong(kind.__name__, value)
+            raise wrong_type(kind.__name__, value)
         for attribute, write_field in fields:
             try:
                 write_field(out, getattr(value, attribute))

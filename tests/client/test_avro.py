@@ -128,9 +128,9 @@ def test_damaged_bytes_give_an_object_or_a_value_error(at: int, lost: int, added
 def test_each_cut_of_a_payload_is_an_error() -> None:
     payload = CODEC.encode(msgspec.structs.replace(SOME, times=[-1, 2**40], weights=[0.5]))
     for size in range(len(payload)):
-        with pytest.raises(ValueError, match="ends before"):
+        with pytest.raises(ValueError, match=r"ends too early|bytes are needed"):
             CODEC.decode(payload[:size])
-    with pytest.raises(ValueError, match="1 bytes follow"):
+    with pytest.raises(ValueError, match="1 bytes are left"):
         CODEC.decode(payload + b"\0")
 
 
@@ -261,10 +261,27 @@ def test_numbers_of_each_length_have_fastavros_bytes() -> None:
     codec, payload = schema_codec(list[int], "avro"), written({"type": "array", "items": "long"}, numbers)
     assert (codec.encode(numbers), codec.decode(payload)) == (payload, numbers)
     for kind in (list[int], list[float]):
-        with pytest.raises(ValueError, match="ends before"):
+        with pytest.raises(ValueError, match=r"ends too early|bytes are needed"):
             schema_codec(kind, "avro").decode(written("long", 2**62) + bytes(9))
     with pytest.raises(ValueError, match="64 bits"):
         codec.decode(b"\4" + 20 * b"\xff")
+
+
+@pytest.mark.parametrize(
+    ("payload", "reason"),
+    [(b"\1\6\0\0", "announces 3 bytes and has 1"), (b"\2" + 9 * b"\xff" + b"\2\0", "more than 64 bits")],
+)
+def test_objects_and_json_refuse_the_same_wrong_encodings(payload: bytes, reason: str) -> None:
+    codec = schema_codec(list[int], "avro")
+    for decode in (codec.decode, parse("AVRO", codec.source.text).decode):
+        with pytest.raises(ValueError, match=reason):
+            decode(payload)
+
+
+def test_a_decimal_keeps_its_released_bytes_because_they_choose_a_keys_partition() -> None:
+    codec = schema_codec(list[Annotated[Decimal, msgspec.Meta(extra={"precision": 4, "scale": 2})]], "avro")
+    assert codec.encode([Decimal("-1.28")]) == b"\2\4\xff\x80\0"
+    assert parse("AVRO", codec.source.text).encode(["-1.28"]) == b"\2\2\x80\0"
 
 
 def test_a_block_with_its_size_is_read() -> None:

@@ -39,6 +39,7 @@ def test_spellings_of_one_schema_are_printed_alike_and_keep_defaults_and_logical
     assert avro(schema).text == avro(other).text
     assert json.loads(avro(schema).text) == other
     assert avro({"type": "string"}).text == '"string"'
+    assert avro({"doc": "d", "type": "int", "a": 1}).text == '{"type":"int","a":1,"doc":"d"}'
 
 
 def test_only_the_normalized_text_ignores_the_order_of_properties() -> None:
@@ -66,7 +67,9 @@ def test_a_referenced_type_is_only_named_and_is_read_like_any_other() -> None:
         (record() | {"fields": [{"name": "a"}]}, 'needs a "name" and a "type"'),
         (record(a=["int", "int"]), "field a: the union has int twice"),
         (record(a=["int", ["long"]]), "cannot hold another union"),
-        (record(a=record()), "redefined"),
+        (record(a=record()), 'field a: the name "Order" is taken'),
+        ({"type": "enum", "name": "E", "symbols": ["é"]}, "no Avro symbol"),
+        ({"type": "enum", "name": "E", "symbols": ["A"], "default": "B"}, "none of the enum's symbols"),
         ({"type": "enum", "name": "E", "symbols": ["A", "A"]}, "unique"),
         ({"type": "fixed", "name": "F", "size": -1}, "size -1"),
         ({"type": "array"}, 'no valid "items"'),
@@ -212,6 +215,7 @@ def test_people_may_write_values_in_their_usual_ways(kind: Any, typed: Any, payl
     ("kind", "typed", "words"),
     [
         (MONEY, "1.234", 'field a: "1.234" does not fit 4 digits'),
+        (MONEY | {"type": "fixed", "name": "F", "size": 1}, "99", "does not fit 1 bytes"),
         (MOMENT, "2030-01-01T00:00:00", "write it as"),
         ("int", True, "field a: true is no int"),
         (["null", record("L", b="int")], {"b": "x"}, 'field a.b: "x" is no int'),
@@ -223,6 +227,11 @@ def test_people_may_write_values_in_their_usual_ways(kind: Any, typed: Any, payl
 def test_a_wrong_value_is_refused_with_its_field(kind: Any, typed: Any, words: str) -> None:
     with pytest.raises(PayloadError, match=words):
         avro(record(a=kind)).encode({"a": typed})
+
+
+def test_nanoseconds_stay_a_number_with_all_digits() -> None:
+    schema = avro({"type": "long", "logicalType": "timestamp-nanos"})
+    assert schema.decode(schema.encode(1999)) == 1999
 
 
 def test_the_schema_bytes_has_no_length_as_with_confluents_serializers() -> None:

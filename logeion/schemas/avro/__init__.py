@@ -1,1 +1,1 @@
-"""Avro. fastavro parses a schema; the rules of resolution and the reading of foreign bytes are ours."""
+"""Avro: its schemas, its rules of resolution, and its binary encoding."""

@@ -1,8 +1,10 @@
-"""Avro's logical types as people write them: dates, times, decimals and UUIDs are strings. Pure."""
+"""Avro's logical types: converts plain values to and from Python's objects, and JSON's strings through those. Pure."""
 
 from __future__ import annotations
 
+import decimal
 import re
+from collections.abc import Callable
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
@@ -11,50 +13,118 @@ from uuid import UUID
 from ..errors import PayloadError, shown
 from .types import Type
 
-_EPOCH = datetime(1970, 1, 1)
-_MILLISECOND, _MICROSECOND, _DAY = timedelta(milliseconds=1), timedelta(microseconds=1), timedelta(days=1)
-_UNITS = {
-    ("int", "date"): _DAY,
-    ("int", "time-millis"): _MILLISECOND,
-    ("long", "time-micros"): _MICROSECOND,
-    ("long", "timestamp-millis"): _MILLISECOND,
-    ("long", "timestamp-micros"): _MICROSECOND,
-    ("long", "local-timestamp-millis"): _MILLISECOND,
-    ("long", "local-timestamp-micros"): _MICROSECOND,
+Convert = Callable[[Any], Any]
+_EPOCH, _LOCAL_EPOCH = datetime(1970, 1, 1, tzinfo=UTC), datetime(1970, 1, 1)
+_FIRST_DAY = _EPOCH.toordinal()
+_MICROSECOND = timedelta(microseconds=1)
+_DAY_US = 86_400_000_000
+# The program's own context would round to 28 digits.
+_EXACT = decimal.Context(prec=decimal.MAX_PREC, Emax=decimal.MAX_EMAX, Emin=decimal.MIN_EMIN)
+# Converting a longer number would take seconds.
+DECIMAL_BYTES_MAX = 1024
+# The times that JSON shows as text. Nanoseconds stay numbers, because a datetime would drop three digits.
+_TIMES_AS_TEXT = {
+    "int": ("date", "time-millis"),
+    "long": ("time-micros", "timestamp-millis", "timestamp-micros", "local-timestamp-millis", "local-timestamp-micros"),
 }
 _EXAMPLES = {"date": "2030-01-31", "time": "12:30:00", "timestamp": "2030-01-31T12:30:00Z", "local": "2030-01-31T12:30"}
 _DIGITS_MAX = 1_000  # a longer decimal stays bytes: printing it takes quadratic time
 _NUMBER = re.compile(r"[-+]?(\d{1,2000}(\.\d{0,2000})?|\.\d{1,2000})([eE][-+]?\d{1,3})?")
 
 
+def _since_epoch(moment: datetime) -> int:
+    try:
+        return (moment - _EPOCH) // _MICROSECOND
+    except TypeError:
+        raise ValueError(
+            f"{moment} has no time zone: give it one, or declare Annotated[datetime, msgspec.Meta(tz=False)]"
+        ) from None
+
+
+def _since_local_epoch(moment: datetime) -> int:
+    if moment.tzinfo is not None:
+        raise ValueError(f"{moment} has a time zone, but the field is declared without one")
+    return (moment - _LOCAL_EPOCH) // _MICROSECOND
+
+
+def _since_midnight(clock: time) -> int:
+    if clock.tzinfo is not None:
+        raise ValueError(f"{clock} has a time zone, which Avro's time of day cannot hold")
+    return ((clock.hour * 60 + clock.minute) * 60 + clock.second) * 1_000_000 + clock.microsecond
+
+
+def _time_of_day(microseconds: int) -> time:
+    if not 0 <= microseconds < _DAY_US:
+        raise ValueError(f"{microseconds} microseconds are not a time of day")
+    return (_LOCAL_EPOCH + _MICROSECOND * microseconds).time()
+
+
+def _readers(name: str, of_micros: Convert) -> dict[str, Convert]:
+    return {
+        f"{name}-millis": lambda number: of_micros(number * 1000),
+        f"{name}-micros": of_micros,
+        f"{name}-nanos": lambda number: of_micros(number // 1000),
+    }
+
+
+def _writers(name: str, to_micros: Convert) -> dict[str, Convert]:
+    return {f"{name}-millis": lambda value: to_micros(value) // 1000, f"{name}-micros": to_micros}
+
+
+# By logical type. The functions raise ValueError or OverflowError.
+TO_TIME: dict[str, Convert] = {
+    "date": lambda days: date.fromordinal(days + _FIRST_DAY),
+    **_readers("time", _time_of_day),
+    **_readers("timestamp", lambda micros: _EPOCH + _MICROSECOND * micros),
+    **_readers("local-timestamp", lambda micros: _LOCAL_EPOCH + _MICROSECOND * micros),
+}
+FROM_TIME: dict[str, Convert] = {
+    "date": lambda day: day.toordinal() - _FIRST_DAY,
+    **_writers("time", _since_midnight),
+    **_writers("timestamp", _since_epoch),
+    **_writers("local-timestamp", _since_local_epoch),
+}
+
+
+def from_decimal(precision: int, scale: int, number: Decimal) -> bytes:
+    if not number.is_finite() or (number and number.adjusted() >= precision - scale):
+        raise ValueError(f"{number} does not fit into {precision - scale} digits before the point")
+    scaled = number.scaleb(scale, _EXACT)
+    whole = int(scaled)
+    if whole != scaled:
+        raise ValueError(f"{number} has more than {scale} places: round it, or declare a larger scale")
+    return whole.to_bytes(whole.bit_length() // 8 + 1, "big", signed=True)
+
+
+def to_decimal(scale: int, data: bytes) -> Decimal:
+    if len(data) > DECIMAL_BYTES_MAX:
+        raise ValueError(f"a decimal has {len(data)} bytes, and the limit is {DECIMAL_BYTES_MAX}")
+    return Decimal(int.from_bytes(data, "big", signed=True)).scaleb(-scale, _EXACT)
+
+
 def to_text(node: Type, raw: Any) -> str | None:
     """The text for a number or for bytes. None if the type is plain, or if Python cannot express the value."""
     logical = str(node.properties.get("logicalType"))
-    if unit := _UNITS.get((node.kind, logical)):
+    if logical in _TIMES_AS_TEXT.get(node.kind, ()):
         try:
-            moment = _EPOCH + raw * unit
-        except OverflowError:
+            return str(TO_TIME[logical](raw).isoformat()).replace("+00:00", "Z")
+        except (ValueError, OverflowError):
             return None
-        if logical == "date":
-            return str(moment.date().isoformat())
-        if logical.startswith("time-"):
-            return moment.time().isoformat() if moment.date() == _EPOCH.date() else None
-        return str(moment.isoformat()) + ("" if logical.startswith("local") else "Z")
     if _is_decimal(node):
         if len(raw) > _DIGITS_MAX:
             raise PayloadError(f"a decimal of {len(raw):,} bytes is longer than its precision allows")
-        unscaled, scale = int.from_bytes(raw, signed=True), node.properties.get("scale", 0)
-        return format(Decimal(f"{unscaled}e-{scale}"), "f")
+        return format(to_decimal(node.properties.get("scale", 0), raw), "f")
     return str(UUID(bytes=raw)) if _is_uuid(node) else None
 
 
 def from_text(node: Type, value: Any) -> Any:
     """The number or the bytes for what a person wrote. A value of a plain type comes back as it is."""
     logical = str(node.properties.get("logicalType"))
-    if (unit := _UNITS.get((node.kind, logical))) and isinstance(value, str):
+    if logical in _TIMES_AS_TEXT.get(node.kind, ()) and isinstance(value, str):
         family = logical.partition("-")[0]
         try:
-            return (_moment(family, value) - _EPOCH) // unit
+            kind = date if family == "date" else time if family == "time" else datetime
+            return FROM_TIME[logical](kind.fromisoformat(value))
         except (ValueError, OverflowError):
             raise PayloadError(f'{shown(value)} is no {logical}; write it as "{_EXAMPLES[family]}"') from None
     if _is_decimal(node):
@@ -65,15 +135,6 @@ def from_text(node: Type, value: Any) -> Any:
         except ValueError:
             raise PayloadError(f"{shown(value)} is no UUID") from None
     return value
-
-
-def _moment(family: str, text: str) -> datetime:
-    if family == "date":
-        return datetime.combine(date.fromisoformat(text), time())
-    moment = datetime.combine(_EPOCH, time.fromisoformat(text)) if family == "time" else datetime.fromisoformat(text)
-    if (moment.tzinfo is not None) != (family == "timestamp"):
-        raise ValueError("only a timestamp has a time zone, and it needs one")
-    return moment.astimezone(UTC).replace(tzinfo=None) if moment.tzinfo else moment
 
 
 def _is_uuid(node: Type) -> bool:
@@ -91,8 +152,13 @@ def _decimal_bytes(node: Type, value: Any) -> bytes:
     precision, scale = node.properties["precision"], node.properties.get("scale", 0)
     if not _NUMBER.fullmatch(str(value)):
         raise PayloadError(f'{shown(value)} is no decimal; write it as "12.50"')
-    numerator, denominator = Decimal(str(value)).as_integer_ratio()
-    unscaled, rest = divmod(numerator * 10**scale, denominator)
-    if rest or abs(unscaled) >= 10**precision:
-        raise PayloadError(f"{shown(value)} does not fit {precision} digits with {scale} of them after the point")
-    return int(unscaled).to_bytes(node.size or max(unscaled, ~unscaled).bit_length() // 8 + 1, signed=True)
+    try:
+        unscaled = int.from_bytes(from_decimal(precision, scale, Decimal(str(value))), signed=True)
+        # For -128 this is one byte, and ``from_decimal`` gives two. Both must stay: a key's bytes choose its partition.
+        return unscaled.to_bytes(node.size or max(unscaled, ~unscaled).bit_length() // 8 + 1, signed=True)
+    except ValueError:
+        raise PayloadError(
+            f"{shown(value)} does not fit {precision} digits with {scale} of them after the point"
+        ) from None
+    except OverflowError:
+        raise PayloadError(f"{shown(value)} does not fit {node.size} bytes") from None

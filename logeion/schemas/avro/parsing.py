@@ -1,25 +1,19 @@
-"""From an Avro schema's JSON to its types. Pure.
-
-fastavro resolves the names. It lets some schemas pass that Java's clients could not load, so the rest is checked here.
-"""
+"""From an Avro schema's JSON to its types. A schema that Java's clients could not load is refused. Pure."""
 
 from __future__ import annotations
 
 import re
 from typing import Any
 
-from fastavro import parse_schema
-from fastavro.schema import SchemaParseException, UnknownType
-
-from ..errors import InvalidSchemaError, SchemaLimitError, shortened, shown
-from .spelling import defined_at_first_use
+from ..errors import InvalidSchemaError, shortened, shown
+from .spelling import defined_at_first_use, full_name
 from .types import NAMED, PRIMITIVES, Field, Type
 
 _NAME = re.compile(r"[^\W\d]\w*")
+_SYMBOL = re.compile(_NAME.pattern, re.ASCII)
 _STRUCTURE = {"type", "name", "namespace", "fields", "symbols", "size", "items", "values", "aliases"}
+# A client may send a schema that fastavro has parsed. These keys of it are not part of the schema.
 _FASTAVROS_OWN = {"__fastavro_parsed", "__named_schemas"}
-# fastavro refuses an invalid logical type, which the specification says to ignore. So it does not get to see one.
-_HIDDEN, _SHOWN = {"logicalType": "\0logicalType"}, {"\0logicalType": "logicalType"}
 _NEEDS: dict[str, dict[str, type]] = {
     "record": {"name": str, "fields": list},
     "error": {"name": str, "fields": list},
@@ -30,32 +24,20 @@ _NEEDS: dict[str, dict[str, type]] = {
 }
 
 
+class _UnknownTypeError(InvalidSchemaError):
+    """A name has no definition before its use."""
+
+
 def parse_types(document: Any, known: dict[str, Type], stored: bool) -> tuple[Type, dict[str, Type]]:
     """The schema's type, and the named types that it defines. ``known`` has those of its references.
 
     A ``stored`` schema may have names that today's libraries refuse.
     """
+    document = _well_formed(document, "")
     try:
-        document = _well_formed(document, "")
-        try:
-            resolved = _resolved(document, known)
-        except UnknownType:
-            resolved = _resolved(defined_at_first_use(document), known)
-    except SchemaLimitError:
-        raise
-    except UnknownType as error:
-        raise InvalidSchemaError(
-            f"unknown type {shown(error.name)}; define it, or add a reference that defines it"
-        ) from None
-    except (SchemaParseException, TypeError, ValueError, OverflowError) as error:
-        raise InvalidSchemaError(f"the Avro schema is invalid: {shortened(str(error), 200)}") from None
-    builder = _Builder(known, stored)
-    return builder.type_of(resolved, ""), builder.defined
-
-
-def _resolved(document: Any, known: dict[str, Type]) -> Any:
-    names = {name: {"type": named.kind, "name": name} for name, named in known.items()}
-    return parse_schema(document, names, _write_hint=False, _ignore_default_error=True)
+        return _Builder(known, stored).build(document)
+    except _UnknownTypeError:
+        return _Builder(known, stored).build(defined_at_first_use(document))
 
 
 def _invalid(path: str, what: str) -> InvalidSchemaError:
@@ -63,7 +45,7 @@ def _invalid(path: str, what: str) -> InvalidSchemaError:
 
 
 def _well_formed(node: Any, path: str) -> Any:
-    """The schema in the shape that fastavro takes for granted. ``{"type": "Name"}`` becomes the name."""
+    """Checks that each type has the keys that it needs. ``{"type": "Name"}`` becomes the name."""
     if isinstance(node, str):
         return node
     if isinstance(node, list):
@@ -77,7 +59,7 @@ def _well_formed(node: Any, path: str) -> Any:
             raise _invalid(path, f'the {kind} has no valid "{key}"')
     if not isinstance(node.get("namespace") or "", str):
         raise _invalid(path, f"the namespace {shown(node['namespace'])} is no string")
-    node = {_HIDDEN.get(key, key): value for key, value in node.items() if key not in _FASTAVROS_OWN}
+    node = {key: value for key, value in node.items() if key not in _FASTAVROS_OWN}
     if node.get("namespace", "") is None:
         del node["namespace"]
     if kind in ("array", "map"):
@@ -98,35 +80,44 @@ class _Builder:
     def __init__(self, known: dict[str, Type], stored: bool) -> None:
         self._stored = stored
         self._known = known
-        self.defined: dict[str, Type] = {}
+        self._defined: dict[str, Type] = {}
 
-    def type_of(self, node: Any, path: str) -> Type:
-        if isinstance(node, str):
-            return Type(node) if node in PRIMITIVES else self.defined.get(node) or self._known[node]
+    def build(self, document: Any) -> tuple[Type, dict[str, Type]]:
+        return self._type(document, "", ""), self._defined
+
+    def _type(self, node: Any, namespace: str, path: str) -> Type:
         if isinstance(node, list):
-            return self._union(node, path)
+            return self._union(node, namespace, path)
+        name = full_name(node, namespace)
+        if isinstance(node, str):
+            found = Type(node) if node in PRIMITIVES else self._defined.get(name) or self._known.get(name)
+            if found is None:
+                raise _UnknownTypeError(f"unknown type {shown(name)}; define it, or add a reference that defines it")
+            return found
         kind = "record" if node["type"] == "error" else node["type"]
-        built = Type(kind, properties={_SHOWN.get(key, key): node[key] for key in node if key not in _STRUCTURE})
+        # "doc" comes last, as in the texts that registries have stored: they find a schema by its text.
+        keys = sorted(node, key=lambda key: key == "doc")
+        built = Type(kind, properties={key: node[key] for key in keys if key not in _STRUCTURE})
         if kind in NAMED:
-            self._define(built, node, path)
+            self._define(built, name, node, path)
         if kind == "record":
             built.is_error = node["type"] == "error"
             for field in node["fields"]:
                 self._add_field(built, field, f"{path}.{field['name']}".lstrip("."))
         elif kind == "enum":
-            built.symbols = {symbol: position for position, symbol in enumerate(node["symbols"])}
+            built.symbols = _symbols(node, path)
             built.symbols_in_order = tuple(built.symbols)
         elif kind == "fixed":
             built.size = node["size"]
             if not 0 <= built.size < 1 << 31:
                 raise _invalid(path, f"a fixed cannot have the size {shown(built.size)}")
         elif kind in ("array", "map"):
-            built.inner = [self.type_of(node["items" if kind == "array" else "values"], path)]
+            built.inner = [self._type(node["items" if kind == "array" else "values"], namespace, path)]
         return built
 
-    def _union(self, node: list[Any], path: str) -> Type:
+    def _union(self, node: list[Any], namespace: str, path: str) -> Type:
         branches: dict[str, Type] = {}
-        for branch in (self.type_of(inner, path) for inner in node):
+        for branch in (self._type(inner, namespace, path) for inner in node):
             if branch.kind == "union":
                 raise _invalid(path, "a union cannot hold another union; join their branches")
             if branch.label in branches:
@@ -134,18 +125,18 @@ class _Builder:
             branches[branch.label] = branch
         return Type("union", inner=list(branches.values()))
 
-    def _define(self, built: Type, node: dict[str, Any], path: str) -> None:
-        built.name = node["name"].removeprefix(".")
+    def _define(self, built: Type, name: str, node: dict[str, Any], path: str) -> None:
+        built.name = name.removeprefix(".")
         for part in built.name.split("."):
             self._check_name(part, path)
-        if built.name in PRIMITIVES or built.name in self.defined:
+        if built.name in PRIMITIVES or built.name in self._defined:
             raise _invalid(path, f"the name {shown(built.name)} is taken; choose another name")
         # As in Java, a dot in front of an alias means nothing.
         aliases = [alias.removeprefix(".") for alias in _aliases(node, path)]
         built.aliases = [
             alias if "." in alias or not built.namespace else f"{built.namespace}.{alias}" for alias in aliases
         ]
-        self.defined[built.name] = built
+        self._defined[built.name] = built
 
     def _add_field(self, record: Type, node: dict[str, Any], path: str) -> None:
         self._check_name(node["name"], path)
@@ -154,11 +145,28 @@ class _Builder:
         if str(node.get("order", "ignore")).lower() not in ("ascending", "descending", "ignore"):
             raise _invalid(path, 'the "order" must be ascending, descending or ignore')
         properties = {key: value for key, value in node.items() if key not in ("name", "type", "aliases")}
-        record.fields[node["name"]] = Field(self.type_of(node["type"], path), _aliases(node, path), properties)
+        record.fields[node["name"]] = Field(
+            self._type(node["type"], record.namespace, path), _aliases(node, path), properties
+        )
 
     def _check_name(self, name: str, path: str) -> None:
         if not (name if self._stored else _NAME.fullmatch(name)):
             raise _invalid(path, f"{shown(name)} is no Avro name: use letters, digits and _, and no digit first")
+
+
+def _symbols(node: dict[str, Any], path: str) -> dict[str, int]:
+    symbols: dict[str, int] = {}
+    for symbol in node["symbols"]:
+        if not isinstance(symbol, str) or not _SYMBOL.fullmatch(symbol):
+            raise _invalid(
+                path, f"{shown(symbol)} is no Avro symbol: use A to Z, a to z, digits and _, and no digit first"
+            )
+        if symbol in symbols:
+            raise _invalid(path, f"the enum has {shown(symbol)} twice; its symbols must be unique")
+        symbols[symbol] = len(symbols)
+    if "default" in node and node["default"] not in node["symbols"]:
+        raise _invalid(path, f"the default {shown(node['default'])} is none of the enum's symbols")
+    return symbols
 
 
 def _aliases(node: dict[str, Any], path: str) -> list[str]:

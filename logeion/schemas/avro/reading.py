@@ -1,138 +1,86 @@
-"""Reads an Avro payload that nobody vouches for. Pure.
+"""Decodes an untrusted Avro payload to JSON values. Pure.
 
-A library believes the counts in a payload: six bytes can announce a billion nulls. Here each length and count is
-compared with the bytes that are left, and an error names its field.
+Six bytes can announce a billion nulls, so the values and their depth are limited. An error names its field.
 """
 
 from __future__ import annotations
 
+import itertools
 import math
-import struct
-from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 from ..errors import PayloadError
 from ..limits import PAYLOAD_DEPTH_MAX, VALUES_WITHOUT_BYTES_MAX
+from .binary import FLOAT, READERS, block_reader, read_fixed, read_index, read_string, read_whole
 from .logical import to_text
 from .types import Type
 
-FLOATS = {"float": struct.Struct("<f"), "double": struct.Struct("<d")}
 # A byte can be the only one of several nested records, and can have nulls as its neighbours.
 _VALUES_PER_BYTE = 8
 
 
 def read(root: Type, payload: bytes, keep: bool) -> Any:
     """The payload's value. Without ``keep`` the payload is only checked, and no array or map is built."""
-    reader = _Reader(payload, keep)
-    value = reader.value(root, 0)
-    if reader.at < len(payload):
-        raise PayloadError(f"{len(payload) - reader.at:,} bytes are left after the schema's last field")
-    return value
+    return read_whole(partial(_Reader(len(payload), keep).value, root, 0), payload)
 
 
 class _Reader:
-    def __init__(self, payload: bytes, keep: bool) -> None:
-        self._payload = payload
+    def __init__(self, size: int, keep: bool) -> None:
         self._keep = keep
-        self._values_left = VALUES_WITHOUT_BYTES_MAX + _VALUES_PER_BYTE * len(payload)
-        self.at = 0
+        self._values_left = VALUES_WITHOUT_BYTES_MAX + _VALUES_PER_BYTE * size
 
-    def value(self, node: Type, depth: int) -> Any:
+    def value(self, node: Type, depth: int, data: bytes, at: int) -> tuple[Any, int]:
         self._values_left -= 1
         if self._values_left < 0:
-            raise PayloadError(f"the payload holds more values than its {len(self._payload):,} bytes allow")
+            raise PayloadError(f"the payload holds more values than its {len(data):,} bytes allow")
         kind = node.kind
         if kind == "string":
-            return self._string()
-        if kind == "long" or kind == "int":
-            number = self._long()
-            if kind == "int" and not -(1 << 31) <= number < 1 << 31:
-                raise PayloadError(f"{number} is too large for an int")
-            return (self._keep and node.properties and to_text(node, number)) or number
+            return read_string(data, at)
+        if kind in READERS or kind == "fixed":
+            value, at = read_fixed(node.size, data, at) if kind == "fixed" else READERS[kind](data, at)
+            if kind == "int" and not -(1 << 31) <= value < 1 << 31:
+                raise PayloadError(f"{value} is too large for an int")
+            return _for_json(node, value) if self._keep else None, at
+        if kind == "enum":
+            index, at = read_index(len(node.symbols), "symbol", data, at)
+            return node.symbols_in_order[index], at
         if kind == "union":
-            branch = node.inner[self._position(len(node.inner), "branch")]
-            value = self.value(branch, depth)
-            return {branch.label: value} if self._keep and branch.kind != "null" and is_ambiguous(node) else value
-        if kind == "record" or kind == "array" or kind == "map":
-            if depth >= PAYLOAD_DEPTH_MAX:
-                raise PayloadError(f"the payload is nested more than {PAYLOAD_DEPTH_MAX} levels deep")
-            return self._record(node, depth + 1) if kind == "record" else self._collection(node, depth + 1)
-        return None if kind == "null" else self._rare(node)
+            index, at = read_index(len(node.inner), "branch", data, at)
+            branch = node.inner[index]
+            value, at = self.value(branch, depth, data, at)
+            return {branch.label: value} if self._keep and branch.kind != "null" and is_ambiguous(node) else value, at
+        if depth >= PAYLOAD_DEPTH_MAX:
+            raise PayloadError(f"the payload is nested more than {PAYLOAD_DEPTH_MAX} levels deep")
+        return (self._record if kind == "record" else self._collection)(node, depth + 1, data, at)
 
-    def _rare(self, node: Type) -> Any:
-        if node.kind in FLOATS:
-            (number,) = FLOATS[node.kind].unpack(self._take(FLOATS[node.kind].size))
-            return _for_json(number, node.kind) if self._keep else number
-        if node.kind == "enum":
-            return node.symbols_in_order[self._position(len(node.symbols), "symbol")]
-        if node.kind == "boolean":
-            (byte,) = self._take(1)
-            if byte > 1:
-                raise PayloadError(f"the byte {byte} is no boolean")
-            return byte == 1
-        raw = self._take(node.size if node.kind == "fixed" else self._long())
-        return (to_text(node, raw) or raw.decode("latin-1")) if self._keep else None
-
-    def _record(self, node: Type, depth: int) -> dict[str, Any]:
+    def _record(self, node: Type, depth: int, data: bytes, at: int) -> tuple[Any, int]:
         values = {}
         for name, field in node.fields.items():
             try:
-                values[name] = self.value(field.type, depth)
+                values[name], at = self.value(field.type, depth, data, at)
             except PayloadError as error:
                 raise error.within(name) from None
-        return values
+        return values, at
 
-    def _collection(self, node: Type, depth: int) -> Any:
-        values = {}
-        for position, _ in enumerate(self._items()):
-            key = self._string() if node.kind == "map" else position
-            try:
-                value = self.value(node.inner[0], depth)
-            except PayloadError as error:
-                raise error.within(key) from None
-            if self._keep:
-                values[key] = value
-        return values if node.kind == "map" else list(values.values())
+    def _collection(self, node: Type, depth: int, data: bytes, at: int) -> tuple[Any, int]:
+        is_map, indexes = node.kind == "map", itertools.count()
 
-    def _items(self) -> Iterator[int]:
-        """Yields once for each item of an array or map, and reads the blocks' heads between them."""
-        while count := self._long():
-            size = self._long() if count < 0 else None
-            start = self.at
-            if abs(count) > self._values_left:
-                raise PayloadError(f"{abs(count):,} items are announced, more than the payload can hold")
-            yield from range(abs(count))
-            if size not in (None, self.at - start):
-                raise PayloadError(f"a block announces {size:,} bytes and has {self.at - start:,}")
+        def read_items(data: bytes, at: int, count: int, items: list[Any]) -> int:
+            if count > self._values_left:
+                raise PayloadError(f"{count:,} items are announced, more than the payload can hold")
+            for _ in range(count):
+                key, at = read_string(data, at) if is_map else (next(indexes), at)
+                try:
+                    value, at = self.value(node.inner[0], depth, data, at)
+                except PayloadError as error:
+                    raise error.within(key) from None
+                if self._keep:
+                    items.append((key, value) if is_map else value)
+            return at
 
-    def _position(self, count: int, what: str) -> int:
-        position = self._long()
-        if not 0 <= position < count:
-            raise PayloadError(f"there is no {what} number {position}; the schema has {count}")
-        return position
-
-    def _string(self) -> str:
-        try:
-            return self._take(self._long()).decode()
-        except UnicodeDecodeError:
-            raise PayloadError("the string is not UTF-8") from None
-
-    def _take(self, size: int) -> bytes:
-        start = self.at
-        if not 0 <= size <= len(self._payload) - start:
-            raise PayloadError(f"{size:,} bytes are needed, and {len(self._payload) - start:,} are left")
-        self.at = start + size
-        return self._payload[start : self.at]
-
-    def _long(self) -> int:
-        number = shift = 0
-        for byte in self._payload[self.at : self.at + 10]:
-            self.at += 1
-            number |= (byte & 127) << shift
-            if byte < 128 and not number >> 64:
-                return (number >> 1) ^ -(number & 1)
-            shift += 7
-        raise PayloadError("a number has more than 64 bits" if shift == 70 else "the payload ends too early")
+        items, at = block_reader(read_items)(data, at)
+        return dict(items) if is_map else items, at
 
 
 def is_ambiguous(union: Type) -> bool:
@@ -140,10 +88,18 @@ def is_ambiguous(union: Type) -> bool:
     return len(union.inner) > 2 or (len(union.inner) == 2 and "null" not in (union.inner[0].kind, union.inner[1].kind))
 
 
-def _for_json(number: float, kind: str) -> float | str:
+def _for_json(node: Type, value: Any) -> Any:
+    if node.properties and (text := to_text(node, value)):
+        return text
+    if type(value) is float:
+        return _float_for_json(value, node.kind)
+    return value.decode("latin-1") if node.kind in ("bytes", "fixed") else value
+
+
+def _float_for_json(number: float, kind: str) -> float | str:
     if not math.isfinite(number):
         return "NaN" if math.isnan(number) else "Infinity" if number > 0 else "-Infinity"
     if kind == "float" and abs(number) < 3.4e38:  # 0.1, not 0.10000000149011612
         short = float(f"{number:.7g}")
-        return short if FLOATS[kind].pack(short) == FLOATS[kind].pack(number) else float(f"{number:.9g}")
+        return short if FLOAT.pack(short) == FLOAT.pack(number) else float(f"{number:.9g}")
     return number

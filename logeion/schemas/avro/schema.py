@@ -6,11 +6,10 @@ import contextlib
 from collections.abc import Mapping, Sequence
 from typing import Any, Self
 
-from logeion.wire.varints import uvarint
-
 from ..errors import InvalidSchemaError, PayloadError, shortened
 from ..limits import dump_json, load_json
 from ..schema import Incompatibility, Roles, Schema, Spellings, with_theirs
+from .binary import encoded, read_long
 from .parsing import parse_types
 from .printing import Printer
 from .reading import read
@@ -62,11 +61,11 @@ class AvroSchema(Schema):
 
     def encode(self, value: Any, indexes: Sequence[int] = (0,)) -> bytes:
         payload = Writer().write(self.root, value)
-        return _without_length(payload) if self.root.kind == "bytes" else payload
+        return payload[read_long(payload, 0)[1] :] if self.root.kind == "bytes" else payload
 
     def _with_length(self, payload: bytes) -> bytes:
         """Confluent's serializers write the schema ``"bytes"`` without the length that Avro puts first."""
-        return uvarint(len(payload) << 1) + payload if self.root.kind == "bytes" else payload
+        return encoded("bytes", payload) if self.root.kind == "bytes" else payload
 
     def _printed(self, normalize: bool, as_java: bool = False) -> str:
         elsewhere = [named for name, named in self._referenced.items() if name not in self._defined]
@@ -84,7 +83,3 @@ class AvroSchema(Schema):
                         f"field {shortened(name)} of {shortened(record.name)}: the default does not fit the type "
                         f'({error}); change the default, or for null make the type a union with "null"'
                     ) from None
-
-
-def _without_length(payload: bytes) -> bytes:
-    return payload[next(at for at, byte in enumerate(payload) if byte < 128) + 1 :]

@@ -25,7 +25,7 @@ def defined_at_first_use(document: Any) -> Any:
     waiting: dict[str, dict[str, Any]] = {}
 
     def collect(node: Any, namespace: str) -> None:
-        if (name := _full_name(node, namespace)) and isinstance(node, dict):
+        if (name := full_name(node, namespace)) and isinstance(node, dict):
             if name in waiting:
                 raise InvalidSchemaError(f"the name {shown(name)} is taken; choose another name")
             namespace, _, short = name.rpartition(".")
@@ -33,7 +33,7 @@ def defined_at_first_use(document: Any) -> Any:
         _with_parts(node, namespace, collect)
 
     def place(node: Any, namespace: str) -> Any:
-        if (name := _full_name(node, namespace)) in waiting:
+        if (name := full_name(node, namespace)) in waiting:
             return _with_parts(waiting.pop(name), name.rpartition(".")[0], place)
         return name or _with_parts(node, namespace, place)
 
@@ -47,7 +47,7 @@ def defined_at_first_use(document: Any) -> Any:
     return moved
 
 
-def _full_name(node: Any, namespace: str) -> str:
+def full_name(node: Any, namespace: str) -> str:
     """The type that this node names or defines; empty for a type without a name."""
     if isinstance(node, dict) and node["type"] in (*NAMED, "error"):
         node, namespace = node["name"], node.get("namespace", namespace)

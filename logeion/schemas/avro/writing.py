@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from logeion.wire.varints import uvarint
-
 from ..errors import PayloadError, shortened, shown
 from ..limits import PAYLOAD_DEPTH_MAX, Budget
+from .binary import encoded, encoded_block
 from .logical import from_text
-from .reading import FLOATS, is_ambiguous
+from .reading import is_ambiguous
 from .types import Type
 
+_KEY = Type("string")
 _BITS = {"int": 32, "long": 64}
 _NOT_FINITE = ("NaN", "Infinity", "-Infinity")
 
@@ -40,12 +40,11 @@ class Writer:
             raise _misfit(node, value)
         if node.kind == "record":
             return self._record(node, value, plain, depth + 1)
-        parts = [_long(len(value))] if value else []
+        parts = []
         for key, item in enumerate(value) if node.kind == "array" else value.items():
-            if node.kind == "map":
-                parts.append(_scalar(Type("string"), key))
-            parts.append(self._part(key, node.inner[0], item, plain, depth + 1))
-        return b"".join(parts) + b"\0"
+            prefix = _scalar(_KEY, key) if node.kind == "map" else b""
+            parts.append(prefix + self._part(key, node.inner[0], item, plain, depth + 1))
+        return encoded_block(parts)
 
     def _part(self, step: str | int, node: Type, value: Any, plain: bool, depth: int) -> bytes:
         try:
@@ -79,7 +78,7 @@ class Writer:
         for position, inner in tries:
             outcome = self._try(node.inner[position], inner, plain, depth)
             if isinstance(outcome, bytes):
-                return _long(position) + outcome
+                return encoded("long", position) + outcome
             if node.inner[position].kind != "null":
                 errors.append(outcome)
         best = max(errors, key=lambda error: len(error.field), default=None)
@@ -101,20 +100,18 @@ class Writer:
 def _scalar(node: Type, value: Any) -> bytes:
     kind = node.kind
     try:
-        if kind == "null" and value is None:
-            return b""
-        if kind == "boolean" and isinstance(value, bool):
-            return bytes([value])
+        if (kind == "null" and value is None) or (kind == "boolean" and isinstance(value, bool)):
+            return encoded(kind, value)
         if kind in _BITS and type(value) is int and max(value, ~value).bit_length() < _BITS[kind]:
-            return _long(value)
-        if kind in FLOATS and (type(value) is int or isinstance(value, float) or value in _NOT_FINITE):
-            return FLOATS[kind].pack(float(value))
+            return encoded("long", value)
+        if kind in ("float", "double") and (type(value) is int or isinstance(value, float) or value in _NOT_FINITE):
+            return encoded(kind, float(value))
         if kind == "enum" and isinstance(value, str) and value in node.symbols:
-            return _long(node.symbols[value])
+            return encoded("long", node.symbols[value])
         if kind in ("string", "bytes", "fixed") and isinstance(value, str | bytes):
             raw = value.encode("utf-8" if kind == "string" else "latin-1") if isinstance(value, str) else value
             if kind != "fixed":
-                return _long(len(raw)) + raw
+                return encoded("bytes", raw)
             if len(raw) == node.size:
                 return raw
     except (OverflowError, UnicodeEncodeError):
@@ -127,7 +124,3 @@ def _misfit(node: Type, value: Any) -> PayloadError:
         return PayloadError(f"{shown(value)} is none of {shortened(', '.join(node.symbols), 200)}")
     size = f" of {node.size} bytes" if node.kind == "fixed" else ""
     return PayloadError(f"{shown(value)} is no {node.kind}{size}")
-
-
-def _long(number: int) -> bytes:
-    return uvarint((number << 1) ^ (number >> 63))
