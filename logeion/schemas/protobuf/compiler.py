@@ -28,8 +28,8 @@ _PROTOC = f"""
 import signal, sys
 signal.alarm({COMPILER_SECONDS_MAX + 1})
 sys.path.insert(0, sys.argv[1])
-from grpc_tools._protoc_compiler import run_main
-sys.exit(run_main([argument.encode() for argument in sys.argv[2:]]))
+from grpc_tools.protoc import main
+sys.exit(main(sys.argv[2:]))
 """
 _TOKEN = re.compile(
     r"""//[^\n]*|/\*.*?(?:\*/|\Z)|(?P<string>"(?:[^"\\\n]|\\.)*"?|'(?:[^'\\\n]|\\.)*'?)"""
