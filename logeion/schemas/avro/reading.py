@@ -35,6 +35,7 @@ class _Reader:
         if self._values_left < 0:
             raise PayloadError(f"the payload holds more values than its {len(data):,} bytes allow")
         kind = node.kind
+        value: Any
         if kind == "string":
             return read_string(data, at)
         if kind in READERS or kind == "fixed":
