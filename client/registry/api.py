@@ -63,6 +63,11 @@ def subject_path(subject: str) -> str:
     return f"/subjects/{quote(subject, safe='')}"
 
 
+def config_path(subject: str) -> str:
+    """The path of a subject's settings."""
+    return f"/config/{quote(subject, safe='')}"
+
+
 def request_body(format: str, text: str, references: list[Reference]) -> dict[str, Any]:
     """A schema as the registry takes it."""
     return {"schemaType": format, "schema": text, "references": references}

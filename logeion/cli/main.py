@@ -27,7 +27,7 @@ COMMANDS = {
     "run": ("logeion.cli.jobs.run", "Run a consumer program, and keep its instances running."),
     "job": ("logeion.cli.jobs.job", "List, restart, pause, resume and scale supervised programs."),
     "transaction": ("logeion.cli.admin.transaction", "List, describe and abort transactions."),
-    "schema": ("logeion.cli.schemas.schema", "List, show, register, check, compare and delete schemas."),
+    "schema": ("logeion.cli.schemas.schema", "List, show, register, check, compare, delete and import schemas."),
     "backup": ("logeion.cli.backups.backup", "Save topics or a whole cluster into a folder, and restore them."),
     "recover": ("logeion.cli.node.recover", "Bring a cluster back after most voters are lost."),
     "shell": ("logeion.cli.shells.shell", "Run commands at a prompt, with completion from the live cluster."),

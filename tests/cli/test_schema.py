@@ -14,7 +14,10 @@ from prompt_toolkit.completion import CompleteEvent
 from prompt_toolkit.document import Document
 
 import logeion
+import logeion.testing
+from logeion.cli.kit.common import CliError
 from logeion.cli.main import main
+from logeion.cli.schemas.importing import references_first
 from logeion.cli.shells.completer import ShellCompleter
 from logeion.cli.shells.names import LiveNames
 from logeion.cli.shells.session import Session
@@ -264,3 +267,39 @@ def test_the_registry_of_an_option_or_a_profile(shell: Shell, logeion_registry: 
         shell.fails(f"consume NAME -g NAME -n 1 --registry {front.url}", 5, "--raw")
     assert shell.ok("consume NAME -g NAME -n 1") == "1\n", "the group has not passed the record"
     shell.fails("schema ls --registry nonsense", 2, "http://HOST:PORT")
+
+
+@pytest.mark.second_tier
+def test_an_import_keeps_the_logins_apart_and_continues_after_a_failure(shell: Shell) -> None:
+    with logeion.testing.broker({"registry.port": "0"}) as old, logeion.testing.broker({"registry.port": "0"}) as new:
+        source, target = Rest(old.registry_url()), Rest(new.registry_url())
+        for subject in "abc":
+            source.register(subject, record(subject))
+        source.ok("DELETE", "/subjects/a")
+        Path("target.properties").write_text(f"schema.registry.url={new.registry_url()}\nbasic.auth.user.info=t:secret")
+        with front_of(old.registry_url()) as front:
+            command = f"schema import {front.url} --command-config target.properties"
+            front.answer = 401, b'{"error_code": 401}'
+            shell.fails(command, 6, "--source-token")
+            assert {login for *_, login in front.asked} == {None} and target.get("/mode") == {"mode": "READWRITE"}
+
+            front.answer, front.asked = None, []
+            target.ok("PUT", "/mode/c", {"mode": "READONLY"})
+            shell.fails(f"{command} --source-token abc", 1, "stopped at version 1 of c")
+            assert {(method, login) for method, _, login in front.asked} == {("GET", "Bearer abc")}
+            assert target.get("/mode") == {"mode": "IMPORT"}
+
+            target.ok("DELETE", "/mode/c")
+            target.ok("DELETE", "/subjects/a")  # as after a run that stopped later
+            assert json.loads(shell.ok(f"{command} -o json")) == {"versions": 3}
+            shell.fails(command, 1, "already has subjects")
+        for path in ("/schemas", "/schemas?deleted=true", "/mode"):
+            assert target.get(path) == source.get(path)
+    shell.fails("schema import ,", 2, "SOURCE_URL is empty")
+    shell.fails("schema import 8081", 2, "not the URL")
+
+
+@pytest.mark.parametrize(("version", "said"), [(1, "cycle"), (2, "missing version 2 of 'a'"), ("x", "invalid answer")])
+def test_an_import_refuses_broken_references(version: object, said: str) -> None:
+    with pytest.raises(CliError, match=said):
+        references_first({("a", 1): {"references": [{"name": "A", "subject": "a", "version": version}]}})

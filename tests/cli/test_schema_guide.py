@@ -32,7 +32,7 @@ def add_what_is_hard_to_move(rest: Rest) -> None:
 
 def test_every_example_prints_what_the_page_says(tmp_path: Path) -> None:
     blocks = re.findall(r"^```(python|console)\n(.*?)^```", PAGE.read_text(encoding="utf-8"), re.DOTALL | re.MULTILINE)
-    assert len(blocks) >= 10
+    assert len(blocks) >= 9
     with logeion.testing.broker({"registry.port": "0"}) as old, logeion.testing.broker({"registry.port": "0"}) as new:
         environment = {
             "LOGEION_BOOTSTRAP": old.bootstrap,
@@ -43,12 +43,12 @@ def test_every_example_prints_what_the_page_says(tmp_path: Path) -> None:
         }
         before, after = Rest(old.registry_url()), Rest(new.registry_url())
         for kind, text in blocks:
+            if "schema import" in text:
+                add_what_is_hard_to_move(before)
             if kind == "console":
                 check_examples(examples(f"```console\n{text}```"), tmp_path, environment)
                 continue
             name = text.partition("\n")[0].removeprefix("# ")
             (tmp_path / name).write_text(text.replace("localhost:9092", old.bootstrap))
-            if name == "move.py":
-                add_what_is_hard_to_move(before)
         for path in ("/schemas", "/schemas?deleted=true", "/config", "/config/a-whole", "/mode"):
             assert after.get(path) == before.get(path)

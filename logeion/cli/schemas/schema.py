@@ -1,4 +1,4 @@
-"""``logeion schema``: list, show, register, check, compare and delete the schemas of a registry."""
+"""``logeion schema``: list, show, register, check, compare, delete and import the schemas of a registry."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def _version_option(text: str) -> Callable[[F], F]:
 
 @click.group()
 def schema() -> None:
-    """List, show, register, check, compare and delete the schemas of a registry."""
+    """List, show, register, check, compare, delete and import the schemas of a registry."""
 
 
 @schema.command()
@@ -163,14 +163,10 @@ def show(
         say(line)
 
 
-def _config_path(subject: str) -> str:
-    from urllib.parse import quote
-
-    return f"/config/{quote(subject, safe='')}"
-
-
 async def _level(registry: Registry, subject: str) -> str:
-    config = await registry.call("GET", f"{_config_path(subject)}?defaultToGlobal=true", dict[str, Any])
+    from logeion.client.registry.api import config_path
+
+    config = await registry.call("GET", f"{config_path(subject)}?defaultToGlobal=true", dict[str, Any])
     return str(config.get("compatibilityLevel"))
 
 
@@ -221,6 +217,7 @@ def register(
     The schema is a file, or that of a Python class or Topic. A schema that the subject has already keeps its version.
     """
     from logeion.cli.schemas.sources import source_of
+    from logeion.client.registry.api import config_path
 
     found = source_of(source, codec, subject)
 
@@ -228,7 +225,7 @@ def register(
         await _warn_of_units(registry, subject, source, found)
         body = await _body(registry, found, references, register=True)
         if level is not None:
-            await registry.call("PUT", _config_path(subject), object, {"compatibility": level})
+            await registry.call("PUT", config_path(subject), object, {"compatibility": level})
             note(f"the compatibility of {subject} is now {level}")
         await registry.register(subject, body)
         return await registry.find(subject, body)
@@ -436,3 +433,42 @@ def delete(
         print_json({"subject": subject, "versions": versions, "permanent": permanent})
     else:
         say(f"deleted {what}" + ("" if version else f" with {count(len(versions), 'version')}"))
+
+
+@schema.command("import")
+@click.argument("source_url")
+@click.option(
+    "--source-token", metavar="TOKEN", envvar="LOGEION_SOURCE_TOKEN", show_envvar=True,
+    help="A bearer token for the source registry.",
+)  # fmt: skip
+@_shared_options
+def import_(source_url: str, source_token: str | None, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Copy all schemas from another registry into this empty one.
+
+    Ids, versions and compatibility levels are kept. SOURCE_URL may hold USER:PASSWORD@ before its host. The source is
+    only read, and gets none of the profile's credentials.
+    """
+    from logeion.cli.schemas.importing import read_contents, write_contents
+    from logeion.client.net.cluster import Cluster
+    from logeion.client.registry.api import Registry
+    from logeion.errors import ConfigError
+
+    if not source_url.strip(", "):
+        raise click.UsageError("SOURCE_URL is empty; write http://HOST:PORT or https://HOST:PORT")
+    name_registry()
+
+    async def work(target: Registry) -> int:
+        settings = {"schema_registry_url": source_url, "bearer_auth_token": source_token}
+        try:
+            source = Registry(Cluster(bootstrap, settings=settings), timeout_s, patient=False)  # asks no broker
+        except ConfigError as error:
+            raise click.UsageError(str(error)) from None
+        contents = await read_contents(source)
+        await write_contents(target, contents)
+        return len(contents.schemas)
+
+    versions = run_registry(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json({"versions": versions})
+    else:
+        say(f"imported {count(versions, 'version')}")
