@@ -121,7 +121,7 @@ def test_a_registry_of_its_own_is_named_without_its_password(prod_in_use, capsys
 def test_the_profile_in_use_lends_neither_its_name_nor_its_passwords(prod_in_use, capsys, monkeypatch):
     said = run("topic", "delete", "a", "--profile", "prod", "-b", "127.0.0.4:1", capsys=capsys)[2]
     assert said.startswith("cluster: 127.0.0.4:1\n")
-    assert "job's own profile" in run("generate", "systemd", "run", "--name", "a", "--", "true", capsys=capsys)[2]
+    assert "program's own profile" in run("generate", "systemd", "run", "--name", "a", "--", "true", capsys=capsys)[2]
     logins, login = [], Access.login
 
     async def watched(access, url):
