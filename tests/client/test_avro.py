@@ -21,6 +21,7 @@ from hypothesis import strategies as st
 import logeion
 from logeion.client.codecs import Source, schema_codec
 from logeion.schemas import incompatibilities, parse
+from logeion.schemas.errors import PayloadError
 
 
 class State(enum.Enum):
@@ -356,3 +357,14 @@ def test_none_is_a_tombstone_and_no_part_of_the_schema() -> None:
     topic = logeion.Topic("t", key=str, value=Card | None, codec="avro")  # type: ignore[call-overload]
     assert list(topic.schemas) == ["value"] and topic.schemas["value"].source == schema_codec(Card, "avro").source
     assert topic.encode(None, "k") == (None, b"k") and topic.decode_value(None) is None
+
+
+def test_a_whole_decimal_is_never_shown_as_another_number():
+    codec = schema_codec(Decimal, "avro")
+    schema, payload = parse("AVRO", codec.source.text), codec.encode(Decimal("1.5"))
+    schema.check(payload)
+    with pytest.raises(PayloadError, match=r"is 1\.50* if Logeion's client wrote it, and 35\.859738368 if another"):
+        schema.decode(payload)
+    assert [Decimal(schema.decode(schema.encode(text))) for text in ("0", "1.5")] == [0, Decimal("1.5")]
+    connects = parse("AVRO", json.dumps(json.loads(codec.source.text) | {"connect.version": 1}))
+    assert Decimal(connects.decode(payload)) == Decimal("35.859738368")
