@@ -299,6 +299,23 @@ def test_an_import_keeps_the_logins_apart_and_continues_after_a_failure(shell: S
     shell.fails("schema import 8081", 2, "not the URL")
 
 
+@pytest.mark.second_tier
+def test_an_import_changes_nothing_in_a_target_with_subjects_of_its_own(shell: Shell) -> None:
+    with logeion.testing.broker({"registry.port": "0"}) as old, logeion.testing.broker({"registry.port": "0"}) as new:
+        source, target = Rest(old.registry_url()), Rest(new.registry_url())
+        source.register("a", record("a"))
+        target.register("trial", record("b"))
+        target.ok("DELETE", "/subjects/trial")  # its id stays taken
+        command = f"schema import {old.registry_url()} --registry {new.registry_url()}"
+        for mode in ("READWRITE", "IMPORT"):
+            target.ok("PUT", "/mode", {"mode": mode})
+            shell.fails(command, 1, "already has subjects, such as 'trial'")
+            assert target.get("/mode") == {"mode": mode}
+        shell.ok(f"schema delete trial --permanent --yes --registry {new.registry_url()}")
+        shell.ok(command)
+        assert target.get("/schemas") == source.get("/schemas")
+
+
 @pytest.mark.parametrize(("version", "said"), [(1, "cycle"), (2, "missing version 2 of 'a'"), ("x", "invalid answer")])
 def test_an_import_refuses_broken_references(version: object, said: str) -> None:
     with pytest.raises(CliError, match=said):

@@ -70,9 +70,14 @@ def references_first(schemas: dict[Version, dict[str, Any]]) -> dict[Version, di
 async def write_contents(target: Registry, contents: Contents) -> None:
     """The mode stays IMPORT after a failure. So no producer takes an id, and a second run can continue."""
     is_resumed = (await target.call("GET", "/mode", dict[str, Any])).get("mode") == "IMPORT"
-    subjects = await target.call("GET", "/subjects", list[str])
-    if subjects and not is_resumed:
-        raise CliError("the target registry already has subjects", "name an empty registry by --registry URL")
+    subjects = await target.call("GET", "/subjects?deleted=true", set[str])  # a soft-deleted version keeps its id
+    if is_resumed:
+        subjects -= {subject for subject, _ in contents.schemas}
+    if subjects:
+        raise CliError(
+            f"the target registry already has subjects, such as {min(subjects)!r}",
+            "name an empty registry by --registry URL; a deleted subject counts until it is deleted with --permanent",
+        )
     await target.call("PUT", "/mode", object, {"mode": "IMPORT"})
     try:
         for (subject, number), schema in contents.schemas.items():
