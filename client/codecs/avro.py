@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import warnings
 from collections.abc import Callable
 from functools import cached_property
 from typing import Any
@@ -30,6 +31,13 @@ class AvroCodec(SchemaCodec):
         schema = schema_of(self._shape)
         if schema == "bytes":  # Confluent's serializers write this one schema in another way than Avro does
             raise ConfigError("bytes need no schema: declare the key or value as plain bytes")
+        if isinstance(schema, dict) and schema["type"] == "bytes":
+            # The length prefix stays, because other bytes would move existing keys to other partitions.
+            warnings.warn(
+                "an Avro key or value that is a single Decimal has a length prefix, so the commands, the console and "
+                "Confluent's deserializers read a wrong number: put the Decimal into a class",
+                stacklevel=1,
+            )
         self.source: Source = Source("AVRO", json.dumps(schema, separators=(",", ":")))
         self.encode: Callable[[Any], bytes] = encoder(self._shape)
 

@@ -21,7 +21,6 @@ from hypothesis import strategies as st
 import logeion
 from logeion.client.codecs import Source, schema_codec
 from logeion.schemas import incompatibilities, parse
-from logeion.schemas.errors import PayloadError
 
 
 class State(enum.Enum):
@@ -359,12 +358,8 @@ def test_none_is_a_tombstone_and_no_part_of_the_schema() -> None:
     assert topic.encode(None, "k") == (None, b"k") and topic.decode_value(None) is None
 
 
-def test_a_whole_decimal_is_never_shown_as_another_number():
-    codec = schema_codec(Decimal, "avro")
-    schema, payload = parse("AVRO", codec.source.text), codec.encode(Decimal("1.5"))
-    schema.check(payload)
-    with pytest.raises(PayloadError, match=r"is 1\.50* if Logeion's client wrote it, and 35\.859738368 if another"):
-        schema.decode(payload)
-    assert [Decimal(schema.decode(schema.encode(text))) for text in ("0", "1.5")] == [0, Decimal("1.5")]
-    connects = parse("AVRO", json.dumps(json.loads(codec.source.text) | {"connect.version": 1}))
-    assert Decimal(connects.decode(payload)) == Decimal("35.859738368")
+def test_a_single_decimal_keeps_its_bytes_and_warns():
+    with pytest.warns(UserWarning, match="put the Decimal into a class"):
+        codec = schema_codec(Annotated[Decimal, msgspec.Meta(extra={"precision": 7, "scale": 1})], "avro")
+    assert codec.encode(Decimal("1.5")) == b"\2\x0f"
+    assert codec.decode(b"\2\x0f") == Decimal("1.5")

@@ -54,13 +54,7 @@ class AvroSchema(Schema):
         return Resolution(roles).reasons(self.root, writer.root)
 
     def decode(self, payload: bytes, indexes: Sequence[int] = (0,)) -> Any:
-        value = read(self.root, self._with_length(payload), keep=True)
-        if (other := self._clients_decimal(payload)) is not None:
-            raise PayloadError(
-                f"this decimal is {other} if Logeion's client wrote it, and {value} if another program did; "
-                "put the decimal into a record"
-            )
-        return value
+        return read(self.root, self._with_length(payload), keep=True)
 
     def check(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
         read(self.root, self._with_length(payload), keep=False)
@@ -72,14 +66,6 @@ class AvroSchema(Schema):
     def _with_length(self, payload: bytes) -> bytes:
         """Confluent's serializers write the schema ``"bytes"`` without the length that Avro puts first."""
         return encoded("bytes", payload) if self.root.kind == "bytes" else payload
-
-    def _clients_decimal(self, payload: bytes) -> Any:
-        """The number, if our client may have written this payload as a whole ``Decimal``: it writes the length."""
-        own_schema = self.root.kind == "bytes" and self.root.properties.keys() == {"logicalType", "precision", "scale"}
-        if own_schema and len(payload) > 1:
-            with contextlib.suppress(PayloadError):
-                return read(self.root, payload, keep=True)
-        return None
 
     def _printed(self, normalize: bool, as_java: bool = False) -> str:
         elsewhere = [named for name, named in self._referenced.items() if name not in self._defined]
