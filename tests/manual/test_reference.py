@@ -190,3 +190,10 @@ def test_the_check_names_changed_missing_and_surplus_pages_and_a_run_mends_them(
         reference.main(["--check"], tmp_path)
     reference.main([], tmp_path)
     reference.main(["--check"], tmp_path)
+
+
+def test_a_star_import_of_the_admin_module_gives_the_types_and_errors_of_its_calls() -> None:
+    """Earlier releases had no ``__all__`` there, so programs may rely on these names."""
+    names: dict[str, object] = {}
+    exec("from logeion.compat.kafka.admin import *", names)
+    assert {"TopicPartition", "OffsetAndMetadata", "KafkaError", "KafkaTimeoutError"} <= names.keys()
