@@ -54,7 +54,7 @@ class NodeSection(Section, frozen=True, kw_only=True):
     are more than four workers for each core."""
     gateways: Annotated[int, Meta(ge=0, le=64)] = 0
     """How many processes serve the Kafka ports. 0: one for up to four cores, and one more for every three further
-    cores, up to 8."""
+    cores, up to 8. Under a memory limit, at most one for each GiB; on macOS, one."""
     workers: Annotated[int, Meta(ge=0, le=1000)] = 0
     """How many processes the node's partitions, replicas and groups share. 0: one for each core, within a container's
     limits. With 1000, each of the first thousand actors has its own process."""
@@ -87,7 +87,7 @@ class ClusterSection(Section, frozen=True, kw_only=True):
     """The cluster id for a new data directory. Empty: a random id."""
     secret_file: str = ""
     """A file of 16 bytes or more, the same on all hosts, that only its owner and the node's group can read. A node with
-    voters needs this secret or certificates, also on loopback."""
+    voters needs this secret or certificates, also on loopback, because other users of the host can connect."""
     voters: list[str] = []
     """The first voters of the metadata quorum, as ``ID@HOST:PORT`` with their cluster ports: one, three or five, and
     the same on all nodes. Empty: a single node, without a cluster port."""
@@ -137,7 +137,8 @@ class ReplicaSection(Section, frozen=True, kw_only=True):
     """How long a follower may delay ``acks=all`` before it leaves the ISR (Kafka's ``replica.lag.time.max.ms``). A
     follower that is slow but steady gets longer."""
     fetch_wait_ms: Annotated[int, Meta(ge=10, le=600_000)] = 30_000
-    """How long a follower's fetch may wait for new records (``replica.fetch.wait.max.ms``)."""
+    """After this time without new records, the leader tells a follower that its fetch stays open until records arrive
+    (``replica.fetch.wait.max.ms``)."""
     fetch_max_bytes: Annotated[int, Meta(ge=1, le=2**30)] = 4_194_304
     """The size limit of one response to a follower."""
 
@@ -170,17 +171,17 @@ class LimitsSection(Section, frozen=True, kw_only=True):
     frame_bytes: Bytes = 104_857_600
     """The largest request (Kafka's ``socket.request.max.bytes``)."""
     first_frame_bytes: Bytes = 16_384
-    """The most bytes that are buffered for a connection that has not yet sent a whole request."""
+    """Has no effect, but must not be above ``frame_bytes``."""
     in_flight_bytes: Bytes = 134_217_728
-    """The most bytes in flight on one connection."""
+    """A connection is not read while it has more than this many bytes in flight."""
     in_flight_requests: Count = 1_000
-    """The most unanswered requests on one connection."""
+    """A connection is not read while it has this many unanswered requests."""
     connections: Count = 10_000
-    """The most client connections to this node."""
+    """The most client connections to this node, unless ``max.connections`` is set."""
     connections_per_address: Count = 2_000
-    """The most connections from one IP address."""
+    """The most connections from one IP address, unless ``max.connections.per.ip`` is set."""
     idle_ms: Milliseconds = 600_000
-    """A connection that is idle for this long is closed (``connections.max.idle.ms``)."""
+    """A connection that is idle for this long is closed (``connections.max.idle.ms``). 0: never."""
     handshakes: Count = 1_500
     """How many connections may be in their TLS and SASL handshakes at once. Each Gateway has an equal share."""
     handshake_ms: Count = 10_000
@@ -218,7 +219,7 @@ class GroupsSection(Section, frozen=True, kw_only=True):
     offset_metadata_max_bytes: Annotated[int, Meta(ge=0, le=INT_MAX)] = 4_096
     """The size limit of the metadata text of a committed offset."""
     offsets_retention_ms: Annotated[int, Meta(ge=1)] = 7 * 24 * 3600 * 1000
-    """How long the committed offsets of a group without members are kept."""
+    """How long committed offsets are kept in a group without members, or for a topic that no member subscribes to."""
     consumer_session_timeout_ms: Milliseconds = 45_000
     """The default session timeout of groups with the consumer protocol (KIP-848)."""
     consumer_heartbeat_interval_ms: Milliseconds = 5_000

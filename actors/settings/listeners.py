@@ -30,7 +30,7 @@ class Listener(Section, frozen=True, kw_only=True):
     bind: list[str] = msgspec.field(default_factory=lambda: ["127.0.0.1", "::1"])
     """The addresses to listen on."""
     port: Port = 9092
-    """The Kafka port. 0: any free port. ``logeion up -n 3`` takes three ports in a row."""
+    """The Kafka port; each listener needs its own. 0: any free port. ``logeion up -n 3`` takes three ports in a row."""
     advertise: str = ""
     """The ``HOST[:PORT]`` that clients are told. Empty: the address that each client connected to."""
     client_auth: ClientAuth = "none"
@@ -121,7 +121,7 @@ class SaslSection(Section, frozen=True, kw_only=True):
     issuer: str = ""
     """The issuer that a token must have. Empty: any."""
     audience: list[str] = []
-    """A token must have one of these audiences."""
+    """A token must have one of these audiences. Empty: a token that names an audience is refused."""
     user_claim: str = "sub"
     """The claim that holds the user's name."""
     clock_skew_ms: Milliseconds = 30_000

@@ -25,8 +25,8 @@ PAGES = {
     "logeion.testing": ("testing.md", "Testing API"),
     "logeion.errors": ("errors.md", "Errors"),
     "logeion.compat.kafka": ("kafka-python.md", "kafka-python API"),
-    "logeion.compat.kafka.admin": ("kafka-python-admin.md", "kafka-python admin types"),
     "logeion.compat.kafka.errors": ("kafka-python-errors.md", "kafka-python errors"),
+    "logeion.compat.kafka.admin": ("kafka-python-admin.md", "kafka-python admin types"),
     "logeion.client": ("low-level.md", "Low-level client"),
 }
 # The first word in the docstring of what has a public name, but is meant for Logeion's own code.

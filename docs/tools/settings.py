@@ -38,6 +38,13 @@ AT_RUN_TIME = {
     ),
     resources.CLIENT_METRICS: ("Client metrics settings", "Kafka's admin clients can store them. They have no effect."),
 }
+# The tables have Kafka's defaults. A node puts these in their place.
+OWN_DEFAULTS = {
+    "logeion.flush": "[`storage.flush`](#storage)",
+    "max.connections": "[`limits.connections`](#limits)",
+    "max.connections.per.ip": "[`limits.connections_per_address`](#limits)",
+    "min.insync.replicas": "`1`; [`2` in a new cluster](../operate/settings.md#safety-settings) of 3 or more voters",
+}
 OF_CLIENTS = {
     client.ClientSettings: ("Connection", "For `connect`, and for a `Producer`, `Consumer` or `Admin` made directly."),
     client.SecuritySettings: ("TLS and SASL", "They belong to the connection."),
@@ -88,7 +95,7 @@ def run_time_rows(configs: Mapping[str, TopicConfig]) -> Iterator[tuple[str, str
         if configs is resources.BROKER_CONFIGS and BROKER_NAMES.get(name) in TOPIC_CONFIGS:
             text += f" It is the default of a topic's `{BROKER_NAMES[name]}`."
         default = "unset" if config.default == str(LONG_MAX) else code(config.default) or "empty"
-        yield code(name), default, described(text, values)
+        yield code(name), OWN_DEFAULTS.get(name, default), described(text, values)
 
 
 def server_page() -> Iterator[str]:

@@ -124,7 +124,7 @@ NODE_METRICS: dict[str, list[Row]] = {
         Row("logeion_damage_found_total", "", "Times that a replica on this node was found damaged."),
         Row("logeion_replicas_restored_total", "", "Damaged replicas that were repaired or replaced."),
         Row("logeion_repair_bytes_total", "", "Bytes that repairs have copied from other replicas."),
-        Row("logeion_scrub_bytes_total", "", "Bytes of segments that the scrubber has checked."),
+        Row("logeion_scrub_bytes_total", "", "Bytes of segments that the scrubber and repairs have checked."),
         Row("logeion_scrub_rounds_total", "", "Passes of the scrubber over all logs."),
     ],
     "Processes": [
