@@ -166,7 +166,8 @@ def unusable(directory: Path, error: OSError) -> StartError:
         me = _user(os.geteuid())
         if owner != me:
             if seen.is_relative_to(directory):
-                command = shlex.join(["sudo", "chown", "-R", me.removeprefix("uid "), str(directory)])
+                # By number, because the host of a container does not know the names of its users.
+                command = shlex.join(["sudo", "chown", "-R", str(os.geteuid()), str(directory)])
                 hint = f"name another --data, or give this one to {me}: {command}"
             return StartError(f"{seen} belongs to {owner}, but this command runs as {me}", hint)
     return StartError(f"{path}: {error.strerror}", hint)

@@ -54,7 +54,7 @@ def test_another_users_data_is_refused_with_both_names(place: Path) -> None:
     claim(data, fresh=False).release()
     said = refused_to_nobody(data)
     assert said.startswith(f"{data} belongs to root, but this command runs as nobody\n")
-    assert f"sudo chown -R nobody {data}" in said and "another --data" in said
+    assert f"sudo chown -R {NOBODY} {data}" in said and "another --data" in said
 
 
 @pytest.mark.second_tier
