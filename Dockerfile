@@ -1,5 +1,5 @@
 # docker build -t logeion:local .
-# docker run --init -p 127.0.0.1:9092:9092 -v logeion:/var/lib/logeion logeion:local
+# docker run --init --stop-timeout 600 -p 127.0.0.1:9092:9092 -v logeion:/var/lib/logeion logeion:local
 ARG BASE=python:3.13-slim
 
 FROM ${BASE} AS build
