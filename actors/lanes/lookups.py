@@ -30,7 +30,7 @@ class _Failures:
 
 
 @lru_cache(maxsize=1024)
-def _failures(host: str) -> _Failures:
+def _failures(subject: str) -> _Failures:
     return _Failures()
 
 
@@ -50,6 +50,7 @@ def to_node(node: int, lane: Lane) -> Lane:
     """
     if lane.peer is not None and lane.peer.node != node:
         reason = f"node {lane.peer.node} answers at the address of node {node}"
+        _complain(_failures(reason), reason, asyncio.get_running_loop().time())
         lane.close(reason)
         raise NotReached(reason)
     return lane
@@ -73,6 +74,10 @@ async def _look_up(loop: asyncio.AbstractEventLoop, host: str, port: int) -> lis
 def _note(host: str, cause: str, now: float) -> None:
     failures = _failures(host)
     failures.cause, failures.last = f"the host {host} cannot be found: {cause}", now
+    _complain(failures, failures.cause, now)
+
+
+def _complain(failures: _Failures, cause: str, now: float) -> None:
     if now - failures.logged >= COMPLAIN_S:
         failures.logged = now
-        log.warning("%s; the node keeps trying. Check DNS, cluster.voters and cluster.advertise", failures.cause)
+        log.warning("%s; the node keeps trying. Check DNS, cluster.voters and cluster.advertise", cause)

@@ -8,9 +8,11 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
+from logeion.actors.lanes import lookups
 from logeion.actors.lanes.bind import bind
 from logeion.actors.lanes.cluster_port import HostPort
 from logeion.actors.lanes.lane import Lane, LaneTimeout, socket_path
@@ -66,11 +68,13 @@ def two_hosts(world: World) -> Iterator[Hosts]:
 
 
 @run_by(run)
-async def test_an_address_at_which_another_node_answers_is_dialled_again(world: World) -> None:
-    with two_hosts(world) as hosts:
+async def test_an_address_at_which_another_node_answers_is_dialled_again_and_logged_once(world: World) -> None:
+    lookups._failures.cache_clear()
+    with two_hosts(world) as hosts, mock.patch.object(lookups.log, "warning") as warning:
         following = hosts.follow(0, node=2)
         await until(lambda: hosts.dialled.count(LEADERS) >= 3)
         assert not hosts.questions and following.cancel()
+    warning.assert_called_once_with(mock.ANY, "node 1 answers at the address of node 2")
 
 
 @run_by(run)
