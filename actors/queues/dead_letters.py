@@ -30,7 +30,7 @@ from ..runtime.companion import CompanionShell
 from ..runtime.pacer import Line
 from . import letters
 from .batches import Batches
-from .leaders import LeaderLane, Retries, find_leader
+from .leaders import LeaderLane, Retries, find_leader, route_of
 from .letters import Letters
 from .machine import QueueMachine
 from .progress_writer import ProgressWriter
@@ -121,7 +121,7 @@ class DeadLetters:
 
     async def _reach(self, question: m.FindLeader, found: m.LeaderFound) -> LeaderLane:
         target = self._target
-        if target is None or target.lane.closed or _route(target.found) != _route(found):
+        if target is None or target.lane.closed or route_of(target.found) != route_of(found):
             self._hang_up()
             target = self._target = await LeaderLane.dial(self._shell, question, found, m.leader_socket)
         return target
@@ -163,7 +163,3 @@ class DeadLetters:
             return await self._line.run(bodies.with_body(data, header, config, find))
         except bodies.UNREADABLE:
             return None
-
-
-def _route(found: m.LeaderFound) -> tuple[str, int, int]:
-    return found.topic_id, found.partition, found.epoch

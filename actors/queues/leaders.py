@@ -9,11 +9,12 @@ from logeion.wire.buffers import Buffer
 
 from ..lanes.alarm import Alarm
 from ..lanes.calls import setter
-from ..lanes.lane import Lane, LaneClosed, LaneError, OnMessage, OnReply, socket_path
+from ..lanes.lane import Lane, LaneClosed, LaneError, OnMessage, OnReply
 from ..messages import AnyMessage, FindLeader, LeaderFound, Message, Ping
 from ..runtime.companion import CompanionShell
+from ..runtime.leader_lanes import Route, dial_leader
 
-NODE_S, DIAL_S, ANSWER_S = 1.0, 2.0, 15.0
+NODE_S, ANSWER_S = 1.0, 15.0
 # While a request is unanswered, Node is asked so often whether the partition has another leader.
 CHECK_S = 0.25
 _PROBE = Ping()
@@ -26,6 +27,10 @@ async def find_leader(shell: CompanionShell, question: FindLeader) -> LeaderFoun
     found = await shell.node_lane.request(question, timeout_s=NODE_S)
     assert isinstance(found, LeaderFound)
     return found
+
+
+def route_of(found: LeaderFound) -> Route:
+    return Route(found.topic_id, found.partition, found.leader, found.epoch)
 
 
 class LeaderLane:
@@ -48,20 +53,9 @@ class LeaderLane:
         on_message: OnMessage | None = None,
     ) -> LeaderLane:
         """``socket_of(topic_id, partition)`` names the actor at the other end. Raises ``LaneError``."""
-        name, system = socket_of(found.topic_id, found.partition), shell.system
-        try:
-            async with asyncio.timeout(DIAL_S):
-                if found.leader == shell.spec.node:
-                    lane = await system.dial(socket_path(shell.spec.run_dir, name), on_message=on_message)
-                else:
-                    lane = await system.dial_host(found.host, found.port, name, on_message=on_message)
-        except OSError as error:
-            raise LaneClosed(f"{name} on node {found.leader} cannot be reached: {error}") from error
-        if lane.peer is None or lane.peer.epoch != found.epoch:
-            reason = f"{name} does not have the leader epoch {found.epoch}"
-            lane.close(reason)
-            raise LaneClosed(reason)
-        return cls(shell, question, found, lane)
+        name = socket_of(found.topic_id, found.partition)
+        where = shell.spec.run_dir if found.leader == shell.spec.node else (found.host, found.port)
+        return cls(shell, question, found, await dial_leader(shell.system, route_of(found), name, where, on_message))
 
     def call(self, message: Message, on_reply: OnReply, payload: Sequence[Buffer] = ()) -> None:
         """See ``Lane.call``."""

@@ -18,10 +18,11 @@ from ..gateway.core.requests import Deadline, ask_through, until_applied
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import LaneError, RefusedError
 from ..rules.schemas_topic import SCHEMAS_TOPIC
+from ..runtime.leader_lanes import Route
 from .changes import Change
 from .errors import Code, RegistryError
 from .machine import decide
-from .sessions import Follower, Route, Session, Writer, not_done
+from .sessions import Follower, Session, Writer, not_done
 from .store import Store
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -69,7 +70,7 @@ class Replica:
         """The metadata has changed: begin a new session if the leader epoch has."""
         topic = self._cluster.image.topic(SCHEMAS_TOPIC)
         state = topic and self._cluster.image.partition(topic.topic_id, 0)
-        route = Route(state.topic_id, state.leader, state.leader_epoch) if state else None
+        route = Route(state.topic_id, state.partition, state.leader, state.leader_epoch) if state else None
         if route == self._route:
             return
         if self._route is not None and (route is None or route.topic_id != self._route.topic_id):

@@ -15,7 +15,7 @@ import contextlib
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import NamedTuple, NoReturn
+from typing import NoReturn
 
 import msgspec
 
@@ -28,11 +28,12 @@ from logeion.wire.records import batch_records, build_batch
 from .. import messages as m
 from ..gateway.core.cluster_view import ClusterView
 from ..gateway.core.lane_errors import checked
-from ..lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, RefusedError, socket_path
+from ..lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, RefusedError
 from ..lanes.lookups import to_node
 from ..rules.schemas_topic import SCHEMAS_TOPIC
+from ..runtime.leader_lanes import Route, dial_leader
 from ..runtime.pacer import Line
-from ..storage.state_log import APPEND_MS
+from ..storage.state_log import append_of
 from ..storage.tail import BATCH_BYTES_MAX, STATE_S, WATCH_S, Tail
 from .changes import Change
 from .errors import Code, RegistryError
@@ -49,14 +50,6 @@ HOLD_S, ANSWER_S = 20.0, 30.0
 DIAL_S = 5.0
 
 _change: msgspec.msgpack.Decoder[Change] = msgspec.msgpack.Decoder(Change)
-
-
-class Route(NamedTuple):
-    """The partition of ``_schemas`` in one leader epoch."""
-
-    topic_id: str
-    leader: int
-    epoch: int
 
 
 def not_done(reason: object) -> RefusedError:
@@ -159,10 +152,9 @@ class Writer(Session):
 
     async def run(self, on_loaded: Callable[[], None]) -> NoReturn:
         cluster, epoch = self.cluster, self.route.epoch
-        path = socket_path(cluster.data_dir / "run", m.leader_socket(self.route.topic_id, 0))
-        async with asyncio.timeout(DIAL_S):
-            lane = await cluster.system.dial(path)
-            self.lane: Lane = lane
+        name = m.leader_socket(self.route.topic_id, self.route.partition)
+        lane = await dial_leader(cluster.system, self.route, name, cluster.data_dir / "run")
+        self.lane: Lane = lane
         line = Line(cluster.system.pacer, cluster.loop)
         tail = Tail(
             lane, epoch=epoch, view=self._view, line=line, on_record=self.store.apply, suspicion=cluster.suspicion
@@ -230,13 +222,10 @@ class Writer(Session):
     async def _append(self, records: list[Record]) -> int:
         """The offset behind these records, once they are committed. After a ``RegistryError`` nothing is written."""
         self._check_topic()  # the topic may have changed while the caller waited
-        now_ms, opening = self.cluster.system.now_ms(), self._opening
+        now_ms, append = self.cluster.system.now_ms(), append_of(self._opening)
         batch = [
             LogRecord(offset=at, timestamp=now_ms, key=key, value=value) for at, (key, value) in enumerate(records)
         ]
-        append = m.Append(
-            epoch=opening.epoch, acks=-1, timeout_ms=APPEND_MS, writer=opening.writer, incarnation=opening.incarnation
-        )
         try:
             reply = await self.lane.request(append, (build_batch(batch, base_offset=0),), timeout_s=ANSWER_S)
         except RefusedError as error:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from logeion.log.steps import Steps
 
-from ..lanes.lane import Lane, LaneClosed, LaneError, OnReply, socket_path
+from ..lanes.lane import Lane, LaneClosed, LaneError, OnMessage, OnReply, socket_path
 from ..lanes.pool import LanePool
 from ..lanes.suspicion import Suspicion
 from ..messages import Message, Ping
@@ -24,13 +24,35 @@ UNANSWERED_MAX = 50_000
 _PROBE = Ping()
 
 
-class _Route(NamedTuple):
+class Route(NamedTuple):
     """A partition in one leader epoch."""
 
     topic_id: str
     partition: int
     leader: int
     epoch: int
+
+
+async def dial_leader(
+    system: System, route: Route, name: str, where: Path | tuple[str, int], on_message: OnMessage | None = None
+) -> Lane:
+    """A lane to the actor with this socket name, if that actor has the route's epoch. Raises ``LaneClosed``.
+
+    ``where`` is this node's run directory, or the cluster port of another node.
+    """
+    try:
+        async with asyncio.timeout(DIAL_S):
+            if isinstance(where, Path):
+                lane = await system.dial(socket_path(where, name), on_message=on_message)
+            else:
+                lane = await system.dial_host(*where, name, on_message=on_message)
+    except (OSError, LaneError) as error:
+        raise LaneClosed(f"{name} on node {route.leader} cannot be reached: {error}") from error
+    if lane.peer is None or lane.peer.epoch != route.epoch:
+        reason = f"{name} does not have the leader epoch {route.epoch}"
+        lane.close(reason)
+        raise LaneClosed(reason)
+    return lane
 
 
 class LeaderLanes:
@@ -47,7 +69,7 @@ class LeaderLanes:
         self._image: MetadataImage
 
     @cached_property
-    def _pool(self) -> LanePool[_Route]:
+    def _pool(self) -> LanePool[Route]:
         return LanePool(self._system.loop, self._connect)
 
     @cached_property
@@ -67,7 +89,7 @@ class LeaderLanes:
             else:
                 lane.call(message, on_reply=on_reply, timeout_s=timeout_s)
 
-        self._pool.use(_Route(state.topic_id, state.partition, state.leader, state.leader_epoch), send, on_reply)
+        self._pool.use(Route(state.topic_id, state.partition, state.leader, state.leader_epoch), send, on_reply)
 
     def follow(self, image: MetadataImage) -> None:
         """The image has changed: fail the requests to leaders whose epoch is over."""
@@ -87,24 +109,13 @@ class LeaderLanes:
         """Close all lanes."""
         self._pool.close()
 
-    async def _connect(self, route: _Route) -> Lane:
+    async def _connect(self, route: Route) -> Lane:
         name = self._socket_of(route.topic_id, route.partition)
-        try:
-            async with asyncio.timeout(DIAL_S):
-                lane = await self._dial(route.leader, name)
-        except (OSError, LaneError) as error:
-            raise LaneClosed(f"{name} on node {route.leader} cannot be reached: {error}") from error
-        if lane.peer is None or lane.peer.epoch != route.epoch:
-            reason = f"{name} does not have the leader epoch {route.epoch}"
-            lane.close(reason)
-            raise LaneClosed(reason)
+        if route.leader == self._node:
+            lane = await dial_leader(self._system, route, name, self._run_dir)
+        elif (broker := self._image.brokers.get(route.leader)) is not None:
+            lane = await dial_leader(self._system, route, name, (broker.cluster_host, broker.cluster_port))
+        else:
+            raise LaneClosed(f"{name} cannot be reached: the partition has no leader")
         lane.requests_max = UNANSWERED_MAX
         return lane
-
-    async def _dial(self, node: int, name: str) -> Lane:
-        if node == self._node:
-            return await self._system.dial(socket_path(self._run_dir, name))
-        broker = self._image.brokers.get(node)
-        if broker is None:
-            raise LaneClosed("the partition has no leader")
-        return await self._system.dial_host(broker.cluster_host, broker.cluster_port, name)

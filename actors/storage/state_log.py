@@ -108,6 +108,13 @@ class StateLogShell(CompanionShell, ABC):
         self.lost(f"an append to {self.spec.topic}-{self.spec.partition} failed: {reply}", reply)
 
 
+def append_of(session: OpenWriter) -> Append:
+    """The request for each append of this session. The partition refuses it once a later session is open."""
+    return Append(
+        epoch=session.epoch, acks=-1, timeout_ms=APPEND_MS, writer=session.writer, incarnation=session.incarnation
+    )
+
+
 class _Batch:
     """The records of one or more whole decisions."""
 
@@ -164,9 +171,7 @@ class StateWriter:
         self._partition = partition
         self._suspicion = suspicion
         self._on_failed = on_failed
-        self._append = Append(
-            epoch=session.epoch, acks=-1, timeout_ms=APPEND_MS, writer=session.writer, incarnation=session.incarnation
-        )
+        self._append = append_of(session)
         self._probe = Watch(epoch=session.epoch, offset=-1)
         self._unsent: deque[_Batch] = deque()
         self._flushing = False

@@ -11,7 +11,8 @@ import msgspec
 from logeion.actors import messages as m
 from logeion.actors.registry.changes import SetMode
 from logeion.actors.registry.errors import Code
-from logeion.actors.registry.sessions import Route, Writer
+from logeion.actors.registry.sessions import Writer
+from logeion.actors.runtime.leader_lanes import Route
 
 
 def test_nothing_is_appended_if_the_topic_loses_its_compaction_while_the_writer_catches_up(tmp_path: Path) -> None:
@@ -29,7 +30,7 @@ def test_nothing_is_appended_if_the_topic_loses_its_compaction_while_the_writer_
             return Mock(m.Appended, base_offset=0)
         return Mock(m.Advanced, high_watermark=0)
 
-    writer = Writer(cluster, Route("id", 1, 0))
+    writer = Writer(cluster, Route("id", 0, 1, 0))
     writer.lane = Mock(closed=False, request=request)
     answer = asyncio.run(writer.ask(msgspec.msgpack.encode(SetMode(None, "READONLY"))))
     assert asked == [m.Watch]
