@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 import resource
 import shutil
 from collections import Counter, defaultdict
@@ -24,8 +23,6 @@ from .chronicle import GAPS, Chronicle
 from .inspector import Inspector
 from .service import Monitor
 
-# The kernel needs milliseconds to tell the memory of a process.
-MEMORY_S = 60.0
 # The shortest time over which the idle share of a process is taken.
 IDLE_S = 0.5
 # These kinds of actors have samples from the start. Prometheus sees no increase in a series' first sample.
@@ -68,7 +65,6 @@ class Measured:
         self._totals: dict[str, Totals] = defaultdict(Totals)
         # By pid: a time, the CPU seconds until then, and the idle share before.
         self._idle: dict[int, tuple[float, float, float | None]] = {}
-        self._memory, self._memory_at = 0, -math.inf
         # The answers of two scrapes must not overtake each other: a lower counter means a restart.
         self._scraping = asyncio.Lock()
 
@@ -105,9 +101,7 @@ class Measured:
 
     def _host(self, pids: list[int]) -> list[Metric]:
         """Blocking."""
-        if self._loop.time() > self._memory_at + MEMORY_S:
-            self._memory, self._memory_at = host.memory([pid for pid in pids if pid]), self._loop.time()
-        memory = single("logeion_memory_bytes", self._memory)
+        memory = single("logeion_memory_bytes", host.memory([pid for pid in pids if pid]))
         try:
             disk = shutil.disk_usage(self._monitor.data_dir)
         except OSError:
