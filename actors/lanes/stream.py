@@ -129,11 +129,6 @@ class FrameStream:
     # In
 
     @property
-    def pinned(self) -> int:
-        """Bytes of memory an unfinished frame holds."""
-        return 0 if self._part is None else self._have
-
-    @property
     def unfinished(self) -> int:
         """Bytes that the unfinished frame still lacks (0: there is none)."""
         return self._need - self._have if self._part is not None else 0

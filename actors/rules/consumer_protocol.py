@@ -135,19 +135,6 @@ def _partitions(partitions: Iterable[TopicPartition]) -> bytes:
     return struct.pack(">i", len(rows)) + b"".join(rows)
 
 
-def write_subscription(wanted: Subscription) -> bytes:
-    """The bytes of a subscription in its version, without data of an assignor."""
-    data = struct.pack(">hi", wanted.version, len(wanted.topics)) + b"".join(map(_string, wanted.topics))
-    data += struct.pack(">i", -1)
-    if wanted.version >= OWNED_SINCE:
-        data += _partitions(wanted.owned)
-    if wanted.version >= GENERATION_SINCE:
-        data += struct.pack(">i", wanted.generation)
-    if wanted.version >= RACK_SINCE:
-        data += struct.pack(">h", -1) if wanted.rack is None else _string(wanted.rack)
-    return data
-
-
 def write_assignment(version: int, partitions: Iterable[TopicPartition]) -> bytes:
     """The bytes of an assignment, for a member whose subscription has this version."""
     head = struct.pack(">h", min(version, ASSIGNMENT_VERSION_MAX))

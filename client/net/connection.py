@@ -218,11 +218,6 @@ class Connection(asyncio.BufferedProtocol):
         return max(clock.now() - self._waiting[0].since, 0.0) if self._waiting else 0.0
 
     @property
-    def throttled_s(self) -> float:
-        """Seconds until the broker's throttle ends; 0 if there is none."""
-        return max(self._throttled_until - clock.now(), 0.0) if self._release_timer is not None else 0.0
-
-    @property
     def writable(self) -> bool:
         """Whether the operating system has taken all bytes so far, and no request is held back."""
         return not self._paused and not self._holding

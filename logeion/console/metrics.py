@@ -31,13 +31,8 @@ def by_label(name: str, values: Mapping[str, float]) -> Metric:
     return labelled(name, [({METRICS[name].labels: key}, value) for key, value in values.items()])
 
 
-def render(metrics: Iterable[Metric]) -> str:
-    """The whole page; a metric without samples is left out."""
-    return "".join(pieces(metrics))
-
-
 def pieces(metrics: Iterable[Metric]) -> Iterator[str]:
-    """The page in pieces of at most ``PIECE`` samples."""
+    """The page in pieces of at most ``PIECE`` samples. A metric without samples is left out."""
     for metric in metrics:
         name, samples = metric.name, iter(metric.samples)
         head = f"# HELP {name} {_escaped(metric.doc)}\n# TYPE {name} {metric.kind}\n"

@@ -11,6 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from logeion.client import clock
 from logeion.client.errors import ConnectError, ConnectionLostError, DeadlineError
 from logeion.client.net.addresses import Address
 from logeion.client.net.connection import API_VERSIONS, JOINED_MAX, THROTTLE_MAX_S, Connection, throttle_s
@@ -124,6 +125,11 @@ def versions_with_throttling_metadata(frame: bytes) -> bytes:
     return b"".join(encode_response(parse_header(frame), body))  # type: ignore[arg-type]
 
 
+def throttled_s(connection: Connection) -> float:
+    """Seconds until the connection sends again; 0 if it is not throttled."""
+    return 0.0 if connection._release_timer is None else connection._throttled_until - clock.now()
+
+
 def test_nothing_is_sent_until_a_throttle_is_over_and_deadlines_begin_then() -> None:
     asked: list[float] = []
 
@@ -135,13 +141,13 @@ def test_nothing_is_sent_until_a_throttle_is_over_and_deadlines_begin_then() -> 
         connection = await opened(address)
         await connection.request(METADATA, MetadataRequest(), timeout_s=2.0)
         told = asyncio.get_running_loop().time()
-        assert 0 < connection.throttled_s <= 0.6
+        assert 0 < throttled_s(connection) <= 0.6
         # Shorter than the throttle, and two of them: they leave in their order.
         answers = [connection.send(METADATA, MetadataRequest(), timeout_s=0.3) for _ in range(2)]
         assert connection.silent_s == 0.0
         await asyncio.gather(*answers)
         assert len(asked) == 2 and min(asked) >= told + 0.5
-        assert connection.throttled_s == 0.0
+        assert throttled_s(connection) == 0.0
         connection.close()
 
     with_peer([versions_with_throttling_metadata, throttling(600), seen, seen], work)
@@ -159,14 +165,14 @@ def test_a_longer_throttle_postpones_what_is_held_and_closing_fails_it() -> None
         first, second = (connection.send(METADATA, MetadataRequest(), timeout_s=5.0) for _ in range(2))
         await first
         held = connection.send(METADATA, MetadataRequest(), timeout_s=0.5)
-        before = connection.throttled_s
+        before = throttled_s(connection)
         held_now.set()
         await second
-        assert connection.throttled_s > before + 10
+        assert throttled_s(connection) > before + 10
         connection.close()
         with pytest.raises(ConnectionLostError):
             await held
-        assert connection.throttled_s == 0.0
+        assert throttled_s(connection) == 0.0
 
     with_peer([versions_with_throttling_metadata, throttling(10_000), later], work)
 

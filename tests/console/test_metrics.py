@@ -4,19 +4,21 @@ from __future__ import annotations
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from logeion.console.metrics import render
+from logeion.console.metrics import pieces
 from logeion.console.view import Metric
 
 
 def test_prometheus_reads_every_name_label_and_value() -> None:
     odd = 'a "quoted" \\ back\nslash'
-    page = render(
-        [
-            Metric("kafka_brokers", "gauge", "nodes", [({}, 3)]),
-            Metric("left_out", "gauge", "nothing", []),
-            Metric("left_out_too", "gauge", "nothing", iter([])),
-            Metric("things_total", "counter", "a\nb", [({"topic": odd, "partition": "0"}, 1.5), ({}, 2**40)]),
-        ]
+    page = "".join(
+        pieces(
+            [
+                Metric("kafka_brokers", "gauge", "nodes", [({}, 3)]),
+                Metric("left_out", "gauge", "nothing", []),
+                Metric("left_out_too", "gauge", "nothing", iter([])),
+                Metric("things_total", "counter", "a\nb", [({"topic": odd, "partition": "0"}, 1.5), ({}, 2**40)]),
+            ]
+        )
     )
     families = {family.name: family for family in text_string_to_metric_families(page)}
     assert set(families) == {"kafka_brokers", "things"}

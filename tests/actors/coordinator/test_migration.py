@@ -9,12 +9,9 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.coordinator.classic import ClassicGroup
 from logeion.actors.coordinator.consumer import ConsumerGroup
-from logeion.actors.rules.consumer_protocol import (
-    Subscription,
-    read_assignment,
-    write_assignment,
-    write_subscription,
-)
+from logeion.actors.rules.consumer_protocol import read_assignment, write_assignment
+from logeion.client.consumer.assignors import Subscription, encode_subscription
+from logeion.client.positions import TopicPartition
 from logeion.wire import errors
 from tests.actors.coordinator.test_machine import Driver, beat, commit, given
 
@@ -30,8 +27,8 @@ class Group(Driver):
         self.machine.migrates = True
 
     def protocols(self, owned: list[int] | None = None) -> list[m.GroupProtocol]:
-        held = [("t", number) for number in owned or []]
-        return [m.GroupProtocol(name="range", metadata=write_subscription(Subscription(3, ["t"], held, 1)))]
+        held = tuple(TopicPartition("t", number) for number in owned or [])
+        return [m.GroupProtocol(name="range", metadata=encode_subscription(Subscription(("t",), held, 1)))]
 
     def joins(self, member: str = "", owned: list[int] | None = None, **changes: Any) -> Any:
         """The answer to this join; the member is alone in what it waits for."""

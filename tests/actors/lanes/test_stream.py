@@ -52,6 +52,11 @@ class End:
             high_water=high_water,
         )
 
+    @property
+    def pinned(self) -> int:
+        """The bytes of memory that an unfinished frame holds."""
+        return 0 if self.stream._part is None else self.stream._have
+
     def _drained(self) -> None:
         self.drained += 1
 
@@ -113,7 +118,7 @@ def test_frames_of_every_size_arrive_whole_and_in_order(pair: Pair, trusted: boo
             sender.stream.write([struct.pack(">i", len(body)), memoryview(body)])
         await until(lambda: len(receiver.frames) == len(bodies))
         assert receiver.frames == bodies
-        assert receiver.stream.pinned == 0
+        assert receiver.pinned == 0
         sender.stream.close("done")
         receiver.stream.close("done")
 
@@ -148,7 +153,7 @@ def test_an_impossible_length_closes_at_once_and_takes_no_memory(pair: Pair, siz
         await until(lambda: receiver.reasons)
         assert receiver.frames == [b"good"]
         assert receiver.reasons == [f"a frame of {size} bytes"]
-        assert receiver.stream.pinned == 0
+        assert receiver.pinned == 0
 
     run(body)
 
@@ -162,7 +167,7 @@ def test_the_death_of_the_peer_in_the_middle_of_a_frame_is_told_once(pair: Pair)
         a.close()
         await until(lambda: receiver.reasons)
         assert receiver.frames == [] and len(receiver.reasons) == 1
-        assert receiver.stream.pinned == 0
+        assert receiver.pinned == 0
 
     run(body)
 
@@ -181,8 +186,8 @@ def test_a_claim_takes_no_memory_before_its_bytes_arrive() -> None:
             peers.append(a)
             hello = framed(b"hello") if number % 2 else b""
             a.sendall(hello + struct.pack(">i", LIMIT) + b"x" * 100)
-        await until(lambda: all(end.stream.pinned for end in ends))
-        assert max(end.stream.pinned for end in ends) <= FIRST_BYTES
+        await until(lambda: all(end.pinned for end in ends))
+        assert max(end.pinned for end in ends) <= FIRST_BYTES
         assert resident() - before < 30 << 20
         for end in ends:
             end.stream.close("done")
@@ -207,8 +212,8 @@ def test_large_first_frames_come_in_through_a_few_places_and_the_rest_is_not_rea
             sender.stream.write([framed(big)[:500_000]])
         senders[-1].stream.write([framed(b"small")])
         await until(lambda: ends[-1].frames == [b"small"])
-        await until(lambda: sum(end.stream.pinned > FIRST_BYTES for end in ends) == intake.SLOTS)
-        assert sum(0 < end.stream.pinned <= FIRST_BYTES for end in ends) == 2
+        await until(lambda: sum(end.pinned > FIRST_BYTES for end in ends) == intake.SLOTS)
+        assert sum(0 < end.pinned <= FIRST_BYTES for end in ends) == 2
         for sender in senders[:-1]:
             sender.stream.write([framed(big)[500_000:]])
         await until(lambda: all(end.frames for end in ends))
@@ -227,7 +232,7 @@ def test_a_place_has_a_deadline_and_then_the_next_one_has_it(monkeypatch: pytest
         quick, quick_end = socket.socketpair()
         first, second = End(slow_end, trusted=False), End(quick_end, trusted=False)
         slow.sendall(struct.pack(">i", 100_000) + b"x" * 20_000)
-        await until(lambda: first.stream.pinned > FIRST_BYTES)
+        await until(lambda: first.pinned > FIRST_BYTES)
         sender = End(quick)
         sender.stream.write([framed(b"y" * 100_000)])
         await until(lambda: second.frames == [b"y" * 100_000])
@@ -248,7 +253,7 @@ def test_unfinished_frames_beyond_the_limit_end_the_oldest(monkeypatch: pytest.M
         senders = [End(a) for a, _ in pairs]
         for sender, end in zip(senders, ends, strict=True):
             sender.stream.write([framed(b"hello"), struct.pack(">i", 600_000), b"x" * 400_000])
-            await until(lambda end=end: end.stream.pinned >= 400_000 or end.reasons)
+            await until(lambda end=end: end.pinned >= 400_000 or end.reasons)
         await until(lambda: ends[0].reasons)
         assert "oldest" in ends[0].reasons[0]
         for sender in senders[1:]:

@@ -19,7 +19,7 @@ from logeion.actors.node.monitor import event_log
 from logeion.actors.node.monitor.chronicle import KEPT, Chronicle
 from logeion.actors.node.monitor.measured import Totals, event_metrics, log_metrics
 from logeion.actors.node.monitor.peers import Peers
-from logeion.console.metrics import render
+from logeion.console.metrics import pieces
 from logeion.console.shapes import Event
 from tests.harness.metadata_records import partition_record
 
@@ -89,7 +89,7 @@ def test_a_gap_lasts_from_the_first_failure_until_the_actor_runs() -> None:
         'logeion_actor_gap_seconds_bucket{kind="partition",le="0.5"} 0',
         'logeion_actor_gap_seconds_bucket{kind="partition",le="1.0"} 1',
         'logeion_actor_gap_seconds_sum{kind="partition"} 0.75',
-    } <= set(render(event_metrics(chronicle)).splitlines())
+    } <= set("".join(pieces(event_metrics(chronicle))).splitlines())
 
 
 def test_a_total_grows_over_a_missed_answer_and_a_restart() -> None:
@@ -102,7 +102,7 @@ def test_only_a_transaction_that_is_idle_for_too_long_hangs() -> None:
     logs = [
         m.LogEnds("t", number, 0, 9, 1, held, idle) for number, (held, idle) in enumerate([(0, 0), (2, 9), (2, 11)])
     ]
-    assert "partitionswithlatetransactionscount 1\n" in render(log_metrics({"t": "orders"}, logs, late_ms=10))
+    assert "partitionswithlatetransactionscount 1\n" in "".join(pieces(log_metrics({"t": "orders"}, logs, late_ms=10)))
 
 
 def test_a_burst_of_events_is_logged_later_and_in_order(caplog: pytest.LogCaptureFixture) -> None:

@@ -11,6 +11,8 @@ from typing import Protocol
 
 from logeion.actors import messages as m
 from logeion.actors.rules import consumer_protocol
+from logeion.client.consumer.assignors import Subscription, encode_subscription
+from logeion.client.positions import TopicPartition
 from logeion.wire import errors
 from tests.sim.world.configs import Pace
 
@@ -182,12 +184,10 @@ class ClassicMember(MemberBase):
         self.round += 1
         this = self.round
         claimed = set(self.owned)
-        held = [(self.world.topic, partition) for partition in sorted(self.owned)]
+        held = tuple(TopicPartition(self.world.topic, partition) for partition in sorted(self.owned))
         protocol = m.GroupProtocol(
             name="cooperative-sticky" if self.world.cooperative else "range",
-            metadata=consumer_protocol.write_subscription(
-                consumer_protocol.Subscription(3, [self.world.topic], held, self.epoch)
-            ),
+            metadata=encode_subscription(Subscription((self.world.topic,), held, self.epoch)),
         )
         request = m.JoinGroup(
             group=self.world.group,
