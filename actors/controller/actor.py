@@ -13,6 +13,7 @@ from logeion.log.disk.store import is_full
 from logeion.wire.errors import InvalidRequestError, KafkaStorageError, NotControllerError, StorageError
 
 from .. import messages as m
+from ..lanes.alarm import Alarm
 from ..lanes.errors import LaneBusy, NotReached
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, LaneListener, OnClosed, OnMessage, RefusedError, socket_path
@@ -91,7 +92,7 @@ class ControllerShell(Shell):
         self._turning = self._due = self._decided = False
         self._leader = -1
         self._missing_from = self.loop.time() + STARTING_S
-        self._timer: asyncio.TimerHandle | None = None
+        self._alarm = Alarm(self.loop, self._turn)
         self.member: Member = self._new_member()
         self.subscribers: Subscribers = Subscribers(
             lambda: self.member.image.records(), lambda: self.member.applied, lambda: self.member.decides
@@ -143,8 +144,7 @@ class ControllerShell(Shell):
         self.stopping = True
         if self.listener is not None:
             self.listener.close()
-        if self._timer is not None:
-            self._timer.cancel()
+        self._alarm.cancel()
         self.observer.want(False)
         self.probe.close()
         self.peers.close()
@@ -340,14 +340,12 @@ class ControllerShell(Shell):
         return Elapsed() if self.member.deadline <= self.loop.time() else None
 
     def _arm(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._alarm.cancel()
         deadline = self.member.deadline
         if self._events or self._asks or deadline <= self.loop.time():
             self._turn_soon()
-        elif deadline != float("inf"):
-            self._timer = self.loop.call_at(deadline, self._turn)
+        else:
+            self._alarm.set(deadline)
 
     def _turn_soon(self) -> None:
         """Take a turn once everything that has arrived is read: requests that wait together share one sync."""

@@ -168,8 +168,7 @@ class Host:
         shell.observer.want(False)
         shell.observer.want = lambda _: None  # type: ignore[method-assign]
         shell.probe.close()
-        if shell._timer is not None:
-            shell._timer.cancel()
+        shell._alarm.cancel()
         history = shell._history
         assert history is not None
         for task in (history._task, getattr(shell, "_joining", None), getattr(shell, "_rejoining", None)):
