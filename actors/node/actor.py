@@ -45,8 +45,8 @@ from .machine.full_disk import hand_over
 from .machine.leaders import find_leader
 from .machine.local import LEADER
 from .machine.machine import NodeMachine
-from .machine.workers import HOUSED, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
 from .machine.workers import KIND as WORKER
+from .machine.workers import WORKER_KINDS, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
 from .monitor.inspector import Inspector
 from .monitor.service import Monitor
 from .pinger import Pinger
@@ -262,7 +262,7 @@ class NodeShell(Shell):
             message = m.LogLevels(levels=self._levels)
             self.tell_supervisor(message)
             for lane in self._lanes.values():
-                if lane.peer is not None and lane.peer.kind not in HOUSED:
+                if lane.peer is not None and lane.peer.kind not in WORKER_KINDS:
                     lane.tell(message)
 
     def _arm(self) -> None:
@@ -376,7 +376,7 @@ class NodeShell(Shell):
         lane.on_message = self._on_message
         lane.on_closed = self._on_closed
         self._lanes[peer.actor] = lane
-        if self._levels is not None and peer.kind not in HOUSED:
+        if self._levels is not None and peer.kind not in WORKER_KINDS:
             lane.tell(m.LogLevels(levels=self._levels))
         known = self.machine.fixed.get(peer.actor)
         if peer.kind in PROCESSES:

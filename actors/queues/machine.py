@@ -111,13 +111,13 @@ class QueueMachine:
         self, wish: Acquire, lane: Hashable, batch_at: BatchAt, now_ms: int
     ) -> tuple[list[tuple[int, int, int]], list[FileSpan]]:
         """Lock records, the lowest offsets first. Returns each (first, last, delivery count), and the batches."""
-        hand = _Hand(wish, int(min(wish.max_records, self._room_for_locks())))
-        self._take_again(hand, batch_at)
-        if not self.ready.all and not hand.throttled:
-            self._take_new(hand, batch_at)
+        acquisition = _Acquisition(wish, int(min(wish.max_records, self._room_for_locks())))
+        self._take_again(acquisition, batch_at)
+        if not self.ready.all and not acquisition.throttled:
+            self._take_new(acquisition, batch_at)
         due_ms = now_ms + self.settings.lock_ms
         ranges: list[tuple[int, int, int]] = []
-        for run in hand.runs:
+        for run in acquisition.runs:
             count = run.count + 1
             self.locked.add(Run(run.first, run.last, AVAILABLE, count, due_ms, False, run.width, wish.member, lane))
             self.due_ms = min(self.due_ms, due_ms)
@@ -125,23 +125,23 @@ class QueueMachine:
                 ranges[-1] = (ranges[-1][0], run.last, count)
             else:
                 ranges.append((run.first, run.last, count))
-        return ranges, hand.spans
+        return ranges, acquisition.spans
 
-    def _take_again(self, hand: _Hand, batch_at: BatchAt) -> None:
+    def _take_again(self, acquisition: _Acquisition, batch_at: BatchAt) -> None:
         while self.ready.all:
             run = self.ready.all[0]
             most = self._throttle(run)
-            if hand.runs and (most == 1 or hand.throttled != (most is not None)):
+            if acquisition.runs and (most == 1 or acquisition.throttled != (most is not None)):
                 return
-            if (batch := hand.next_batch(batch_at, run.first)) is None:
+            if (batch := acquisition.next_batch(batch_at, run.first)) is None:
                 return
             last = min(run.last, batch.last)
             if batch.span is None:
                 self._finish(self.ready.take(run.first, last))
                 continue
-            if most is not None and not hand.runs:
-                hand.throttled, hand.records = True, min(hand.records, most)
-            hand.runs += self.ready.take(run.first, hand.hold(batch.span, run.first, last))
+            if most is not None and not acquisition.runs:
+                acquisition.throttled, acquisition.records = True, min(acquisition.records, most)
+            acquisition.runs += self.ready.take(run.first, acquisition.hold(batch.span, run.first, last))
 
     def _throttle(self, run: Run) -> int | None:
         """The most records that go out together with these; None without a limit.
@@ -155,19 +155,19 @@ class QueueMachine:
             return None
         return 1 if run.count >= limit - 1 else max(1, run.width >> halvings)
 
-    def _take_new(self, hand: _Hand, batch_at: BatchAt) -> None:
-        hand.records = min(hand.records, self._room_for_new())
+    def _take_new(self, acquisition: _Acquisition, batch_at: BatchAt) -> None:
+        acquisition.records = min(acquisition.records, self._room_for_new())
         first = self.end
-        while (batch := hand.next_batch(batch_at, self.end)) is not None:
+        while (batch := acquisition.next_batch(batch_at, self.end)) is not None:
             if batch.span is not None:
-                self.end = hand.hold(batch.span, self.end, batch.last) + 1
+                self.end = acquisition.hold(batch.span, self.end, batch.last) + 1
                 if self.end <= batch.last:
                     break
             else:
-                hand.add_new(first, self.end - 1)
+                acquisition.add_new(first, self.end - 1)
                 self._skip_to(batch.last + 1)
                 first = self.end
-        hand.add_new(first, self.end - 1)
+        acquisition.add_new(first, self.end - 1)
 
     def return_unsent(self, member: str, ranges: list[tuple[int, int, int]]) -> None:
         """The member never got these ranges: undo their acquisition."""
@@ -293,7 +293,7 @@ def _no_lock(offset: int) -> InvalidRecordStateError:
     )
 
 
-class _Hand:
+class _Acquisition:
     """What one acquisition has taken, and how many ``records`` and bytes it may still take."""
 
     def __init__(self, wish: Acquire, records: int) -> None:
@@ -306,7 +306,7 @@ class _Hand:
         self._looks = BATCHES_MAX
 
     def next_batch(self, batch_at: BatchAt, offset: int) -> Batch | None:
-        """The batch with this offset, if the hand has room for it."""
+        """The batch with this offset, if the acquisition has room for it."""
         self._looks -= 1
         if self.records <= 0 or self._looks < 0 or (batch := batch_at(offset)) is None:
             return None

@@ -22,7 +22,7 @@ from ..runtime.leader_lanes import Route
 from .changes import Change
 from .errors import Code, RegistryError
 from .machine import decide
-from .sessions import Follower, Session, Writer, not_done
+from .sessions import Follower, RegistrySession, Writer, not_done
 from .store import Store
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -54,7 +54,7 @@ class Replica:
         self._route: Route | None = None
         self._task: asyncio.Task[None] | None = None
         # The session of ``_route``, once it has loaded the log.
-        self._session: Session | None = None
+        self._session: RegistrySession | None = None
         self._trouble = f"{SCHEMAS_TOPIC} is being read"
         # Once a read has missed the writer, this task waits for the writer in place of the later reads.
         self._search: asyncio.Task[None] | None = None
@@ -108,7 +108,7 @@ class Replica:
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, AGAIN_MAX_S)
 
-    def _announcer(self, session: Session) -> Callable[[], None]:
+    def _announcer(self, session: RegistrySession) -> Callable[[], None]:
         began = self._cluster.loop.time()
 
         def loaded() -> None:
@@ -129,7 +129,7 @@ class Replica:
             raise not_done(f"the registry of node {self._cluster.node} is not ready to write in leader epoch {epoch}")
         return session
 
-    async def _current(self, deadline: Deadline) -> Session | None:
+    async def _current(self, deadline: Deadline) -> RegistrySession | None:
         """The session of the newest leader epoch; None if there is no topic. Raises ``RegistryError``.
 
         A node that is cut off may follow a writer that was replaced. So the quorum confirms the metadata first.

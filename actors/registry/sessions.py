@@ -62,7 +62,7 @@ def _in_doubt(reason: object) -> m.SchemasChanged:
     return m.SchemasChanged(end=0, error_code=Code.TIMED_OUT.value, reason=text)
 
 
-class Session(ABC):
+class RegistrySession(ABC):
     """``store`` has the records below ``offset``. The cluster's waiters are woken when the offset has grown."""
 
     lane: Lane
@@ -91,7 +91,7 @@ class Session(ABC):
         self.cluster.changed()
 
 
-class Follower(Session):
+class Follower(RegistrySession):
     """The session of a registry whose node does not lead the log."""
 
     async def run(self, on_loaded: Callable[[], None]) -> NoReturn:
@@ -140,7 +140,7 @@ class Follower(Session):
             return _in_doubt(error)
 
 
-class Writer(Session):
+class Writer(RegistrySession):
     """The session of the registry beside the log's leader."""
 
     def __init__(self, cluster: ClusterView, route: Route) -> None:

@@ -19,7 +19,7 @@ from ..errors import LockLostError, refusal, said
 from ..net.backoff import Troubles
 from ..net.retries import advise
 from .locks import Lock, LockReader, Source
-from .session import Flight, Session
+from .session import BrokerSession, Flight
 
 Answer = apis.ShareFetchResponse | apis.ShareAcknowledgeResponse
 
@@ -56,7 +56,7 @@ class WorkerMachine:
         self._group, self._member_id = group, member_id
         self.max_jobs = max_jobs
         self._max_bytes, self._job_timeout_s = max_bytes, job_timeout_s
-        self._sessions: dict[int, Session] = {}  # the session whose turn it is to fetch comes first
+        self._sessions: dict[int, BrokerSession] = {}  # the session whose turn it is to fetch comes first
         self._reader = LockReader()
         self._troubles = Troubles()
         self._waiting: deque[Lock] = deque()
@@ -81,7 +81,7 @@ class WorkerMachine:
             session.wanted = set()
         for source, node in leaders.items():
             if node not in self._sessions:
-                self._sessions[node] = Session(node, self._group, self._member_id)
+                self._sessions[node] = BrokerSession(node, self._group, self._member_id)
             self._sessions[node].wanted.add(source)
 
     # The program's side
@@ -228,7 +228,7 @@ class WorkerMachine:
                 return session.fetch(room, self._max_bytes, wait_ms, now)
         return None
 
-    def _fetched(self, session: Session, source: Source, entry: apis.ShareFetchPartitionData, now: float) -> None:
+    def _fetched(self, session: BrokerSession, source: Source, entry: apis.ShareFetchPartitionData, now: float) -> None:
         if entry.error_code:
             where = f"{source.topic}[{source.partition}]"
             self._pause(session, refusal(entry.error_code, where, entry.error_message), now)
@@ -247,7 +247,9 @@ class WorkerMachine:
                 self._waiting.append(lock)
         session.renew_at = min(session.renew_at, _next_renewal(session, now))
 
-    def _acknowledged(self, session: Session, sent: dict[Lock, int], error: KafkaError | None, now: float) -> None:
+    def _acknowledged(
+        self, session: BrokerSession, sent: dict[Lock, int], error: KafkaError | None, now: float
+    ) -> None:
         if error is not None and error.retriable and not error.refreshes_metadata:
             session.acknowledge_from = now + self._troubles.wait_s((session.node, error.code), now)
             session.fetch_from = max(session.fetch_from, session.acknowledge_from)
@@ -271,7 +273,7 @@ class WorkerMachine:
                 hint = f"if the job keeps the GIL or blocks the event loop, raise {LOCK_DURATION}" if has_ended else ""
                 self._lose(session, lock, said(error), hint)
 
-    def _renew(self, session: Session, now: float) -> None:
+    def _renew(self, session: BrokerSession, now: float) -> None:
         session.renew_at = _next_renewal(session, now) if session.locks else math.inf
         left = not self.running and not self.askers and now - self._active_at >= LEFT_S
         for lock in session.locks.values():
@@ -289,7 +291,7 @@ class WorkerMachine:
             elif lock.renewable:
                 session.unsent[lock], lock.renewed_at = apis.ACK_RENEW, now
 
-    def _lose_unrenewed(self, session: Session, now: float) -> None:
+    def _lose_unrenewed(self, session: BrokerSession, now: float) -> None:
         """Gives up the locks whose time has run out while the client's loop stood still."""
         if not 0 < session.lock_s / 2 < now - session.renew_at:
             return
@@ -312,7 +314,7 @@ class WorkerMachine:
                 if lock.delivery_count > 1 and lock.renewed_at >= self._first_stall_at:
                     self.error = lock.error
 
-    def _pause(self, session: Session, error: LogeionError, now: float) -> None:
+    def _pause(self, session: BrokerSession, error: LogeionError, now: float) -> None:
         advice = advise(error)
         self._news.refresh |= advice.refresh
         if advice.retry:
@@ -320,12 +322,12 @@ class WorkerMachine:
         else:
             session.fetch_from, self.error = now + QUIET_S, error
 
-    def _end_session(self, session: Session, reason: str) -> None:
+    def _end_session(self, session: BrokerSession, reason: str) -> None:
         self._news.disconnect.append(session.node)
         for lock in session.end():
             self._lose(session, lock, reason)
 
-    def _lose(self, session: Session, lock: Lock, reason: str, hint: str = "") -> None:
+    def _lose(self, session: BrokerSession, lock: Lock, reason: str, hint: str = "") -> None:
         session.drop(lock)
         if lock.error is not None or lock.record is None:
             return
@@ -340,5 +342,5 @@ class WorkerMachine:
         self._news.warnings.append(f"a job may not be {DONE[outcome]}, and may run again: {lock.error}")
 
 
-def _next_renewal(session: Session, now: float) -> float:
+def _next_renewal(session: BrokerSession, now: float) -> float:
     return now + min(max(session.lock_s / RENEWALS_PER_LOCK, WAIT_MIN_MS / 1000), RENEWAL_MAX_S)

@@ -27,7 +27,7 @@ class Flight:
     sources: set[Source] = field(default_factory=set)  # the partitions that the answer may name
 
 
-class Session:
+class BrokerSession:
     """A broker takes one request of a session at a time. The session and its locks end with its connection."""
 
     def __init__(self, node: int, group: str, member_id: str) -> None:

@@ -33,7 +33,7 @@ from ..records.partitions import Partitions
 from ..records.tails import BATCH_MAX
 from .links import START_S, QueueLink
 from .routing import Queues
-from .sessions import PARTITIONS_MAX, Session
+from .sessions import PARTITIONS_MAX, ShareSession
 from .worker import Worker
 
 Request = apis.ShareFetchRequest | apis.ShareAcknowledgeRequest
@@ -140,7 +140,7 @@ class GuestCall(ShareCall):
 
     def __init__(self, queues: Queues, partitions: Partitions, exchange: Exchange, request: Request) -> None:
         group, member = request.group_id or "", request.member_id or ""
-        super().__init__(partitions, exchange, Session(group, member, partial(Worker, queues.links)).served)
+        super().__init__(partitions, exchange, ShareSession(group, member, partial(Worker, queues.links)).served)
         self._queues = queues
         self._message = m.ContinueShareSession(
             group=group, member=member, epoch=request.share_session_epoch, renews=request.is_renew_ack
@@ -194,7 +194,7 @@ class FetchCall(ShareCall):
         # Whether this fetch waits for a Queue's answer, or for the disk.
         self._busy = False
         # The links at which this fetch waits, and the timer that ends the wait.
-        self._beds: list[QueueLink] = []
+        self._waiting_at: list[QueueLink] = []
         self._timer: asyncio.TimerHandle | None = None
         exchange.on_closed = self._abandon
         worker.hurry = self._hurry
@@ -203,8 +203,8 @@ class FetchCall(ShareCall):
         """Ask the next Queue, or wait, or answer."""
         if self._busy or self._exchange.closed:
             return
-        if self._beds:
-            self._get_up()
+        if self._waiting_at:
+            self._unregister()
         has_room = self._records_left > 0 and self._bytes_left > 0 and len(self._grants) < GRANTS_MAX
         if has_room and self._cluster.loop.time() < self._give_up_at and self._seek():
             return
@@ -230,13 +230,13 @@ class FetchCall(ShareCall):
         may_answer = (self._grants or worker.has_news) and starting.isdisjoint(self._new)
         if may_answer or not worker.served or self._cluster.loop.time() >= until:
             return False
-        self._lie_down(idle, until)
+        self._register(idle, until)
         return True
 
     # Waiting
 
-    def _lie_down(self, links: list[QueueLink], until: float) -> None:
-        self._beds = links
+    def _register(self, links: list[QueueLink], until: float) -> None:
+        self._waiting_at = links
         for link in links:
             link.waiters[self] = None
         if self._timer is not None:
@@ -244,14 +244,14 @@ class FetchCall(ShareCall):
         # One millisecond later, so that rounding never wakes the fetch before its time.
         self._timer = self._cluster.loop.call_at(until + 0.001, self.proceed)
 
-    def _get_up(self) -> None:
-        for link in self._beds:
+    def _unregister(self) -> None:
+        for link in self._waiting_at:
             del link.waiters[self]
-        self._beds = []
+        self._waiting_at = []
 
     def offer(self, link: QueueLink) -> bool:
         """The link may have records. Returns whether this fetch has asked for them."""
-        self._get_up()
+        self._unregister()
         self._worker.follow(self._exchange.connection.rights)
         if self._worker.served.get(link.key) is link and link.need():
             self._acquire(link)
@@ -264,13 +264,13 @@ class FetchCall(ShareCall):
         """The link's Queue has started or ended, or could not start."""
         if failure is not None:
             self._failures[link.key] = errors.NotLeaderOrFollowerError(str(failure))
-        self._get_up()
+        self._unregister()
         self._cluster.loop.call_soon(self.proceed)
 
     def _hurry(self) -> None:
         """The member's next request has come, or its session has ended. That must not wait for this fetch."""
         self._records_left = 0
-        self._get_up()
+        self._unregister()
         self.proceed()
 
     # Records
@@ -390,7 +390,7 @@ class FetchCall(ShareCall):
             self._give_back(grant.lane, grant.ranges)
 
     def _finish(self) -> None:
-        self._get_up()
+        self._unregister()
         if self._timer is not None:
             self._timer.cancel()
         if self._worker.hurry == self._hurry:

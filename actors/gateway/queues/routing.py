@@ -24,7 +24,7 @@ from ..core.requests import Deadline
 from ..port.connection import Connection
 from ..port.node_limits import SHARE_SESSIONS, NodeLimits
 from .links import ANSWER_S, QueueLinks
-from .sessions import NO_SESSION, Session, Sessions
+from .sessions import NO_SESSION, Sessions, ShareSession
 from .worker import Worker
 
 Reply = TypeVar("Reply", bound=m.Message)
@@ -68,14 +68,14 @@ class Queues(CoordinatorTopic):
         if not self.used:
             self._begin_creating()
 
-    def _begin_session(self, session: Session[Worker]) -> Worker:
+    def _begin_session(self, session: ShareSession[Worker]) -> Worker:
         self._limits.add(SHARE_SESSIONS, 1)
         # An older session at another Gateway would refuse the member's acknowledgements there, for their epoch.
         close = m.ContinueShareSession(group=session.group, member=session.member, epoch=CLOSE_SHARE_SESSION, ends=True)
         self.continue_elsewhere(close, lambda _: None)
         return Worker(self.links, session)
 
-    def end_session(self, session: Session[Worker]) -> None:
+    def end_session(self, session: ShareSession[Worker]) -> None:
         """Close a session, and release its locks."""
         self.sessions.close(session)
         self._limits.add(SHARE_SESSIONS, -1)

@@ -33,12 +33,12 @@ def check_ids(group: str, member: str) -> None:
         raise errors.InvalidRequestError(f"a member's id must have 1 to {MEMBER_ID_MAX} characters")
 
 
-class Session(Generic[Served]):
+class ShareSession(Generic[Served]):
     """One session. ``epoch`` is that of the next request."""
 
     __slots__ = ("connection", "epoch", "group", "member", "partitions", "served")
 
-    def __init__(self, group: str, member: str, serve: Callable[[Session[Served]], Served]) -> None:
+    def __init__(self, group: str, member: str, serve: Callable[[ShareSession[Served]], Served]) -> None:
         self.group: str = group
         self.member: str = member
         self.epoch: int = OPEN_SHARE_SESSION
@@ -55,19 +55,19 @@ class Sessions(Generic[Served]):
     """
 
     def __init__(
-        self, most: int, serve: Callable[[Session[Served]], Served], count: Callable[[], int] | None = None
+        self, most: int, serve: Callable[[ShareSession[Served]], Served], count: Callable[[], int] | None = None
     ) -> None:
         self._count = count or self.__len__
         self._most = most
         self._serve = serve
-        self._sessions: dict[tuple[str, str], Session[Served]] = {}
-        self._of_connection: dict[Hashable, dict[Session[Served], None]] = {}
+        self._sessions: dict[tuple[str, str], ShareSession[Served]] = {}
+        self._of_connection: dict[Hashable, dict[ShareSession[Served], None]] = {}
         self._partitions = 0
 
     def __len__(self) -> int:
         return len(self._sessions)
 
-    def find(self, group: str, member: str) -> Session[Served] | None:
+    def find(self, group: str, member: str) -> ShareSession[Served] | None:
         """This member's session, if it has one at this gateway."""
         return self._sessions.get((group, member))
 
@@ -79,7 +79,7 @@ class Sessions(Generic[Served]):
         connection: Hashable,
         named: Collection[Key] = (),
         forgotten: Collection[Key] = (),
-    ) -> tuple[Session[Served], list[Key]]:
+    ) -> tuple[ShareSession[Served], list[Key]]:
         """Count a request. Returns its session, and the partitions that are new in it. Raises ``KafkaError``.
 
         After the closing epoch the caller must ``close`` the session.
@@ -102,7 +102,7 @@ class Sessions(Generic[Served]):
             self._check_size(len(partitions), len(before))
             new = [key for key in new if key in partitions]
         if session is None:
-            session = self._sessions[group, member] = Session(group, member, self._serve)
+            session = self._sessions[group, member] = ShareSession(group, member, self._serve)
         self._partitions += len(partitions) - len(before)
         session.partitions = partitions
         session.epoch = epoch % LAST_EPOCH + 1
@@ -125,17 +125,17 @@ class Sessions(Generic[Served]):
         if self._partitions + partitions - before > ALL_PARTITIONS_MAX:
             raise errors.ShareSessionLimitReachedError(f"all share sessions may have {ALL_PARTITIONS_MAX} partitions")
 
-    def of_connection(self, connection: Hashable) -> list[Session[Served]]:
+    def of_connection(self, connection: Hashable) -> list[ShareSession[Served]]:
         """The sessions that end with this connection."""
         return list(self._of_connection.get(connection, ()))
 
-    def close(self, session: Session[Served]) -> None:
+    def close(self, session: ShareSession[Served]) -> None:
         """Forget an open session."""
         del self._sessions[session.group, session.member]
         self._partitions -= len(session.partitions)
         self._unbind(session)
 
-    def _unbind(self, session: Session[Served]) -> None:
+    def _unbind(self, session: ShareSession[Served]) -> None:
         if (neighbours := self._of_connection.get(session.connection)) is not None:
             del neighbours[session]
             if not neighbours:

@@ -13,13 +13,13 @@ from ...rules.queue_settings import QueueSettings
 from ..core.rights import READ, TOPIC, WRITE, Rights
 from ..port.connection import Connection
 from .links import QueueLink, QueueLinks
-from .sessions import PARTITIONS_MAX, Session
+from .sessions import PARTITIONS_MAX, ShareSession
 
 
 class Worker:
     """One member of a share group at this gateway. ``follow`` must be called before the attributes are read."""
 
-    def __init__(self, links: QueueLinks, session: Session[Worker]) -> None:
+    def __init__(self, links: QueueLinks, session: ShareSession[Worker]) -> None:
         self.session = session
         self.settings: QueueSettings = QueueSettings()
         # The session's partitions: those that are served, in the order of their turns, and the others.

@@ -66,7 +66,7 @@ class SessionPart:
         return news
 
 
-class Session(Waiter):
+class FetchSession(Waiter):
     """One client's partitions. Each is ``due`` or in its source's wait list. ``epoch`` is the next request's."""
 
     __slots__ = (
@@ -133,7 +133,7 @@ class Visit:
         by_id: bool,
         *,
         opens: bool = False,
-        session: Session | None = None,
+        session: FetchSession | None = None,
     ) -> None:
         self.topics: list[tuple[str, list[FetchPartition]]] = topics
         self._sessions = sessions
@@ -236,7 +236,7 @@ class Sessions:
         self._largest = largest
         self._idle_ms = idle_ms
         # By id; the session that was unused for the longest time comes first.
-        self._sessions: OrderedDict[int, Session] = OrderedDict()
+        self._sessions: OrderedDict[int, FetchSession] = OrderedDict()
         self.partitions: int = 0
 
     def __len__(self) -> int:
@@ -285,7 +285,7 @@ class Sessions:
         session.visit = Visit(self, [], by_id, session=session)
         return session.visit
 
-    def _change(self, session: Session, request: FetchRequest) -> None:
+    def _change(self, session: FetchSession, request: FetchRequest) -> None:
         for topic in request.topics:
             if len(topic.topic) > NAME_MAX:
                 self._end(session.number)
@@ -316,12 +316,12 @@ class Sessions:
         number = 0
         while not number or number in self._sessions:
             number = 1 + self._chance(HIGHEST)
-        session = self._sessions[number] = Session(number, by_id, now_ms)
+        session = self._sessions[number] = FetchSession(number, by_id, now_ms)
         session.parts, session.due = parts, dict.fromkeys(parts.values())
         self.partitions += len(parts)
         return number
 
-    def _make_room(self, sessions: int, partitions: int, now_ms: int, spared: Session | None = None) -> bool:
+    def _make_room(self, sessions: int, partitions: int, now_ms: int, spared: FetchSession | None = None) -> bool:
         """Remove sessions until this many more sessions and partitions fit; False if they cannot."""
         while len(self._sessions) + sessions > self._slots or self.partitions + partitions > self._room:
             size = partitions if spared is None else len(spared.parts)
@@ -331,7 +331,7 @@ class Sessions:
             self._end(gone.number)
         return True
 
-    def _least(self, size: int, now_ms: int, spared: Session | None) -> Session | None:
+    def _least(self, size: int, now_ms: int, spared: FetchSession | None) -> FetchSession | None:
         """The session to remove in favour of one with ``size`` partitions; None if there is none."""
         longest = next((session for session in self._sessions.values() if session is not spared), None)
         if longest is None or now_ms - longest.used_ms > self._idle_ms:

@@ -32,7 +32,7 @@ from .pings import Pings
 from .readiness import Readiness
 from .replicas import Replicas
 from .state import NodeState
-from .workers import HOUSED
+from .workers import WORKER_KINDS
 
 REPLICAS = placed(WITH_REPLICA)
 
@@ -208,7 +208,7 @@ class NodeMachine:
             case m.ActorsListed():
                 first = not self.state.listed
                 self.state.note_listed()
-                self.fixed = {entry.actor: entry for entry in event.actors if entry.kind not in HOUSED}
+                self.fixed = {entry.actor: entry for entry in event.actors if entry.kind not in WORKER_KINDS}
                 self.outbox.incarnation_seen(event.highest)
                 for table, kinds in ((self.replicas.actors, REPLICAS), (self.companions.processes, COMPANIONS)):
                     table.found((entry for entry in event.actors if entry.kind in kinds), event.number, now)
@@ -249,7 +249,7 @@ class NodeMachine:
         if hello.kind == "gateway":
             self.gateways.greeted(hello.actor)
             self.companions.greeted_gateway(hello.actor)
-        elif hello.kind in HOUSED:
+        elif hello.kind in WORKER_KINDS:
             self.table_of(hello.actor).greeted(event, now)
 
     def _parted(self, event: events.Parted, now: float) -> None:
@@ -258,7 +258,7 @@ class NodeMachine:
         self.table_of(event.actor).parted(event.actor, event.incarnation, now)
 
     def _reported(self, event: events.Reported, now: float) -> None:
-        if kind_of(event.actor) in HOUSED:
+        if kind_of(event.actor) in WORKER_KINDS:
             self.table_of(event.actor).reported(event, now)
         elif event.change.state == "running":
             self._running[event.actor] = event.incarnation

@@ -23,7 +23,7 @@ KIND = "worker"
 # After this time without an actor a worker ends.
 EMPTY_S = 10.0
 # The kinds of actors that run in workers.
-HOUSED = placed(*IN_WORKER)
+WORKER_KINDS = placed(*IN_WORKER)
 
 
 class ToSupervisor(msgspec.Struct, frozen=True):
@@ -171,7 +171,7 @@ class Workers:
     def stop(self, effect: Stop, now: float) -> None:
         """End this actor, or the process of this name."""
         actor, incarnation = effect.actor, effect.incarnation
-        if kind_of(actor) not in HOUSED:
+        if kind_of(actor) not in WORKER_KINDS:
             process = self.processes.all.get(actor)
             if process is not None and process.incarnation == incarnation:
                 self.processes.stop(process, now, force=effect.force)
@@ -245,12 +245,12 @@ class Workers:
         worker = self.all.pop(actor, None)
         if worker is None:
             return
-        for housed in worker.actors:
-            self._displace(housed, worker)
+        for resident in worker.actors:
+            self._displace(resident, worker)
         self._gone(
             [
-                m.ActorExited(actor=housed, incarnation=incarnation, status=status)
-                for housed, incarnation in worker.actors.items()
+                m.ActorExited(actor=resident, incarnation=incarnation, status=status)
+                for resident, incarnation in worker.actors.items()
             ]
         )
 

@@ -89,9 +89,9 @@ class Inspector:
     def restarts(self) -> dict[str, int]:
         """The restarts of each process, and of the actors in workers that have any."""
         machine = self._machine
-        housed: list[Local | Companion] = [*machine.state.locals.values(), *machine.companions.all.values()]
+        residents: list[Local | Companion] = [*machine.state.locals.values(), *machine.companions.all.values()]
         restarts = {actor: process.restarts for actor, process in machine.fixed.items()}
-        return restarts | {record.actor: record.restarts for record in housed if record.restarts}
+        return restarts | {record.actor: record.restarts for record in residents if record.restarts}
 
     # Questions to the processes
 

@@ -22,7 +22,7 @@ from logeion.actors.coordinator.classic import ClassicGroup
 from logeion.actors.gateway.admin.metadata_cache import MetadataCache
 from logeion.actors.gateway.core.confirmation import Confirmation
 from logeion.actors.gateway.dialler import Dialler
-from logeion.actors.gateway.records.fetch_sessions import Session
+from logeion.actors.gateway.records.fetch_sessions import FetchSession
 from logeion.actors.gateway.records.links import Link
 from logeion.actors.gateway.records.sources import Source
 from logeion.actors.gateway.records.tails import Tail
@@ -541,7 +541,9 @@ def never_woken(patch: pytest.MonkeyPatch) -> None:
     honest = Source.wake_all
 
     def wake_all(self: Source) -> None:
-        sessions = {waiter: self.waiters.pop(waiter) for waiter in list(self.waiters) if isinstance(waiter, Session)}
+        sessions = {
+            waiter: self.waiters.pop(waiter) for waiter in list(self.waiters) if isinstance(waiter, FetchSession)
+        }
         honest(self)
         self.waiters.update(sessions)
 

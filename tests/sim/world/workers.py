@@ -44,7 +44,7 @@ class SimResident:
 class _Worker(WorkerShell):
     process: WorkerProcess
 
-    def house(self, spec: ActorSpec) -> Any:
+    def spawn(self, spec: ActorSpec) -> Any:
         return SimResident(self.process, spec)
 
 
