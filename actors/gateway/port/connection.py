@@ -355,6 +355,13 @@ class Connection:
             return
         self._starting = isinstance(handler, Direct)
         self._task = self.cluster.loop.create_task(self._run(exchange, handler))
+        self._task.add_done_callback(self._handler_ended)
+
+    def _handler_ended(self, task: asyncio.Task[None]) -> None:
+        """A bug in a handler ends only this connection. A client that retries must not end the gateway each time."""
+        if task is self._task and not task.cancelled() and (error := task.exception()) is not None:
+            log.error("the handler of a request from %s has failed", self.peer, exc_info=error)
+            self.close("the request's handler has failed")
 
     def _refuse_request(self, header: RequestHeader, cause: object) -> None:
         self.refuse(f"bad {APIS[header.api_key].name} request of version {header.api_version}: {cause}")

@@ -47,3 +47,20 @@ def test_requests_that_the_end_of_the_client_follows_at_once_are_started_and_ans
         asyncio.run(serve(*server.accept()))
         with client.makefile("rb") as answers:
             assert [answers.read(int.from_bytes(answers.read(4)))[:4] for _ in range(2)] == [b"\0\0\0\1", b"\0\0\0\2"]
+
+
+def test_a_bug_in_a_handler_is_logged_and_closes_the_connection(tmp_path, caplog):
+    async def broken(exchange, request):
+        raise KeyError("a bug")
+
+    async def serve(ours, peer):
+        gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
+        gateway.clients.handlers[API_VERSIONS], closed = broken, asyncio.Event()
+        Connection(gateway.clients, ours, peer, lambda _: closed.set())
+        await asyncio.wait_for(closed.wait(), 30)
+        gateway.close()
+
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
+        client.sendall(request(API_VERSIONS, 0, 1))
+        asyncio.run(serve(*server.accept()))
+        assert client.recv(1) == b"" and "KeyError: 'a bug'" in caplog.text
