@@ -172,9 +172,10 @@ def members(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
             ]
         )
         return
+    in_order = sorted(info.members, key=lambda member: (not member.partitions, member.partitions))
     print_table(
         ["member", "instance", "client", "host", "partitions"],
-        [(m.member_id, m.instance_id, m.client_id, m.host, _partitions(m.partitions)) for m in info.members],
+        [(m.member_id, m.instance_id, m.client_id, m.host, _partitions(m.partitions)) for m in in_order],
     )
 
 
