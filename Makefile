@@ -67,6 +67,7 @@ second-tier: tools docs compile ## only what `make test-all` adds to `make test`
 
 .PHONY: long-tests
 long-tests: tools compile ## the tests that CI leaves out: long runs and whole matrices
+	$(PY) -m tests.manual.downloads trino
 	$(PYTEST) -m release --ignore tests/soak/test_upgrade.py $(TESTS)
 
 .PHONY: upgrades
@@ -178,6 +179,7 @@ stream-kills: compile ## KILLS=200 of a stream processor's instances and of brok
 .PHONY: tools
 tools: install ## fetch foreign clients and brokers into .tools/ and compile the Java programs, for tests and benchmarks
 	$(PY) -m tests.harness.peers fetch
+	$(PY) -m tests.manual.downloads
 
 .PHONY: kafka-peer
 kafka-peer: tools ## run the interop tests against a real Apache Kafka instead of Logeion
