@@ -12,7 +12,7 @@ from logeion.wire.errors import LogeionError
 from logeion.wire.fields import Struct
 
 from .. import clock
-from ..errors import ClosedError, ConnectError, DeadlineError
+from ..errors import ClosedError, ConnectError, ConnectionLostError, DeadlineError
 from ..forks import closed_here, not_picklable, of_the_parent, watch
 from ..profiles import with_profile
 from ..security import PLAINTEXT, Security
@@ -209,6 +209,8 @@ class Cluster:
         wanted = None if names is None else [MetadataRequestTopic(name=name) for name in sorted(names)]
         request = MetadataRequest(topics=wanted, allow_auto_topic_creation=auto_create)
         asked: dict[asyncio.Future[Struct], Connection] = {}
+        # The connection to a broker that has just died still looks open, and another broker can answer.
+        retries = len(self.metadata.brokers)
         while True:
             # If a broker stays silent, the next one is asked too, and the first answer counts.
             try:
@@ -222,7 +224,9 @@ class Cluster:
             done, _ = await clock.first_done(asked, patience_s)
             for answer in done:
                 del asked[answer]
-                if answer.exception() is None or not asked:
+                if retries and isinstance(answer.exception(), ConnectionLostError):
+                    retries -= 1
+                elif answer.exception() is None or not asked:
                     self.metadata.apply(cast(MetadataResponse, answer.result()), everything=names is None)
                     return
 

@@ -122,3 +122,16 @@ def test_a_name_that_is_none_of_kafkas_is_refused_with_a_guess(faults: Faults) -
         faults.error("Produce", "NOT_LEADER_OR_FOLOWER")
     with pytest.raises(ValueError, match="'request' or 'response'"):
         faults.disconnect("Produce", at="never")
+
+
+@pytest.mark.asyncio
+async def test_a_request_for_metadata_is_repeated_if_its_connection_is_lost(
+    logeion_aclient: logeion.aio.Client, logeion_topic: TopicFactory, faults: Faults
+) -> None:
+    topic = logeion_topic()
+    lost = faults.disconnect("Metadata").once()
+    assert (await logeion_aclient.cluster.topic(topic, fresh=True)).name == topic
+    assert lost.hits == 1
+    faults.disconnect("Metadata")
+    with pytest.raises(logeion.ConnectionLostError):
+        await logeion_aclient.cluster.topic(topic, fresh=True)
