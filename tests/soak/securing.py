@@ -24,7 +24,7 @@ from tests.harness.soak import Workload, run_folder, soak
 
 TOPIC = "orders"
 TWO_IN_SYNC = '[topics]\nconfigs = { "min.insync.replicas" = "2" }\n'
-RECONNECTS = (rdkafka.KafkaError._TRANSPORT, rdkafka.KafkaError._ALL_BROKERS_DOWN)
+RECONNECTS = (rdkafka.KafkaError._TRANSPORT, rdkafka.KafkaError._ALL_BROKERS_DOWN, rdkafka.KafkaError._RESOLVE)
 
 
 class Application(threading.Thread):

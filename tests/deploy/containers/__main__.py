@@ -22,7 +22,12 @@ DEBIAN = {name: name for name in ("podman", "runc", "catatonit", "iptables", "mm
     "dpkg-scanpackages": "dpkg-dev",
 }
 # The programs from conda-forge, and their packages.
-CONDA = {"docker-compose": "docker-compose"}
+CONDA = {
+    "docker-compose": "docker-compose",
+    "kube-apiserver": "kubernetes-server",
+    "kubectl": "kubernetes-client",
+    "etcd": "etcd",
+}
 PROGRAMS = image.CACHE / "conda"
 
 

@@ -23,9 +23,10 @@ IMAGE = "localhost/logeion:local"
 HOME = Path("/run/logeion-tests")
 SOCKET = HOME / "podman.sock"
 # Podman's default limits may be above the machine's. crun does not support hybrid cgroups.
+# Soft and hard limits are equal, because `kube play` of Podman 4.3 swaps them.
 SETTINGS = """
 [containers]
-default_ulimits = ["nofile=1024:{files}", "nproc=4096:4096"]
+default_ulimits = ["nofile={files}:{files}", "nproc=4096:4096"]
 log_driver = "k8s-file"
 [network]
 network_backend = "netavark"
