@@ -25,13 +25,14 @@ from tests.manual.downloads import TRINO, WHEELS
 
 INSTALL = pages.Command("pip install .", "")
 # These commands change nothing, and show a state that takes a moment to come about. So they are polled.
-ONLY_LOOKS = re.compile(r"logeion (tree|consume|topic describe|group (lag|members))\b")
+ONLY_LOOKS = re.compile(r"logeion (tree|consume|topic describe|cluster health$|group (lag|members))\b")
 COMMAND_S, STATE_S = 300, 60
 
 
 class Reader:
     def __init__(self, home: Path) -> None:
         self.running: list[Session] = []
+        self.may_log_errors = False
         self.saved_environment = home / "environment"
         (home / "bin").mkdir()
         (home / "bin/python3").symlink_to(Path(sys.executable).resolve())
@@ -116,7 +117,7 @@ class Reader:
             print(screen := session.shown)
             session.close()
         assert session.process.returncode in (0, 128 + signal.SIGINT), f"exit code {session.process.returncode}"
-        assert "Traceback" not in screen
+        assert self.may_log_errors or "Traceback" not in screen
 
     def has_ended(self, session: Session) -> bool:
         self.watch()
@@ -152,6 +153,7 @@ def main(*names: str) -> None:
         shutil.rmtree(home / "logeion")
         for name in names:
             reader.environment["PWD"] = tempfile.mkdtemp(dir=home)
+            reader.may_log_errors = name.endswith("_outage.md")
             text = "".join((ROOT / part).read_text() for part in name.split("+"))
             reader.follow(readme[installed:] if name == "README.md" else pages.steps(text))
     finally:
