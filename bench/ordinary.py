@@ -54,7 +54,9 @@ Rounds = dict[str, dict[str, list[Round]]]
 # By the number of nodes: the published loads and systems, and the seconds in which Kafka's JVMs compile what they run.
 LOADS = {1: "2000,10000,waiting", 3: "500,2000"}
 PUBLISHED = {1: "logeion-ack,logeion-os,kafka,kafka-sync,plain-ack", 3: "logeion-ack,logeion-os,kafka"}
-WARM_S = {1: 70.0, 3: 180.0}
+WARM_S = {1: 80.0, 3: 220.0}
+# The wait for the last answers counts against a round's rate, and three nodes answer later.
+ROUND_S = {1: 4.0, 3: 6.0}
 WARMING = load_named("2000")
 COMPARED = ("p50 ms", "p99 ms", "records/s", "CPU µs a record")
 FIGURES = (*COMPARED, "MiB", "JIT %", "others' cores")
@@ -208,16 +210,17 @@ def main() -> None:
     )
     parser.add_argument("--loads", help=f"default for one node: {LOADS[1]}; for three: {LOADS[3]}")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=4.0, help="of one round (default 4)")
+    parser.add_argument("--seconds", type=float, help="of one round (default 4, with three nodes 6)")
     parser.add_argument(
         "--warm-seconds",
         type=float,
-        help="of unmeasured load for each Kafka (default 70, with three nodes 180), and a fifth of that before "
+        help="of unmeasured load for each Kafka (default 80, with three nodes 220), and a fifth of that before "
         "`waiting` and each variant; Logeion gets at most 2",
     )
     parser.add_argument("--folder", type=Path, default=None, help="where the nodes keep their data (default: TMPDIR)")
     options, origin = parser.parse_args(), results.begin()
     nodes = options.nodes
+    options.seconds = options.seconds or ROUND_S[nodes]
     try:
         loads = list(map(load_named, (options.loads or LOADS[nodes]).split(",")))
     except ValueError as error:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import statistics
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -91,11 +91,6 @@ FIGURES = [
     Figure("partitions", "kill -9: all s", "the same, until all work, s"),
     Figure("pauses", "p50 ms", "median pause, ms"),
     Figure("pauses", "longest ms", "longest of {count} pauses, ms"),
-    *(
-        Figure("transactions", f"{size}: {name}", f"{size}: {title}")
-        for size in ("1 record", "1,000 records")
-        for name, title in (("a second", "transactions/s"), ("commit p50 ms", "commit p50 ms"))
-    ),
 ]
 
 
@@ -116,24 +111,36 @@ def method(*results: Result) -> str:
     return f"Medians of {rounds} rounds{f', beside Apache Kafka {kafka}' if kafka else ''}."
 
 
-def warmth(figures: Sequence[Figure], found: Results) -> list[str]:
-    by_load = {figure.load: figure.rounds(found, "kafka") for figure in figures}
-    shares = [turn["JIT %"] for rounds in by_load.values() for turn in rounds if "JIT %" in turn]
-    return [f"Kafka's JIT compiler took {statistics.median(shares):.0f} % of its CPU time."] if shares else []
+def disturbances(figures: Sequence[Figure], found: Results) -> Iterator[str]:
+    """How warm Kafka was, and how idle the machine."""
+    by_load = {figure.load: figure for figure in figures}.values()
+
+    def of_all_rounds(name: str, *cases: str) -> list[float]:
+        turns = (turn for figure in by_load for case in cases for turn in figure.rounds(found, case))
+        return [turn[name] for turn in turns if name in turn]
+
+    if shares := of_all_rounds("JIT %", "kafka"):
+        yield f"Kafka's JIT compiler took {statistics.median(shares):.0f} % of its CPU time."
+    if cores := of_all_rounds("others' cores", *CASES):
+        yield f"Other work on the machine took {number(statistics.median(cores))} cores."
 
 
 def of_step(step: str, found: Results) -> list[str]:
     if step not in found:
         return []
     figures, result = [figure for figure in FIGURES if figure.step == step], found[step]
-    return [medians(figures, CASES, found), caption([result], method(result), *warmth(figures, found))]
+    return [medians(figures, CASES, found), caption([result], method(result), *disturbances(figures, found))]
 
 
 def headline(found: Results) -> list[str]:
     if not (figures := measured(HEADLINE, found)):
         return []
     results, shown = [found[figure.step] for figure in figures], medians(figures, SYSTEMS, found)
-    notes = ["All nodes and clients share that machine.", method(*results), "A dash was not measured."]
+    notes = [
+        "All nodes and clients share that machine. A row is of one node unless it says three.",
+        method(*results),
+        "A dash means not measured.",
+    ]
     notes += [f'"{OVERLOADED.title()}": the system did not carry the whole load.'] * (OVERLOADED in shown)
     return [shown, caption(results, *notes, command="make bench")]
 

@@ -27,7 +27,6 @@ STEPS = {
     "failover": "python -m bench.failover",
     "partitions": "python -m bench.partitions",
     "pauses": "python -m bench.pauses",
-    "transactions": "python -m bench.transactions",
 }
 
 
