@@ -13,7 +13,7 @@ import click
 
 from logeion.actors.settings.config import show_address
 from logeion.addresses import ip_of
-from logeion.cli.kit.common import CliError, file_errors
+from logeion.cli.kit.common import CliError, F, file_errors
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import say
 
@@ -22,14 +22,23 @@ SECRETS = ("cluster.secret", ".env", "users", "admin.token", "admin.properties",
 HOST_NETWORK = "network_mode: host"
 _EXISTS = "edit the files there, add a host with --add, or name another folder with --out"
 
-secure_option = click.option("--secure", is_flag=True, help="With TLS, passwords and ACLs, and the console over TLS.")
-out_option = click.option(
-    "--out", default="deploy", show_default=True, type=UserPath(file_okay=False, path_type=Path),
-    help="The cluster's folder.",
-)  # fmt: skip
-registry_option = click.option(
-    "--registry-port", type=click.IntRange(1024, 65_000), help="Run the schema registry at this port, such as 8081."
-)
+
+def secure_option(command: F) -> F:
+    """Adds ``--secure``."""
+    what = "With TLS, passwords and ACLs, and the console over TLS."
+    return click.option("--secure", is_flag=True, help=what)(command)
+
+
+def out_option(command: F) -> F:
+    """Adds ``--out``."""
+    path = UserPath(file_okay=False, path_type=Path)
+    return click.option("--out", default="deploy", show_default=True, type=path, help="The cluster's folder.")(command)
+
+
+def registry_option(command: F) -> F:
+    """Adds ``--registry-port``."""
+    what = "Run the schema registry at this port, such as 8081."
+    return click.option("--registry-port", type=click.IntRange(1024, 65_000), help=what)(command)
 
 
 def template(name: str, /, **values: object) -> str:
