@@ -1,4 +1,4 @@
-"""``make deploying``: the generated files under the real systemd, Ansible and Compose. Needs root and some minutes.
+"""``make deploying``: the generated files under the real systemd and Ansible. Needs root and some minutes.
 
 Each host is a systemd with its own root folder, processes and cgroup. The hosts share a private loopback network.
 """
@@ -9,7 +9,6 @@ import contextlib
 import json
 import os
 import re
-import shlex
 import shutil
 import subprocess
 import sys
@@ -248,71 +247,3 @@ def test_the_installer_compiles_a_wheel_of_another_python_if_it_can(hosts: list[
                 target.writestr(re.sub(r"cpython-3.*", "cpython-399.so", name), content)
         assert "is started" in host.sh(f"CC='{cc}' /shared/foreign/install.sh 1 /shared/foreign/{foreign.name}")
         assert re.findall("build: (.*)", host.sh("cat /var/log/services"))[-1] == build
-
-
-def services(out: Path, *words: str) -> dict[str, Any]:
-    tool = require_tool("docker-compose", "install Docker Compose 2 or newer")
-    run("generate", "compose", *words, "--out", out)
-    return json.loads(call(tool, "--profile", "*", "config", "--format", "json", cwd=out))["services"]
-
-
-def build_image(hosts: list[Host]) -> None:
-    """Runs the RUN lines of the Dockerfile on the hosts, except the first: they have this machine's compiler."""
-    _, build, finish = re.findall(r"^RUN (.*)", (ROOT / "Dockerfile").read_text().replace("\\\n", ""), re.M)
-    hosts[0].sh(f"cp -a /shared/clone /src; {build}")
-    for host in hosts:
-        if host is not hosts[0]:
-            call("cp", "-al", hosts[0].root / "opt/logeion", host.root / "opt")
-        host.sh(f"{finish}; mkdir /etc/logeion")
-
-
-def start_secured(host: Host, service: dict[str, Any]) -> None:
-    """Does what an engine would: the service gets its files with their host's owner, and only its capabilities."""
-    for volume in service["volumes"]:
-        if volume["type"] == "bind":
-            target = host.root / volume["target"].lstrip("/")
-            target.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(volume["source"], target)
-            os.chown(target, 1000, 1000)
-    assert (service["user"], service["cap_drop"]) == ("0:0", ["ALL"])
-    kept = ",".join(f"+{name.lower()}" for name in service["cap_add"])
-    command = shlex.join([*service["entrypoint"], *service["command"]]).replace("$$", "$")
-    host.sh(f"setpriv --bounding-set -all,{kept} {command} > /var/log/node 2>&1 &")
-
-
-def test_the_secured_services_of_compose_work_without_an_engine(hosts: list[Host], shared: Path) -> None:
-    out, first = shared / "secured", hosts[0]
-    logeion = "LOGEION_PROFILE=/root/admin.properties logeion"
-    build_image(hosts)
-    three = services(out, "--secure", "--registry-port", "8081", *ADDRESSES[:3])
-    for host, service in zip(hosts[:3], three.values(), strict=True):
-        start_secured(host, service)
-    first.sh(f"sed 's|{out}|/shared/secured|' /shared/secured/admin.properties > /root/admin.properties")
-    assert "3 nodes" in first.sh(f"{logeion} cluster health --wait 120; echo kept | {logeion} produce orders")
-    start_secured(hosts[3], services(out, "--add", ADDRESSES[3])["node-4"])
-    until(lambda: "4 nodes" in first.sh(f"{logeion} cluster health --wait 120"), 120)
-    assert "kept" in first.sh(f"{logeion} consume orders -b {ADDRESSES[3]}:9093")
-    first.sh(f"echo '{{}}' | {logeion} schema register any - --type json-schema")
-    probe = json.loads(re.findall(r"^ +CMD (.*)", (ROOT / "Dockerfile").read_text(), re.M)[0])
-    first.sh(shlex.join(probe))
-    assert set(re.findall(r"(\d+) logeion\[", first.sh("ps -e -o uid=,args="))) == {"9092"}
-    local = services(shared / "local-secured", "--secure")
-    assert [item["ports"][0]["published"] for item in local.values()] == ["9093", "9094", "9095"]
-
-
-@pytest.mark.parametrize("hosts", [ADDRESSES[:3]], indirect=True)
-def test_the_commands_of_the_image_and_of_compose_work_without_an_engine(hosts: list[Host], shared: Path) -> None:
-    assert [item["network_mode"] for item in services(shared / "three", *ADDRESSES[:3]).values()] == ["host"] * 3
-    local = services(shared / "local")
-    assert [item["ports"][0]["published"] for item in local.values()] == ["9092", "9093", "9094"]
-    build_image(hosts)
-    private = ADDRESSES[:3]
-    for host, address, (name, service) in zip(hosts, private, local.items(), strict=True):
-        # Containers would have a network each, and Compose would resolve their names.
-        settings = (shared / "local" / f"{name}.toml").read_text().replace("0.0.0.0", address)
-        (host.root / "etc/logeion/node.toml").write_text(f"{settings}[http]\nport = 0\n")
-        (host.root / "etc/hosts").write_text("".join(f"{a} {n}\n" for a, n in zip(private, local, strict=True)))
-        command = shlex.join([*service["entrypoint"], *service["command"]]).replace("$$", "$")
-        user = "setpriv --reuid 9092 --regid 9092 --clear-groups"
-        host.sh(f"CLUSTER_SECRET={service['environment']['CLUSTER_SECRET']} {user} {command} > /var/log/node 2>&1 &")
-    until(lambda: "3 nodes" in hosts[0].sh("logeion cluster health --wait 120 -b node-1:9092"), 120)

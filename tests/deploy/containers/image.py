@@ -20,6 +20,8 @@ from tests.harness.tools import ROOT, TOOLS
 
 CACHE = TOOLS / "containers"
 BASE, PACKAGES, SAVED = CACHE / "base.tar", CACHE / "packages", CACHE / "image.tar"
+# This folder exists if the source was copied into an older image.
+QUICK = HOME / "quick"
 BUILD_S = 3600
 
 
@@ -89,12 +91,11 @@ def provide(quick: bool) -> None:
 
 
 def _replace_source() -> None:
-    folder = HOME / "quick"
-    shutil.copytree(ROOT / "logeion", folder / "logeion", ignore=shutil.ignore_patterns("_compiled", "__pycache__"))
+    shutil.copytree(ROOT / "logeion", QUICK / "logeion", ignore=shutil.ignore_patterns("_compiled", "__pycache__"))
     steps = "cd /opt/logeion/lib/*/site-packages; mv logeion/_compiled /new; rm -r logeion; mv /new logeion"
     steps += "; python3 -m compileall -q logeion"
-    (folder / "Dockerfile").write_text(f"FROM {IMAGE}\nUSER 0\nCOPY logeion /new\nRUN {steps}\nUSER 9092:9092\n")
-    _build(folder)
+    (QUICK / "Dockerfile").write_text(f"FROM {IMAGE}\nUSER 0\nCOPY logeion /new\nRUN {steps}\nUSER 9092:9092\n")
+    _build(QUICK)
 
 
 def _build(folder: Path, *options: str) -> None:

@@ -61,7 +61,9 @@ def logs(container: str) -> str:
 
 def healthy(container: str) -> bool:
     """Runs the health check. Podman's own timer would need systemd."""
-    return not subprocess.run(["podman", "healthcheck", "run", container], capture_output=True, timeout=120).returncode
+    # If a container uses the network of its host, the check runs in the network of the caller.
+    command = ["nsenter", "--net", f"--target={inspect(container)['State']['Pid']}", "podman", "healthcheck", "run"]
+    return not subprocess.run([*command, container], capture_output=True, timeout=120).returncode
 
 
 def install() -> None:
