@@ -61,10 +61,11 @@ def main(arguments: list[str]) -> int | str:
     if found := obstacles():
         return "\n".join(found)
     image.fetch()
+    before = podman.cgroups()
     try:
         return sandbox.enter(podman.HOME, __package__, *arguments)
     finally:
-        podman.remove_cgroups()
+        podman.remove_cgroups(but=before)
 
 
 if __name__ == "__main__":

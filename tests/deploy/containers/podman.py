@@ -92,12 +92,17 @@ def install() -> None:
     )
 
 
-def remove_cgroups() -> None:
-    """Podman leaves two cgroups, which no namespace hides. They stay while another Podman uses them."""
-    for pattern in ("libpod_parent/conmon", "*/libpod_parent/conmon", "libpod_parent", "*/libpod_parent"):
-        for folder in Path("/sys/fs/cgroup").glob(pattern):
-            with contextlib.suppress(OSError):
-                folder.rmdir()
+def cgroups() -> set[Path]:
+    """The cgroups of any Podman. No namespace hides them."""
+    root = Path("/sys/fs/cgroup")
+    return {*root.glob("libpod_parent/**/"), *root.glob("*/libpod_parent/**/")}
+
+
+def remove_cgroups(but: set[Path]) -> None:
+    """Podman leaves the cgroups of pods, and those of an interrupted run. The kernel keeps those that are in use."""
+    for folder in sorted(cgroups() - but, reverse=True):
+        with contextlib.suppress(OSError):
+            folder.rmdir()
 
 
 @pytest.fixture(autouse=True)
