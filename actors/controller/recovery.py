@@ -33,7 +33,7 @@ from .elections import NOBODY
 class Copy(msgspec.Struct, frozen=True):
     """A partition's log on a survivor's disk. ``epoch`` is the leader epoch of its last good batch, or -1.
 
-    A ``failed`` log does not open, because a sync has failed. For the later fields see ``log.at_rest.Extent``.
+    A ``failed`` log does not open, because a sync has failed. For the later fields see ``at_rest.Extent``.
     """
 
     topic: str
@@ -99,7 +99,6 @@ def rewrite(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Findings
         if image.unclean_election(topic.name) or (on_a_node and UNCLEAN not in image.configs_of("topic", topic.name)):
             findings.unclean.append(topic.name)
             image.apply(ConfigChanged(resource="topic", name=topic.name, key=UNCLEAN, value="false"))
-    survivors = {report.node for report in reports}
     for state in list(image.partitions()):
         name = f"{image.topics[state.topic_id].name}-{state.partition}"
         held, in_sync = copies[state.topic_id, state.partition], {*state.isr, *state.elr}
@@ -108,8 +107,9 @@ def rewrite(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Findings
         elif in_sync.isdisjoint(held):
             findings.out_of_sync.append(name)
         findings.damaged.extend(f"{name}@{node}" for node, copy in held.items() if copy.failed or copy.damaged)
-        # A partition that was never used may have no directory. A lost replica may know better, so it is waited for.
-        eligible = _best(state, held) if held else in_sync - survivors or in_sync
+        # A log without records is never synced, so an in-sync survivor may have no directory. A lost replica may
+        # know better, so both stay eligible, and their logs are compared as after any restart (C8).
+        eligible = _best(state, held) if held else in_sync
         image.apply(_without_leader(state, held, eligible))
     image.apply_all([brokers.status(image, node, fenced=True, shutting_down=False) for node in image.brokers])
     image.apply_all(voters.changes(image, [first_voter(reports)]))

@@ -145,6 +145,25 @@ def health(site: Site, node: int) -> str:
 
 
 @pytest.mark.second_tier
+def test_a_survivor_without_a_directory_leads_only_the_partition_that_never_had_records(site: Site) -> None:
+    run("topic", "create", "unused", "-r", "3", "-b", site.bootstrap)
+    site.wait_healthy()
+    site.send("orders", b"before")
+    until(lambda: len(site.logs("orders")) == len(site.logs("unused")) == 1, 30)
+    site.stop(1, 2, 3)
+    for lost in ("data-1/unused-0", "data-1/orders-0", "data-2", "data-3"):
+        shutil.rmtree(site.folder / lost)
+    site.next_generation(1, 2, 3)
+    site.recover("apply", 1, *LOST, site.report(1), "-y")
+    site.start(1, 2, 3)
+    site.send("unused", b"after")
+    assert values(site.bootstrap, "unused") == [b"after"]
+    until(lambda: "unused" not in health(site, 1), 30)
+    assert "orders-0" in health(site, 1)
+    until(lambda: "logeion log accept-loss" in site.commands[1].log.read_text(), 30)
+
+
+@pytest.mark.second_tier
 def test_health_names_the_awaited_node_and_then_the_loss_until_it_is_acknowledged(site: Site) -> None:
     site.wait_healthy()
     site.stop(3)

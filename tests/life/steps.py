@@ -87,6 +87,8 @@ class Life:
 
     def recover(self) -> None:
         """All hosts lose power, and only the replaced one keeps its disk."""
+        # A log without records is never synced, so the survivor loses this topic's directories.
+        self.ask("topic", "create", "unused", "--partitions", "3")
         self.rack.power_off(*self.hosts)
         self.hosts[1].disk.power_on()
         assert list(self.hosts[1].disk.path.glob("data/*/*.journal")), "the survivor has no journal to apply"
