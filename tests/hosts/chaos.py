@@ -256,7 +256,8 @@ def why_trial(wanted: argparse.Namespace, end: results.End) -> str | None:
     usual = vars(options([]))
     if other := [name for name, value in vars(wanted).items() if name not in MAY_DIFFER and value != usual[name]]:
         return f"`make chaos` has no --{other[0].replace('_', '-')}"
-    if min(wanted.minutes, end.seconds / 60) < PUBLISHED_MINUTES:
+    # A run that ends early by a failure is published, or the table would keep showing an older, clean run.
+    if wanted.minutes < PUBLISHED_MINUTES or (end.seconds < PUBLISHED_MINUTES * 60 and not end.code):
         return f"the run was shorter than {PUBLISHED_MINUTES} minutes"
     return None
 

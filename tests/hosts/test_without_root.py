@@ -72,6 +72,10 @@ def test_only_a_long_run_of_all_faults_is_published(arguments: str, seconds: int
     assert (chaos.why_trial(chaos.options(arguments.split()), results.End("run", seconds, 0, [])) is None) == published
 
 
+def test_a_run_that_fails_early_is_published() -> None:
+    assert chaos.why_trial(chaos.options(["--minutes", "10"]), results.End("run", 100, 1, [])) is None
+
+
 def test_a_published_run_names_its_findings() -> None:
     counts, gaps = {"split_ring": 1, "split_halves": 2}, {"split_ring": [1500.0]}
     outcome = Outcome(seed=1, seconds=1.0, counts=counts, gaps=gaps, anomalies={"lost": 1}, valid=False)
