@@ -43,6 +43,7 @@ class Reader:
             "PATH": f"{home}/bin:{TRINO.parent}:/usr/bin:/bin",
             "LANG": "C.UTF-8",
             "LOGEION_BUILD": "plain",
+            "LOGEION_NODE__GATEWAYS": "1",  # the README's tree is that of a machine with few cores
             "PIP_NO_INDEX": "1",
             "PIP_FIND_LINKS": str(WHEELS),
             "PIP_COMPILE": "0",
@@ -73,8 +74,8 @@ class Reader:
 
     def terminal(self, script: str) -> Session:
         print("$", script.splitlines()[0])
-        # The tutorial shows leaders and epochs, which would change if a busy machine got a node fenced.
-        timeouts = PATIENT if script.startswith("logeion up -n") else {}
+        # The pages show leaders and epochs, which would change if a busy machine got a node fenced.
+        timeouts = PATIENT if script.startswith("logeion up") else {}
         variables = [f"{name}={value}" for name, value in (self.environment | timeouts).items()]
         command = ["env", "-i", "TERM=xterm", "COLUMNS=120", *variables, "bash", "-c", script]
         return Session(command=command, cwd=Path(self.environment["PWD"]))
