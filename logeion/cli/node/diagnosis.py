@@ -44,7 +44,7 @@ def _judged(
 
 def of_host(where: str, host: HostFacts, *, has_data: bool = True) -> Iterator[Finding]:
     """Limits, load, build and certificates; with ``has_data`` also the disk."""
-    advice = f"raise the hard limit to {OPEN_FILES} or more: LimitNOFILE in a systemd unit, nofile in limits.conf"
+    advice = f"raise the hard limit to {OPEN_FILES} or more: LimitNOFILE in systemd, --ulimit in Docker, or limits.conf"
     yield _judged(where, "open files", f"at most {host.open_files}", advice, warning=0 <= host.open_files < OPEN_FILES)
     if has_data:
         yield from _of_disk(where, host)
