@@ -90,7 +90,7 @@ FIGURES = [
     Figure("partitions", "kill -9: first s", "restart after `kill -9`, until one partition works, s"),
     Figure("partitions", "kill -9: all s", "the same, until all work, s"),
     Figure("pauses", "p50 ms", "median pause, ms"),
-    Figure("pauses", "longest ms", "longest of {count} pauses, ms"),
+    Figure("pauses", "longest ms", "longest of a round's {count} pauses, ms"),
 ]
 
 
