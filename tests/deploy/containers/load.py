@@ -39,6 +39,9 @@ class Load(Workload):
         for application in self.applications:
             application.reading = False
             application.join()
+            # An open producer would create its topic in the next test's node, which has the same port.
+            application.producer.purge()
+            application.producer.close()
 
     def judge(self) -> int:
         """Reads the topic again: each record is still there, once, at its offset. Returns their number."""
