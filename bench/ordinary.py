@@ -25,6 +25,7 @@ import argparse
 import contextlib
 import os
 import signal
+import statistics
 import sys
 import tempfile
 import time
@@ -57,6 +58,8 @@ PUBLISHED = {1: "logeion-ack,logeion-os,kafka,kafka-sync,plain-ack", 3: "logeion
 WARM_S = {1: 80.0, 3: 220.0}
 # The wait for the last answers counts against a round's rate, and three nodes answer later.
 ROUND_S = {1: 4.0, 3: 6.0}
+# Kafka is warm for a load once its JIT compiler takes less than this share, as the median of three rounds in a row.
+WARM_JIT_PERCENT, WARM_ROUNDS_MAX = 5.0, 40
 WARMING = load_named("2000")
 COMPARED = ("p50 ms", "p99 ms", "records/s", "CPU µs a record")
 FIGURES = (*COMPARED, "MiB", "JIT %", "others' cores")
@@ -146,6 +149,15 @@ class Rivals:
         for key in self.clusters if seconds else ():
             self.run(key, load, seconds if key.startswith("kafka") else min(seconds, 2.0), "warm-up")
 
+    def warm_by_rounds(self, load: Load, seconds: float) -> None:
+        """Unmeasured rounds until each Kafka is warm. A JVM compiles again when clients or their rate change."""
+        for key in [key for key in self.clusters if key.startswith("kafka")]:
+            shares: list[float] = []
+            for _ in range(WARM_ROUNDS_MAX):
+                shares.append(self.run(key, load, seconds, "warm-up").get("JIT %", 100.0))
+                if len(shares) >= 3 and statistics.median(shares[-3:]) < WARM_JIT_PERCENT:
+                    break
+
 
 def measure(rivals: Rivals, loads: list[Load], options: argparse.Namespace) -> Rounds:
     """All rounds of all loads."""
@@ -157,6 +169,8 @@ def measure(rivals: Rivals, loads: list[Load], options: argparse.Namespace) -> R
         if not load.name.isdigit():
             # Another kind of load runs other code of a JVM.
             rivals.warm(load, warm_s / 5)
+        if warm_s:
+            rivals.warm_by_rounds(load, options.seconds)
         rounds[load.name] = {key: [] for key in rivals.clusters}
         for number in range(1, options.rounds + 1):
             for key, found in rounds[load.name].items():
@@ -215,7 +229,7 @@ def main() -> None:
         "--warm-seconds",
         type=float,
         help="of unmeasured load for each Kafka (default 80, with three nodes 220), and a fifth of that before "
-        "`waiting` and each variant; Logeion gets at most 2",
+        "`waiting` and each variant; Logeion gets at most 2. Unless it is 0, unmeasured rounds follow",
     )
     parser.add_argument("--folder", type=Path, default=None, help="where the nodes keep their data (default: TMPDIR)")
     options, origin = parser.parse_args(), results.begin()
