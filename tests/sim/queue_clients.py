@@ -112,7 +112,11 @@ class Worker(Caller):
         if self.jobs and self.world.is_faulty and draw < 0.04:
             await self._die()
         if self._epoch == apis.OPEN_SHARE_SESSION:
-            await self.fetch({}, wait_ms=0)
+            # A first fetch must fix the start of a new group, even if it has no room for records.
+            is_busy = self.world.plan.settings.offset_reset == "latest" and draw > 0.5
+            await self.fetch({}, records=0 if is_busy else 1, wait_ms=0)
+            if is_busy:
+                await asyncio.sleep(self.lock_s)
             return
         done = {lock: kind for lock, (kind, done_at) in self.jobs.items() if done_at <= now}
         self.jobs = {lock: plan for lock, plan in self.jobs.items() if lock not in done}
