@@ -305,7 +305,6 @@ def test_a_fetch_without_room_for_records_fixes_the_start_of_a_new_group() -> No
     stage = QueueStage(jobs=1, offset_reset="latest")
     worker = stage.worker()
     assert stage.request(worker, worker.fetch({}, records=0)) == []
-    stage.pause(1.0)
     stage.feed(1)
     stage.finish()
 

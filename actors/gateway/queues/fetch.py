@@ -206,7 +206,7 @@ class FetchCall(ShareCall):
         if self._waiting_at:
             self._unregister()
         has_room = self._records_left > 0 and self._bytes_left > 0 and len(self._grants) < GRANTS_MAX
-        if has_room and self._cluster.loop.time() < self._give_up_at and self._seek():
+        if self._cluster.loop.time() < self._give_up_at and (self._seek() if has_room else self._await_starts()):
             return
         if not self._unanswered:
             self._answer()
@@ -234,6 +234,14 @@ class FetchCall(ShareCall):
         return True
 
     # Waiting
+
+    def _await_starts(self) -> bool:
+        """Whether this fetch waits for the Queue of a new partition. It does so even without room for records."""
+        links = [self._worker.served.get(key) for key in self._new if key not in self._failures]
+        starting = [link for link in dict.fromkeys(links) if link is not None and not link.need()]
+        if starting:
+            self._register(starting, self._give_up_at)
+        return bool(starting)
 
     def _register(self, links: list[QueueLink], until: float) -> None:
         self._waiting_at = links
@@ -269,7 +277,7 @@ class FetchCall(ShareCall):
 
     def _hurry(self) -> None:
         """The member's next request has come, or its session has ended. That must not wait for this fetch."""
-        self._records_left = 0
+        self._give_up_at = self._cluster.loop.time()
         self._unregister()
         self.proceed()
 
