@@ -48,7 +48,8 @@ spec:
   serviceName: $name-nodes
   # A pod cannot become ready without most voters, so all start together. Updates still take one pod at a time.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  # Without the partition, Kubernetes may restart a pod with the old template, and then replace it again.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   # Time for the clients' DNS caches to learn a new pod's address, before the next pod stops.
   minReadySeconds: 30
   selector:
