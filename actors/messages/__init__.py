@@ -15,6 +15,7 @@ from .every_lane import *
 from .gateways import *
 from .groups import *
 from .host import *
+from .mirror_changes import *
 from .monitor import *
 from .offsets import *
 from .partition import *

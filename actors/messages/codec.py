@@ -13,6 +13,7 @@ from .every_lane import AnyPlainMessage
 from .gateways import ContinueShareSession, LimitsUsed
 from .groups import AnyGroupMessage
 from .host import AnyHostMessage
+from .mirror_changes import AnyMirrorChange
 from .monitor import AnyMonitorMessage
 from .offsets import AnyOffsetMessage
 from .partition import AnyPartitionMessage
@@ -34,6 +35,7 @@ AnyMessage = (
     | AnyControllerMessage
     | AnyControllerRequest
     | AnySecurityMessage
+    | AnyMirrorChange
     | AnyPartitionMessage
     | AnyReplicationMessage
     | AnyGroupMessage

@@ -15,6 +15,7 @@ import msgspec
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 
 from .entry import MetadataEntry
+from .mirrors import MirrorChanged, MirrorDeleted
 from .safety import SAFETY, SAFETY_VERSION, Adopted, adopted, by_node
 from .security import AclChanged, CredentialChanged, QuotaChanged, SecurityImage, SecurityRecord
 
@@ -187,6 +188,8 @@ MetadataRecord = (
     | ConfigChanged
     | ProducerIdsReserved
     | SecurityRecord
+    | MirrorChanged
+    | MirrorDeleted
 )
 
 # The fields of a partition that are lists of nodes.
@@ -241,6 +244,7 @@ class MetadataImage:
         self.voters: dict[int, tuple[str, int]] = {}
         self.next_producer_id: int = 0
         self.security: SecurityImage = SecurityImage()
+        self.mirrors: dict[str, MirrorChanged] = {}
         self.own_defaults: dict[str, str] = dict(defaults)
         self.defaults: dict[str, str] = self.own_defaults
         # The cluster's safety settings; empty below ``safety.version`` 1.
@@ -314,6 +318,10 @@ class MetadataImage:
                 self.next_producer_id = record.next_id
             case AclChanged() | CredentialChanged() | QuotaChanged():
                 self.security.apply(record)
+            case MirrorChanged():
+                self.mirrors[record.definition.name] = record
+            case MirrorDeleted():
+                self.mirrors.pop(record.name, None)
 
     def put(self, state: PartitionChanged) -> PartitionChanged | None:
         """``apply`` without ``share_lists``, which takes most of the time. Returns the partition's state before."""
@@ -543,6 +551,7 @@ class MetadataImage:
         found += (TopicDeleted(topic_id=topic_id) for topic_id in self.deleted)
         found += self.set_configs()
         found += self.security.records()
+        found += self.mirrors.values()
         if self.next_producer_id:
             found.append(ProducerIdsReserved(next_id=self.next_producer_id))
         return found

@@ -1,0 +1,30 @@
+"""The records of mirrors in the metadata log. Pure.
+
+They belong to data format 5, and are written only from level 1 of the feature ``mirror.version`` on.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from logeion.wire.mirrors import RUNNING, MirrorDefinition, Secrets
+
+from .entry import MetadataEntry
+
+
+class MirrorChanged(MetadataEntry, frozen=True, kw_only=True):
+    """The whole state of one mirror; it replaces the state before. A promoted mirror has no secrets.
+
+    ``mirror_id`` tells a mirror from an earlier one of the same name.
+    """
+
+    mirror_id: str
+    definition: MirrorDefinition
+    state: str = RUNNING
+    secrets: Secrets = msgspec.field(default_factory=Secrets)
+
+
+class MirrorDeleted(MetadataEntry, frozen=True, kw_only=True):
+    """The mirror is gone. Its topics keep their settings."""
+
+    name: str
