@@ -16,6 +16,7 @@ from .gateways import *
 from .groups import *
 from .host import *
 from .mirror_changes import *
+from .mirrors import *
 from .monitor import *
 from .offsets import *
 from .partition import *

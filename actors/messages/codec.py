@@ -14,6 +14,7 @@ from .gateways import ContinueShareSession, LimitsUsed
 from .groups import AnyGroupMessage
 from .host import AnyHostMessage
 from .mirror_changes import AnyMirrorChange
+from .mirrors import AnyMirrorMessage
 from .monitor import AnyMonitorMessage
 from .offsets import AnyOffsetMessage
 from .partition import AnyPartitionMessage
@@ -39,6 +40,7 @@ AnyMessage = (
     | AnyPartitionMessage
     | AnyReplicationMessage
     | AnyGroupMessage
+    | AnyMirrorMessage
     | AnyMonitorMessage
     | AnyRepairMessage
     | AnyRegistryMessage

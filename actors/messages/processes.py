@@ -31,6 +31,12 @@ class StopActor(Message, frozen=True, kw_only=True):
     force: bool = False
 
 
+class KeepActors(Message, frozen=True, kw_only=True):
+    """Node to Supervisor: of the kinds that run only while they are needed, keep these running, and end the others."""
+
+    kinds: list[str]
+
+
 class ListActors(Message, frozen=True, kw_only=True):
     """Node to Supervisor: list your children. The answer carries the same ``number``."""
 
@@ -86,4 +92,4 @@ class WorkerBusy(Message, frozen=True, kw_only=True):
     leaders: dict[str, float] = {}
 
 
-AnyProcessMessage = WorkerBusy | StartActor | StopActor | ListActors | ActorsListed | ActorStarted | ActorExited
+AnyProcessMessage = WorkerBusy | StartActor | StopActor | KeepActors | ListActors | ActorsListed | ActorStarted | ActorExited

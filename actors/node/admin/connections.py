@@ -18,7 +18,7 @@ from ... import messages as m
 from ...lanes.cluster_port import connect_host
 from ...lanes.lane import LaneError, connect, socket_path
 from ...lanes.new_connection import NewConnection
-from ..monitor.service import Monitor
+from ..monitor.peers import Peers
 
 CLIENT_ID = "logeion-console"
 
@@ -29,9 +29,9 @@ class UserCluster(Cluster):
     This node counts as the controller, since it passes such requests on. So a salted password never leaves the host.
     """
 
-    def __init__(self, monitor: Monitor, client: m.ConsoleClient, within_s: float) -> None:
-        super().__init__("node:1", client_id=CLIENT_ID, request_timeout_s=within_s, deadline_s=within_s)
-        self._monitor, self._node = monitor, monitor.peers.node
+    def __init__(self, peers: Peers, client: m.ConsoleClient, within_s: float, client_id: str = CLIENT_ID) -> None:
+        super().__init__("node:1", client_id=client_id, request_timeout_s=within_s, deadline_s=within_s)
+        self._peers, self._node = peers, peers.node
         self._greeting = msgspec.msgpack.encode(client)
         self._carrying: set[asyncio.Task[None]] = set()
         self.bootstrap: list[Address] = [Address("node", self._node)]
@@ -44,31 +44,39 @@ class UserCluster(Cluster):
     async def _open(self, address: Address, learned_from: str) -> Connection:
         try:
             gateway = NewConnection(asyncio.get_running_loop(), await self._dial(address.port))
-            ours, theirs = socket.socketpair()
-            task = asyncio.create_task(self._carry(gateway, theirs))
-            self._carrying.add(task)
-            task.add_done_callback(self._carrying.discard)
-            return await Connection.over(ours, address, client_id=CLIENT_ID, timeout_s=self.connect_timeout_s)
+            try:
+                await gateway.write(len(self._greeting).to_bytes(4) + self._greeting)
+                ours = gateway.sock if address.port == self._node else self._relayed(gateway)
+            except BaseException:
+                gateway.close()
+                raise
+            return await Connection.over(ours, address, client_id=self.client_id, timeout_s=self.connect_timeout_s)
         except (OSError, LaneError, LogeionError) as error:
             old = f"no {m.CONSOLE} here" in str(error)
             cause = "its Gateway is starting, or is of an older release" if old else str(error) or "timed out"
             raise ConnectError(f"node {address.port}", learned_from, cause, "see `logeion cluster health`") from error
 
     async def _dial(self, node: int) -> socket.socket:
-        system = self._monitor.peers.system
+        system = self._peers.system
         if node == self._node:
-            return connect(socket_path(self._monitor.data_dir / "run", m.CONSOLE))
-        broker = self._monitor.node_state.image.brokers.get(node)
+            return connect(socket_path(self._peers.run_dir, m.CONSOLE))
+        broker = self._peers.image().brokers.get(node)
         if broker is None or not system.config.cluster.voters:
             raise LaneError("it is not in the cluster")
         host, port, loop = broker.cluster_host, broker.cluster_port, asyncio.get_running_loop()
         return await connect_host(loop, host, port, m.CONSOLE, secret=system.secret(), tls=system.tls())
 
+    def _relayed(self, gateway: NewConnection) -> socket.socket:
+        ours, theirs = socket.socketpair()
+        task = asyncio.create_task(self._carry(gateway, theirs))
+        self._carrying.add(task)
+        task.add_done_callback(self._carrying.discard)
+        return ours
+
     async def _carry(self, gateway: NewConnection, sock: socket.socket) -> None:
         """Copy the bytes both ways until one side ends: asyncio cannot take over a socket that has TLS already."""
         client = NewConnection(asyncio.get_running_loop(), sock)
         with contextlib.closing(gateway), contextlib.closing(client), contextlib.suppress(OSError):
-            await gateway.write(len(self._greeting).to_bytes(4) + self._greeting)
             ways = [asyncio.create_task(gateway.pass_to(client)), asyncio.create_task(client.pass_to(gateway))]
             await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
             for way in ways:

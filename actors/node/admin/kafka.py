@@ -89,7 +89,7 @@ class Kafka:
         if (under_way.total() >= most[0] and not admin) or under_way[who] >= most[1]:
             raise HttpError(503, f"this node is busy with other {kind}", "try again")
         client = m.ConsoleClient(principal=f"User:{caller.user}" if caller.user else None, host=caller.host)
-        cluster = UserCluster(self.monitor, client, within_s)
+        cluster = UserCluster(self.monitor.peers, client, within_s)
         under_way[who] += 1
         try:
             yield cluster

@@ -35,7 +35,7 @@ class Peers:
         self.system: System = system
         self.node: int = node
         self.image: Callable[[], MetadataImage] = image
-        self._run_dir = run_dir
+        self.run_dir: Path = run_dir
         self._alone = alone
         self._pool = LanePool(system.loop, self._dial, idle_s=IDLE_S)
 
@@ -70,7 +70,7 @@ class Peers:
         node, target = key
         try:
             if node == self.node:
-                return await self.system.dial(socket_path(self._run_dir, target))
+                return await self.system.dial(socket_path(self.run_dir, target))
             broker = self.image().brokers.get(node)
             if broker is None:
                 raise LaneError("the partition has no leader")
