@@ -275,7 +275,12 @@ def kafka_properties(data: Path, port: int, controller_port: int, overrides: Map
 
 @contextlib.contextmanager
 def kafka_broker(
-    folder: Path, overrides: Mapping[str, str] | None = None, *, ready: Ready = wait_ready, libs: Path = KAFKA_LIBS
+    folder: Path,
+    overrides: Mapping[str, str] | None = None,
+    *,
+    ready: Ready = wait_ready,
+    libs: Path = KAFKA_LIBS,
+    jvm: list[str] = KAFKA_JVM,
 ) -> Iterator[Peer]:
     """Start Apache Kafka (one KRaft node) on the data in a folder, formatted first if it is new; stopped at the end."""
     port, controller_port = free_ports(2)
@@ -284,7 +289,7 @@ def kafka_broker(
     properties.write_text(kafka_properties(folder / "data", port, controller_port, overrides or {}))
     format_it = ["format", "--standalone", "--ignore-formatted", "-t", "AAAAAAAAQACAAAAAAAAAAQ", "-c", str(properties)]
     subprocess.run(java("kafka.tools.StorageTool", *format_it, libs=[libs]), check=True, capture_output=True)
-    command = java("kafka.Kafka", str(properties), jvm=KAFKA_JVM, libs=[libs])
+    command = java("kafka.Kafka", str(properties), jvm=jvm, libs=[libs])
     version = QUEUES_VERSION if libs == QUEUES_LIBS else kafka_version()
     with running("Apache Kafka", version, command, port, folder / "kafka.log", ready) as peer:
         yield peer
