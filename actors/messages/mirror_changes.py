@@ -1,16 +1,25 @@
-"""Requests of Gateways to the Controller that change mirrors. The answer to each is ``Recorded``."""
+"""Requests to the Controller that change mirrors. The answer to each is ``Recorded``."""
 
 from __future__ import annotations
 
 from logeion.wire import mirrors as _mirrors
 
+from ..metadata.mirrors import MirrorStop
 from .base import Message
 
 
 class ChangeMirror(Message, frozen=True, kw_only=True):
-    """Gateway to Controller: carry out a client's command."""
+    """Gateway or mirror process to Controller: carry out this command. ``now_ms`` dates a new mirror."""
 
     change: _mirrors.Change
+    now_ms: int = 0
+
+
+class StopCopies(Message, frozen=True, kw_only=True):
+    """Mirror process to Controller: store that these partitions of the mirror have stopped."""
+
+    name: str
+    stops: list[MirrorStop]
 
 
 class CommitPromotion(Message, frozen=True, kw_only=True):
@@ -24,4 +33,4 @@ class CommitPromotion(Message, frozen=True, kw_only=True):
     checked: dict[str, int] | None = None
 
 
-AnyMirrorChange = ChangeMirror | CommitPromotion
+AnyMirrorChange = ChangeMirror | StopCopies | CommitPromotion

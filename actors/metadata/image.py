@@ -15,7 +15,7 @@ import msgspec
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 
 from .entry import MetadataEntry
-from .mirrors import MirrorChanged, MirrorDeleted
+from .mirrors import MirrorChanged, MirrorDeleted, MirrorStop
 from .safety import SAFETY, SAFETY_VERSION, Adopted, adopted, by_node
 from .security import AclChanged, CredentialChanged, QuotaChanged, SecurityImage, SecurityRecord
 
@@ -190,6 +190,7 @@ MetadataRecord = (
     | SecurityRecord
     | MirrorChanged
     | MirrorDeleted
+    | MirrorStop
 )
 
 # The fields of a partition that are lists of nodes.
@@ -245,6 +246,7 @@ class MetadataImage:
         self.next_producer_id: int = 0
         self.security: SecurityImage = SecurityImage()
         self.mirrors: dict[str, MirrorChanged] = {}
+        self.mirror_stops: dict[Key, MirrorStop] = {}
         self.own_defaults: dict[str, str] = dict(defaults)
         self.defaults: dict[str, str] = self.own_defaults
         # The cluster's safety settings; empty below ``safety.version`` 1.
@@ -305,6 +307,8 @@ class MetadataImage:
                 gone = self.topics.pop(record.topic_id, None)
                 if gone is not None:
                     self.partition_count -= len(gone.partitions)
+                    for partition in gone.partitions if self.mirror_stops else ():
+                        self.mirror_stops.pop((gone.topic_id, partition), None)
                     for state in gone.partitions.values() if self._indexed else ():
                         self._index(state, state.replicas, [])
                 if gone is not None and self._ids.get(gone.name) == gone.topic_id:
@@ -322,6 +326,10 @@ class MetadataImage:
                 self.mirrors[record.definition.name] = record
             case MirrorDeleted():
                 self.mirrors.pop(record.name, None)
+            case MirrorStop(state=""):
+                self.mirror_stops.pop((record.topic_id, record.partition), None)
+            case MirrorStop():
+                self.mirror_stops[record.topic_id, record.partition] = record
 
     def put(self, state: PartitionChanged) -> PartitionChanged | None:
         """``apply`` without ``share_lists``, which takes most of the time. Returns the partition's state before."""
@@ -552,6 +560,7 @@ class MetadataImage:
         found += self.set_configs()
         found += self.security.records()
         found += self.mirrors.values()
+        found += self.mirror_stops.values()
         if self.next_producer_id:
             found.append(ProducerIdsReserved(next_id=self.next_producer_id))
         return found

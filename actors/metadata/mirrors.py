@@ -20,6 +20,7 @@ class MirrorChanged(MetadataEntry, frozen=True, kw_only=True):
 
     mirror_id: str
     definition: MirrorDefinition
+    created_ms: int = 0
     state: str = RUNNING
     secrets: Secrets = msgspec.field(default_factory=Secrets)
 
@@ -28,3 +29,15 @@ class MirrorDeleted(MetadataEntry, frozen=True, kw_only=True):
     """The mirror is gone. Its topics keep their settings."""
 
     name: str
+
+
+class MirrorStop(MetadataEntry, frozen=True, kw_only=True):
+    """Why a partition of this cluster is not copied further; without a ``state``, it may be copied again.
+
+    This is stored because the source's evidence ages away. It outlives the deletion of the mirror.
+    """
+
+    topic_id: str
+    partition: int
+    state: str = ""
+    reason: str = ""
