@@ -16,6 +16,7 @@ from kafka.admin import KafkaAdminClient, NewTopic
 
 from tests.checker.groups import Assignment, Commit, Delivery, Verdict, judge
 from tests.harness.broker import Broker, running_broker
+from tests.harness.group_offsets import begin_at_zero
 from tests.harness.members.driver import MemberProcess, until_owned, until_told
 from tests.harness.polling import until
 from tests.harness.soak import Workload, soak
@@ -106,6 +107,8 @@ class Group(Workload):
 
     def start(self) -> None:
         self.admin.create_topics([NewTopic(self.topic, PARTITIONS, 1)])
+        if self.protocol != "classic":
+            begin_at_zero(self.broker.bootstrap, self.name, self.topic, PARTITIONS)
         for _ in range(MEMBERS):
             self._add_member()
         self._until_owned(30)

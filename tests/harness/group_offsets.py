@@ -1,4 +1,4 @@
-"""Many groups with committed offsets, made without members."""
+"""Groups with committed offsets, made without members."""
 
 from __future__ import annotations
 
@@ -34,6 +34,16 @@ def commit(bootstrap: str, positions: Iterable[tuple[str, str, int]]) -> None:
 
     # Playwright has an event loop in the main thread.
     background().run(run(), 600)
+
+
+def begin_at_zero(bootstrap: str, group: str, topic: str, partitions: int) -> None:
+    """Commits offset 0 for a new group, so that its members never look up a partition's start.
+
+    librdkafka 2.16 goes on fetching a partition that is revoked during that lookup. When the partition is assigned
+    again, it may deliver those records before it moves to the committed offset. A judge would blame the broker.
+    """
+    with logeion.connect(bootstrap) as client:
+        client.admin.commit_group_offsets(group, {logeion.TopicPartition(topic, n): 0 for n in range(partitions)})
 
 
 def fill(directory: Path, groups: int, topic_id: str = "") -> None:

@@ -23,6 +23,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from tests.checker.judge import Judgement, judge_files
 from tests.harness.cluster import Cluster
 from tests.harness.epochs import Batch, Tail, leaders
+from tests.harness.group_offsets import begin_at_zero
 from tests.harness.loads.common import History, begun, read_value
 from tests.harness.served import Served
 from tests.harness.soak import Workload
@@ -178,6 +179,8 @@ class Run(Workload):
         options |= {"per_second": per_second / 2, "members": members, "followers": followers, "acks": acks}
         options |= {"refused_per_second": REFUSED_PER_SECOND, "churn_s": CHURN_S}
         more = {"producers": 2, "request_ms": REQUEST_MS, "group": f"{self.topic}-confluent", "ends_per_second": ends}
+        if members:
+            begin_at_zero(self.cluster.bootstrap, more["group"], self.topic, self.partitions)
         self.tail.start()
         self.loads.append(self._load("confluent", options | more | tuning))
         self.loads.append(self._load("aiokafka_", options | {"group": f"{self.topic}-aiokafka"} | tuning))

@@ -18,7 +18,7 @@ from pathlib import Path
 import msgspec
 
 from logeion.actors.metadata.features import SUPPORTED
-from tests.checker.report import report
+from tests.checker.report import chosen, report
 from tests.harness.histories import Run, create_replicated, create_topic
 from tests.harness.polling import until
 from tests.harness.served import Served, served
@@ -75,6 +75,9 @@ def upgrade(folder: Path, commit: str, per_second: float = 300.0) -> bool:
         print(f"{run.acked()} records acknowledged, {run.batches} batches of {run.replicas} replicas compared")
         print(f"longest pause of a partition in each step: {pauses} ms")
         print(f"valid: {judgement.valid}, anomalies: {dict(judgement.findings.strict) or 'none'}")
+        for finding in chosen(judgement):
+            if finding.anomaly in judgement.findings.strict:
+                print(f"{finding.anomaly} in {finding.key} at {finding.offsets}: {finding.note}")
     return judgement.valid is True
 
 
