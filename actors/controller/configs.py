@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from logeion.log.config import LIST, TOPIC_CONFIGS, TopicConfig, validate
+from logeion.log.config import LIST, MIRROR_CONFIGS, TOPIC_CONFIGS, TopicConfig, validate
 from logeion.wire.errors import (
     ConfigError,
     InvalidConfigError,
@@ -131,7 +131,8 @@ def _alter_named(image: MetadataImage, request: AlterConfigs, limits: GroupLimit
 def _changes(image: MetadataImage, request: AlterConfigs, lookup: Mapping[str, str]) -> list[ConfigChanged]:
     """The keys whose value changes. ``lookup`` has the lists that items are appended to and subtracted from."""
     before = image.configs_of(request.resource, request.name)
-    after: dict[str, str] = {} if request.replace else dict(before)
+    # A request that replaces all settings must not promote a copy by leaving its mark out.
+    after = {key: value for key, value in before.items() if not request.replace or key in MIRROR_CONFIGS}
     named: set[str] = set()
     for change in request.changes:
         if change.key in named:

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from logeion.log.config import TOPIC_CONFIGS, VALIDATION_CONFIGS
+from logeion.log.config import MIRROR_CONFIGS, TOPIC_CONFIGS, VALIDATION_CONFIGS
 from logeion.wire import errors
 
 from ..messages import FeatureChange, UpdateFeatures
 from ..metadata.features import (
     DEAD_LETTERS,
+    MIRROR_VERSION,
     QUEUES,
     SECURITY,
     SETTINGS,
@@ -47,10 +48,11 @@ def needed_by(image: MetadataImage, changes: Sequence[MetadataRecord]) -> list[F
     Raises ``InvalidConfigError`` as long as a registered node would not obey the changes.
     """
     for change in changes:
-        if isinstance(change, ConfigChanged) and (level := _share_level(change)) > image.features.get(SHARE_VERSION, 0):
-            raise errors.InvalidConfigError(
-                f"{change.key} cannot be set yet: upgrade all nodes, then finalise {SHARE_VERSION}={level}"
-            )
+        for name in (SHARE_VERSION, MIRROR_VERSION):
+            if isinstance(change, ConfigChanged) and (level := _NEEDS[name](change)) > image.features.get(name, 0):
+                raise errors.InvalidConfigError(
+                    f"{change.key} cannot be set yet: upgrade all nodes, then finalise {name}={level}"
+                )
     news = max((change for change in changes if isinstance(change, ConfigChanged)), key=_settings_level, default=None)
     if news is None or (level := _settings_level(news)) <= image.features.get(SETTINGS, 0):
         return []
@@ -81,6 +83,14 @@ def _settings_level(change: ConfigChanged) -> int:
         return int(change.key not in FIRST_OF_BROKERS)
     row = TOPIC_CONFIGS.get(change.key)
     return int(change.resource != TOPIC or (row is not None and not row.first(row.parse(change.value))))
+
+
+def _mirror_level(change: ConfigChanged) -> int:
+    """The level of ``mirror.version`` that this setting needs."""
+    return int(change.value is not None and change.key in MIRROR_CONFIGS)
+
+
+_NEEDS = {SETTINGS: _settings_level, SHARE_VERSION: _share_level, MIRROR_VERSION: _mirror_level}
 
 
 def update(image: MetadataImage, request: UpdateFeatures) -> list[MetadataRecord]:
@@ -119,8 +129,8 @@ def _check(image: MetadataImage, change: FeatureChange) -> None:
         raise errors.InvalidUpdateVersionError(
             f"{at}: what {wanted} does not know would be lost, so only an unsafe downgrade can do it"
         )
-    if name in (SETTINGS, SHARE_VERSION) and change.upgrade != UNSAFE_DOWNGRADE:
-        needs = _settings_level if name == SETTINGS else _share_level
+    if name in _NEEDS and change.upgrade != UNSAFE_DOWNGRADE:
+        needs = _NEEDS[name]
         news = next((config for config in image.set_configs() if needs(config) > level), None)
         if news is not None:
             where = f"{news.resource} {news.name!r}" if news.name else "all brokers"

@@ -16,7 +16,15 @@ import msgspec
 from logeion.wire import errors
 
 from .. import messages as m
-from ..metadata.features import JOURNAL, LOG_REPORTS, SHARE_VERSION, SUPPORTED, TRANSACTION_VERSION, all_support
+from ..metadata.features import (
+    JOURNAL,
+    LOG_REPORTS,
+    MIRROR_VERSION,
+    SHARE_VERSION,
+    SUPPORTED,
+    TRANSACTION_VERSION,
+    all_support,
+)
 from ..metadata.image import (
     METADATA_VERSION,
     BrokerRegistered,
@@ -126,7 +134,8 @@ class ControllerMachine:
             several = len(self.image.brokers) > 1 or self.defaults.voters > 1
             return self._apply(history.next_part(self.image, self.next_offset, self.new_id()) if several else [])
         _, level = SUPPORTED[METADATA_VERSION]
-        others = {name: SUPPORTED[name][1] for name in (TRANSACTION_VERSION, JOURNAL, SHARE_VERSION, SAFETY_VERSION)}
+        names = (TRANSACTION_VERSION, JOURNAL, SHARE_VERSION, SAFETY_VERSION, MIRROR_VERSION)
+        others = {name: SUPPORTED[name][1] for name in names}
         created = ClusterCreated(cluster_id=cluster_id, metadata_version=level, features=others)
         return self._apply([created, *safety.founded(self.defaults.voters)])
 

@@ -48,6 +48,7 @@ from .queues.offsets import (
 from .queues.routing import Queues
 from .records.active_producers import describe_producers
 from .records.admin import delete_records, offset_for_leader_epoch, write_txn_markers
+from .records.copies import copy_records
 from .records.fetch import fetch, fetch_in_steps
 from .records.list_offsets import list_offsets
 from .records.partitions import Partitions
@@ -93,6 +94,9 @@ def api_rows(
             partial(offset_for_leader_epoch, cluster, partitions), topic_rules.offset_for_leader_epoch
         ),
         "DeleteRecords": ApiRow(partial(delete_records, cluster, partitions), topic_rules.delete_records),
+        "CopyRecords": ApiRow(
+            partial(copy_records, cluster, partitions), whole(on_cluster(ALTER), refusal=refusals.copy_records)
+        ),
         # Topics and settings
         "Metadata": ApiRow(partial(metadata, cluster, metadata_cache), in_handler),
         "DescribeTopicPartitions": ApiRow(partial(describe_topic_partitions, cluster), in_handler),

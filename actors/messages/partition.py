@@ -5,6 +5,8 @@ from __future__ import annotations
 from .base import Message
 
 LEADER_SOCKETS = "partition-"
+# The timestamp by which ``FindOffset`` asks where the padding at the start of a copied log ends.
+PADDED_TO = -102
 
 
 def leader_socket(topic_id: str, partition: int) -> str:
@@ -41,6 +43,20 @@ class Appended(Message, frozen=True, kw_only=True):
     log_start: int
     append_time_ms: int = -1
     differs: bool = False
+
+
+class AppendCopy(Message, frozen=True, kw_only=True):
+    """Gateway to Partition: append the payload's batches at their own offsets, if the log ends at ``expected_end``.
+
+    The answer is ``Appended``, once the whole log is committed. Its ``base_offset`` is the log's end. It ``differs`` if
+    another end was expected.
+    """
+
+    epoch: int
+    mirror: str
+    expected_end: int
+    timeout_ms: int
+    pad_to: int = 0
 
 
 class VerifyTransaction(Message, frozen=True, kw_only=True):
@@ -162,6 +178,7 @@ class LogTrimmed(Message, frozen=True, kw_only=True):
 AnyPartitionMessage = (
     Append
     | Appended
+    | AppendCopy
     | VerifyTransaction
     | HoldAppends
     | ResumeAppends

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from logeion.wire.copies import MIRROR_VERSION as MIRROR_VERSION
 from logeion.wire.errors import UnsupportedVersionError
 
 from .image import METADATA_VERSION, MetadataImage
@@ -45,6 +46,7 @@ SUPPORTED: dict[str, list[int]] = {
     JOURNAL: [0, 1],
     SHARE_VERSION: [0, DEAD_LETTERS],
     SAFETY_VERSION: [0, 1],
+    MIRROR_VERSION: [0, 1],
 }
 
 # A node reports the ends of its logs and their losses. This is never finalised: it is used while all nodes offer it.

@@ -24,9 +24,11 @@ from ..lanes.alarm import Alarm
 from ..lanes.lane import Lane, LaneListener
 from ..lanes.stream import Frame
 from ..messages import (
+    PADDED_TO,
     Advanced,
     AlterPartition,
     Append,
+    AppendCopy,
     Configure,
     DescribeLog,
     Done,
@@ -55,6 +57,7 @@ from ..storage.room import Room
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.syncer import LogSyncer
 from ..storage.upkeep import Upkeep
+from .copies import Copy, aborts, check_mark, padded_to, write_marked
 from .early import EarlyMessages
 from .effects import (
     Answer,
@@ -90,6 +93,8 @@ WARN_AGAIN_S = 60.0
 INHERITED_S = 0.5
 # The most searches by time and trims that wait.
 SLOW_JOBS_MAX = 10_000
+# The pause before the aborts of copied transactions are tried again on a full disk.
+ABORT_AGAIN_S = 1.0
 
 OnAltered = Callable[[PartitionAltered | int], None]
 """What the controller said to a proposal, or the code of its refusal (0: no answer)."""
@@ -131,6 +136,9 @@ class LeaderService:
         self.name: str = hello.actor
         self._node = hello.node
         self.log = log
+        self._topic = topic
+        # Whether the topic is a copy, which only its mirror writes.
+        self._marked = bool(log.config.mirror)
         self._time = loop.time
         self._now_ms = system.now_ms
         self._fatal = fatal
@@ -178,6 +186,7 @@ class LeaderService:
         self.upkeep: Upkeep = Upkeep(log, system, name=self.name, syncer=self.syncer, moved=self._trimmed, fatal=fatal)
         if self.machine.unsynced:
             loop.call_later(INHERITED_S, self._sync_inherited)
+        self._abort_copied()
 
     def _sync_inherited(self) -> None:
         if not self._closed:
@@ -273,6 +282,8 @@ class LeaderService:
             try:
                 if type(message) is FindOffset and (message.timestamp >= 0 or message.timestamp == NEWEST):
                     self._slow_line(message.epoch).add(self._search(ticket, message))
+                elif type(message) is AppendCopy:
+                    self._copy(ticket, message, frame.view)
                 elif type(message) is TrimLog:
                     line = self._slow_line(message.epoch)
                     line.add(self._trim(ticket, message.epoch, self.machine.trim_target(message.offset)))
@@ -288,7 +299,7 @@ class LeaderService:
 
     def _accept(self, mail: Mail, batch: Batch) -> None:
         frame = batch.frame
-        if claims_transaction(frame.view) and self.machine.check_epoch(mail.epoch) is None:
+        if claims_transaction(frame.view) and not self._marked and self.machine.check_epoch(mail.epoch) is None:
             self._verifying().take_batch(mail)
         elif frame.last and (frame.alone or not mail.writer):
             # The sender has no further batch in this turn. Coordinators have a lane each, so theirs must be alone.
@@ -298,6 +309,29 @@ class LeaderService:
             self._crowded = False
         else:
             self._post(mail)
+
+    def _copy(self, ticket: Ticket, message: AppendCopy, records: memoryview) -> None:
+        self._check(message.epoch)
+        check_mark(self.log, self._topic, message.mirror)
+        deadline = self._time() + message.timeout_ms / 1000
+        self._mail.append(Mail(ticket, message.epoch, ACKS_ALL, deadline, Copy(message, records)))
+        self._drain()
+
+    def _abort_copied(self) -> None:
+        """End the transactions that a mirror has left open. No request waits for these markers."""
+        if self._closed or self.machine.progress.resigned:
+            return
+        mail = [Mail(None, marker.epoch, ACKS_ALL, 0.0, marker) for marker in aborts(self.log)]
+        if not mail:
+            return
+        broken = self.writer.write(mail, self._now_ms())[1]
+        self._run(self.machine.written([], [], self.log.end_offset, self._time()))
+        if broken is not None:
+            self.loop.call_soon(self._fatal, broken)
+        elif aborts(self.log):
+            self.loop.call_later(ABORT_AGAIN_S, self._abort_copied)
+        else:
+            log.warning("%s has aborted %d transactions that its mirror left open", self.name, len(mail))
 
     def _open_writer(self, ticket: Ticket, message: OpenWriter) -> None:
         self._drain()
@@ -340,6 +374,8 @@ class LeaderService:
                     raise errors.KafkaStorageError(obstacle)
                 if message.timestamp == RECORDS_END:
                     return OffsetFound(offset=self.records_end.search(self._time()))
+                if message.timestamp == PADDED_TO:
+                    return OffsetFound(offset=padded_to(self.log))
                 return self._find(message.timestamp, read_committed=message.read_committed)
             case FindEpochEnd():
                 self._check(message.epoch)
@@ -527,7 +563,10 @@ class LeaderService:
                 assert_never(effect)
 
     def _write(self, mail: list[Mail]) -> None:
-        settled, broken = self.writer.write(mail, self._now_ms())
+        if self._marked:
+            settled, broken = write_marked(self.log, self.writer, self._topic, mail, self._now_ms())
+        else:
+            settled, broken = self.writer.write(mail, self._now_ms())
         self._carry_out(self.machine.written(mail, settled, self.log.end_offset, self._time()))
         if broken is not None:
             self._fatal(broken)
@@ -569,11 +608,15 @@ class LeaderService:
             config = LogConfig.from_topic(configs)
         except errors.ConfigError as error:
             raise errors.UnknownServerError(str(error)) from error
+        if config.mirror != self.log.config.mirror:
+            self._drain()
         self.log.configure(config)
+        self._marked = bool(config.mirror)
         now = self._time()
         self._run(self.machine.set_durable(config.flush == "ack", now))
         self._run(self.machine.set_min_insync(config.min_insync_replicas, now))
         self.upkeep.configured()
+        self._abort_copied()
 
     def _trimmed(self, start: int) -> None:
         """The log begins later now: gateways that read its files must know."""

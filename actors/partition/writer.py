@@ -189,6 +189,20 @@ class Writer:
                 batch.frame.release()
         return settled, broken
 
+    def write_copy(self, batches: Data, now_ms: int) -> None:
+        """Append batches that have their offsets. Raises ``KafkaStorageError``, and what ``append_fetched`` raises."""
+        if self._room.glance().for_producers <= 0:
+            self._on_full()
+            raise errors.KafkaStorageError(self._room.refusal())
+        self._new_batches += 1
+        self._new_bytes += len(batches)
+        try:
+            self._log.append_fetched(batches, now_ms=now_ms)
+        except errors.StorageError as error:
+            if is_full(error):
+                self._on_full()
+            raise
+
     def _check_transactional(self, header: BatchHeader, batch: Batch) -> None:
         error = self.transactions.objection(header, batch.enlisted_at, batch.from_zero)
         if error is not None:

@@ -20,8 +20,9 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple, cast
 
 from logeion.addresses import canonical
-from logeion.wire.apis import APIS, ApiVersionsRequest, ApiVersionsResponse
+from logeion.wire.apis import APIS, OWN_KEYS_FROM, ApiVersionsRequest, ApiVersionsResponse
 from logeion.wire.codec import decode_response, encode_request
+from logeion.wire.copies import MIRROR_VERSION
 from logeion.wire.errors import LogeionError, UnsupportedVersionError, WireError, for_code
 from logeion.wire.fields import Struct
 
@@ -535,6 +536,9 @@ class Connection(asyncio.BufferedProtocol):
                 self.versions[ours.key] = newest
             if ours.key in LAST_BY_NAME and theirs.min_version <= LAST_BY_NAME[ours.key] + 1 <= theirs.max_version:
                 self._takes_ids.add(ours.key)
+        features = [key.name for key in spoken.supported_features] + [key.name for key in spoken.finalized_features]
+        if MIRROR_VERSION in features:
+            self.versions.update({key: 0 for key in APIS if key >= OWN_KEYS_FROM})
 
 
 def _parts(frame: list[bytes]) -> Iterator[bytes | memoryview]:

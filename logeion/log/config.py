@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 
+from logeion.wire.copies import MARK, SOURCE_ID
 from logeion.wire.errors import ConfigError
 
 LONG_MAX = 2**63 - 1
@@ -177,7 +178,16 @@ def _validation_rows(part: str) -> list[tuple[Any, ...]]:
 # The keys by which a topic refuses records, under Confluent's and Redpanda's names.
 VALIDATION_CONFIGS: dict[str, TopicConfig] = _table(*_validation_rows("key"), *_validation_rows("value"))
 
-TOPIC_CONFIGS: dict[str, TopicConfig] = VALIDATION_CONFIGS | _table(
+# The keys of a topic that is a copy. Only a cluster's administrator may change them, and no node has a default.
+MIRROR_CONFIGS: dict[str, TopicConfig] = _table(
+    (MARK, STRING, "", anything, "the mirror that writes this topic; clients can only read it", "", _never),
+    (SOURCE_ID, STRING, "", anything, "the id of the topic from which a mirror has copied this one", "", _never),
+)
+
+# A topic's description has these keys only where they are set.
+RARE_CONFIGS: dict[str, TopicConfig] = VALIDATION_CONFIGS | MIRROR_CONFIGS
+
+TOPIC_CONFIGS: dict[str, TopicConfig] = RARE_CONFIGS | _table(
     (
         "cleanup.policy",
         LIST,
@@ -473,6 +483,7 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     min_cleanable_dirty_ratio: float = 0.5
     min_compaction_lag_ms: int = 0
     min_insync_replicas: int = 1
+    mirror: str = ""
     retention_bytes: int = -1
     retention_ms: int = 604_800_000
     segment_bytes: int = 1_073_741_824
@@ -513,8 +524,8 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
                 fields["compact"], fields["delete"] = "compact" in value, "delete" in value
             elif name == "message.timestamp.type":
                 fields["log_append_time"] = value == "LogAppendTime"
-            elif name == "logeion.flush":
-                fields["flush"] = value
+            elif name in ("logeion.flush", MARK):
+                fields[name.removeprefix("logeion.")] = value
             elif name == "segment.index.bytes":
                 # Kafka accepts a value too small for two entries; each segment then gets room for two.
                 assert isinstance(value, int)

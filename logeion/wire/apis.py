@@ -13,6 +13,7 @@ from .fields import Struct as Struct
 from .schema.cluster import *
 from .schema.configs import *
 from .schema.consumer_groups import *
+from .schema.copies import *
 from .schema.data import *
 from .schema.groups import *
 from .schema.log_dirs import *
@@ -55,6 +56,9 @@ class Api(msgspec.Struct, frozen=True):
         """Whether this version has compact lengths and tagged fields."""
         return self.flexible_from is not None and version >= self.flexible_from
 
+
+# Keys from this number on are Logeion's own. They are not advertised: a node with ``mirror.version`` serves them.
+OWN_KEYS_FROM = 32_000
 
 APIS: dict[int, Api] = {
     api.key: api
@@ -227,6 +231,16 @@ APIS: dict[int, Api] = {
             0,
             0,
             flexible_from=0,
+        ),
+        Api(
+            COPY_RECORDS,
+            "CopyRecords",
+            CopyRecordsRequest,
+            CopyRecordsResponse,
+            0,
+            0,
+            flexible_from=0,
+            advertised=False,
         ),
     )
 }

@@ -24,7 +24,7 @@ from kio.index import load_payload_module
 from kio.serial import entity_reader, entity_writer
 from kio.static.constants import EntityType
 
-from logeion.wire.apis import APIS, ZERO_UUID, ApiVersionsResponse, Struct
+from logeion.wire.apis import APIS, OWN_KEYS_FROM, ZERO_UUID, ApiVersionsResponse, Struct
 from logeion.wire.codec import RequestHeader, decode_request, decode_response, parse_header
 from logeion.wire.fields import OWN_TAG
 from logeion.wire.plan import Field, fields_of
@@ -181,7 +181,7 @@ def test_kafka_python_reads_and_repeats_what_we_write(slot: tuple[int, int, str]
 
 
 @pytest.mark.second_tier
-@pytest.mark.parametrize("slot", SLOTS, ids=slot_id)
+@pytest.mark.parametrize("slot", [slot for slot in SLOTS if slot[0] < OWN_KEYS_FROM], ids=slot_id)
 def test_kio_reads_and_repeats_what_we_write(slot: tuple[int, int, str]) -> None:
     check_kio(slot, full_message(message_class(slot), slot[1]))
     check_kio(slot, bare_message(message_class(slot), slot[1]))

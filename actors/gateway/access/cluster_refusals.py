@@ -56,3 +56,12 @@ async def elect_leaders(request: apis.ElectLeadersRequest, error: KafkaError) ->
         ]
         response.replica_election_results.append(apis.ReplicaElectionResult(topic=topic.topic, partition_result=rows))
     return response
+
+
+async def copy_records(request: apis.CopyRecordsRequest, error: KafkaError) -> apis.CopyRecordsResponse:
+    """The error for each partition."""
+    rows = [
+        failed(apis.PartitionCopied, error, topic_id=copy.topic_id, partition=copy.partition)
+        async for copy in paced(request.partitions)
+    ]
+    return apis.CopyRecordsResponse(partitions=rows)

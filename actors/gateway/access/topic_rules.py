@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from logeion.log.config import MIRROR_CONFIGS, TOPIC_CONFIGS
 from logeion.wire import apis, errors
 from logeion.wire.acls import Operation
 
@@ -70,9 +71,17 @@ async def _hide_configs(call: Call) -> Any:
     return response
 
 
+def _may_mark(call: Call, settings: list[Any]) -> errors.KafkaError | None:
+    """The settings of a copy decide who writes the topic, so they need ALTER on the cluster."""
+    # A longer list repeats a key or has an unknown one, and is not searched.
+    if len(settings) > len(TOPIC_CONFIGS) or any(setting.name in MIRROR_CONFIGS for setting in settings):
+        return call.rights.denial(ALTER, CLUSTER)
+    return None
+
+
 create_topics: Rule = each(
     "topics",
-    lambda call, topic: call.rights.creation_denial(topic.name),
+    lambda call, topic: call.rights.creation_denial(topic.name) or _may_mark(call, topic.configs),
     "topics",
     lambda topic, error: failed(apis.CreatableTopicResult, error, name=topic.name),
     then=_hide_configs,
@@ -154,6 +163,8 @@ def _configs(operation: Operation, results: str, result: type[apis.Struct]) -> R
         denial = call.rights.denial(operation, kind, resource.resource_name)
         if denial is None and (operation, kind) == (ALTER_CONFIGS, GROUP):
             return _may_send_dead_letters(call, resource.configs)
+        if denial is None and operation == ALTER_CONFIGS:
+            return _may_mark(call, resource.configs)
         return denial
 
     def refusal(resource: Any, error: errors.KafkaError) -> apis.Struct:

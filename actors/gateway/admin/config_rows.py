@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from enum import IntEnum
 from typing import TYPE_CHECKING, NamedTuple
 
-from logeion.log.config import TOPIC_CONFIGS, VALIDATION_CONFIGS, TopicConfig
+from logeion.log.config import RARE_CONFIGS, TOPIC_CONFIGS, TopicConfig
 
 from ...settings.group_settings import group_defaults
 from ...settings.log_levels import effective
@@ -70,8 +70,8 @@ def topic_rows(image: MetadataImage, overrides: Mapping[str, str | None]) -> lis
     rows = []
     for key, known in sorted(TOPIC_CONFIGS.items()):
         own = overrides.get(key)
-        if own is None and key in VALIDATION_CONFIGS and key not in image.own_defaults:
-            continue  # these ten rows would make every topic's description a quarter longer
+        if own is None and key in RARE_CONFIGS and key not in image.own_defaults:
+            continue  # these rows would make every topic's description a quarter longer
         layers = default_layers(image, key) if known.broker or key in image.defaults else []
         if own is not None:
             layers.insert(0, Layer(key, known.show(own), ConfigSource.TOPIC))

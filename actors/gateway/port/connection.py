@@ -20,7 +20,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Generator
 from typing import TYPE_CHECKING, Any, Final
 
-from logeion.wire.apis import APIS
+from logeion.wire.apis import APIS, COPY_RECORDS
 from logeion.wire.buffers import Buffer
 from logeion.wire.codec import (
     API_VERSIONS,
@@ -56,7 +56,7 @@ PREFIX: Final = 4
 
 # The shortest request header in bytes: API key, version and correlation id.
 SHORTEST: Final = 8
-# The most bytes of a request other than Produce. Its strings and bytes are copied, but records are not.
+# The most bytes of a request without records. Its strings and bytes are copied, but records are not.
 COPIED_MAX: Final = 16_777_216
 
 _RELEASED: Final = Frame(memoryview(b""), None)
@@ -339,7 +339,7 @@ class Connection:
             self._stream.write(unsupported_api_versions(header.correlation_id))
             self._finish(exchange)
             return
-        if exchange.size > COPIED_MAX and header.api_key != PRODUCE:
+        if exchange.size > COPIED_MAX and header.api_key not in (PRODUCE, COPY_RECORDS):
             self._refuse_request(header, f"{exchange.size} bytes; {COPIED_MAX} are allowed")
             return
         try:

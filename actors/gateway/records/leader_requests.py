@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+
+from logeion.wire.buffers import Buffer
 
 from ...lanes.lane import LaneError
 from ...messages import Message
@@ -18,10 +20,11 @@ async def ask_partition(
     make: Callable[[int], Message],
     expected: type[Reply],
     deadline: Deadline,
+    payload: Sequence[Buffer] = (),
 ) -> Reply:
     """The answer of this host's leader to ``make(leader_epoch)``; raises KafkaError."""
     try:
-        reply = await partitions.ask_partition(topic_id, partition, make, deadline.left)
+        reply = await partitions.ask_partition(topic_id, partition, make, deadline.left, payload)
     except LaneError as error:
         raise as_kafka(error, PARTITION) from error
     return checked(reply, expected)

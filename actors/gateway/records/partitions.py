@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 
 from logeion.log.reading.view import LogView
 from logeion.log.steps import Steps
+from logeion.wire.buffers import Buffer
 from logeion.wire.errors import KafkaStorageError, NotLeaderOrFollowerError, RequestTimedOutError, for_code
 
 from ...messages import AnyMessage, DescribeLog, FindEpochEnd, FindOffset, Message, Traffic
@@ -100,7 +101,12 @@ class Partitions:
         return link
 
     async def ask_partition(
-        self, topic_id: str, partition: int, make: Callable[[int], Message], timeout_s: float
+        self,
+        topic_id: str,
+        partition: int,
+        make: Callable[[int], Message],
+        timeout_s: float,
+        payload: Sequence[Buffer] = (),
     ) -> AnyMessage:
         """The answer of this host's leader to ``make(leader_epoch)``; waits while the leader is dialled or restarts.
 
@@ -131,7 +137,7 @@ class Partitions:
         message, left = make(link.epoch), max(0.05, deadline - self.cluster.loop.time())
         if isinstance(message, PROMPT):
             return await self.cluster.suspicion.request(link.lane, message, timeout_s=left)
-        return await link.lane.request(message, timeout_s=left)
+        return await link.lane.request(message, payload, timeout_s=left)
 
     def partition_offline(self, topic_id: str, partition: int, cause: str, code: int) -> None:
         """Node has given this partition up; ``cause`` says why."""

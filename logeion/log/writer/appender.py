@@ -149,7 +149,7 @@ class Appender:
                 results.append(AppendInfo(duplicate.first_offset, duplicate.last_offset, -1, True))
                 continue
             try:
-                if self._must_roll(run, header, config, now_ms):
+                if self._must_roll(run, header, config):
                     self._write(run, config, now_ms)
                     self.roll()
                     run = _Run(0, segments.end)
@@ -202,7 +202,7 @@ class Appender:
         run, epochs_changed = _Run(segments.active.size, segments.end), False
         try:
             for at, header in headers:
-                if self._must_roll(run, header, config, now_ms):
+                if self._must_roll(run, header, config):
                     self._write(run, config, now_ms)
                     # A new segment begins at the log's end, even if compaction left a gap there: after a host crash a
                     # gap between segments means lost data.
@@ -272,7 +272,7 @@ class Appender:
         self._segments.begin(begin)
         self._links.leave()
 
-    def _must_roll(self, run: _Run, header: BatchHeader, config: LogConfig, now_ms: int) -> bool:
+    def _must_roll(self, run: _Run, header: BatchHeader, config: LogConfig) -> bool:
         """Whether this batch, after those of the run, belongs into a new segment: size, age, or a full index."""
         segment = self._segments.active
         if not segment.size and not run.placed:
@@ -286,8 +286,7 @@ class Appender:
             return True
         if segment.size:
             began = segment.first_timestamp()
-            reached = max(header.max_timestamp, now_ms if config.log_append_time else -1)
-            return began >= 0 and reached - began > self._longest_ms(config)
+            return began >= 0 and header.max_timestamp - began > self._longest_ms(config)
         return False
 
     def _longest_ms(self, config: LogConfig) -> int:

@@ -123,7 +123,7 @@ class World:
         return reply
 
     async def ask_partition(
-        self, topic_id: str, partition: int, make: Callable[[int], m.Message], timeout_s: float
+        self, topic_id: str, partition: int, make: Callable[[int], m.Message], timeout_s: float, payload: object = ()
     ) -> m.Message:
         assert timeout_s > 0
         return self.partition(topic_id, partition, make(self.image.topics[topic_id].partitions[partition].leader_epoch))

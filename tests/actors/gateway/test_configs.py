@@ -14,7 +14,7 @@ from logeion.actors.gateway.admin.configs import (
 from logeion.actors.metadata.image import ConfigChanged
 from logeion.actors.settings.config import Config, StorageSection
 from logeion.actors.settings.resources import BROKER_CONFIGS
-from logeion.log.config import TOPIC_CONFIGS, VALIDATION_CONFIGS
+from logeion.log.config import RARE_CONFIGS, TOPIC_CONFIGS
 from logeion.wire import apis
 from tests.actors.gateway.gateway_world import World
 from tests.actors.gateway.test_topics_admin import governed
@@ -37,7 +37,7 @@ def describe(world: World, version: int, kind: int, name: str, *keys: str, **mor
 def test_a_topic_shows_all_keys_with_their_source(version: int) -> None:
     result = describe(World(), version, TOPIC, "orders")
     rows = {row.name: row for row in result.configs}
-    assert rows.keys() == TOPIC_CONFIGS.keys() - VALIDATION_CONFIGS.keys()
+    assert rows.keys() == TOPIC_CONFIGS.keys() - RARE_CONFIGS.keys()
     assert (rows["retention.ms"].value, rows["retention.ms"].config_source) == ("1000", 1)
     assert (rows["cleanup.policy"].value, rows["cleanup.policy"].config_source) == ("delete", 5)
     assert not any(row.is_sensitive or row.synonyms for row in rows.values())

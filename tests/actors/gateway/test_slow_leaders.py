@@ -59,7 +59,7 @@ async def test_a_large_produce_sends_all_batches_in_time(tmp_path: Path) -> None
 async def test_delete_records_goes_past_stalled_leaders(tmp_path: Path) -> None:
     gateway, asked = gateway_in(tmp_path), list[float]()
 
-    async def ask_partition(topic_id: str, partition: int, make: Any, timeout_s: float) -> m.LogTrimmed:
+    async def ask_partition(topic_id: str, partition: int, make: Any, timeout_s: float, payload: Any) -> m.LogTrimmed:
         asked.append(gateway.cluster.loop.time())
         if make(0).offset < 10 or not timeout_s:
             await asyncio.wait([gateway.cluster.loop.create_future()], timeout=timeout_s)

@@ -6,7 +6,7 @@ import pytest
 
 from logeion.actors.gateway.dispatch import api_rows
 from logeion.actors.gateway.port.versions import Features, advertised, answer
-from logeion.wire.apis import APIS, ApiVersionsRequest
+from logeion.wire.apis import APIS, OWN_KEYS_FROM, ApiVersionsRequest
 from tests.actors.wire_oracle import answered, received
 
 NAMED = ApiVersionsRequest(client_software_name="a-client", client_software_version="1.2.3")
@@ -55,7 +55,7 @@ def test_what_is_advertised_is_dispatched() -> None:
     names = api_rows(*[Mock()] * 6).keys()
     assert names >= {api.name for api in APIS.values() if api.advertised}
     # Clients' metrics: Kafka without a telemetry reporter answers who asks, and lists neither.
-    assert names - {api.name for api in APIS.values() if api.advertised} == {
+    assert names - {api.name for api in APIS.values() if api.advertised or api.key >= OWN_KEYS_FROM} == {
         "GetTelemetrySubscriptions",
         "PushTelemetry",
     }

@@ -1,0 +1,115 @@
+"""A leader's writes to a topic that is a copy of another one, or has been (decision 0088).
+
+While the topic is marked, only its mirror may move the log's end: any other batch would take a source record's offset.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from logeion.log.batches.copies import adopted
+from logeion.log.disk.store import is_full
+from logeion.log.log import Log
+from logeion.wire import errors
+from logeion.wire.copies import COPIED_PRODUCER, MARK, RESTORE
+
+from ..messages import AppendCopy, WriteMarker
+from .effects import Mail, Written
+from .writer import Batch, Writer, as_kafka
+
+# The most batch headers that ``padded_to`` reads.
+HEADERS = 5_000
+
+
+class Copy(NamedTuple):
+    """The ``batch`` of a mail that is written at once, while ``records`` is valid."""
+
+    message: AppendCopy
+    records: memoryview
+
+
+def check_mark(log: Log, topic: str, mirror: str) -> None:
+    """Raise ``PolicyViolationError`` unless this mirror may write."""
+    if not mirror or log.config.mirror != mirror:
+        raise errors.PolicyViolationError(
+            f"the topic {topic} takes no copies from {mirror!r}: its {MARK} is {log.config.mirror!r}"
+        )
+
+
+def write_marked(
+    log: Log, writer: Writer, topic: str, mail: list[Mail], now_ms: int
+) -> tuple[list[Written | errors.KafkaError], errors.StorageError | None]:
+    """``Writer.write`` for a marked topic."""
+    settled: list[Written | errors.KafkaError] = []
+    broken = None
+    for item in mail:
+        batch = item.batch
+        if isinstance(batch, Copy):
+            try:
+                settled.append(_append(log, writer, batch, now_ms))
+            except (errors.KafkaError, errors.WireError, errors.StorageError) as error:
+                settled.append(as_kafka(error))
+                if isinstance(error, errors.StorageError) and (log.failed is not None or not is_full(error)):
+                    broken = error
+        elif isinstance(batch, WriteMarker) and batch.producer_id < COPIED_PRODUCER:
+            known = log.producers.get(batch.producer_id)
+            if known is None or known.transaction_start < 0:
+                # The producer's batches were refused. Its transaction must end all the same, but take no offset.
+                settled.append(Written(log.end_offset, log.end_offset - 1))
+            else:
+                results, failure = writer.write([item], now_ms)
+                settled += results
+                broken = broken or failure
+        else:
+            settled.append(_read_only(topic, log.config.mirror))
+            if isinstance(batch, Batch):
+                batch.frame.release()
+    return settled, broken
+
+
+def _append(log: Log, writer: Writer, copy: Copy, now_ms: int) -> Written:
+    message, end = copy.message, log.end_offset
+    if message.expected_end == end and (copy.records or message.pad_to > end):
+        newest = log.active.newest()[0]
+        timestamp = newest if newest >= 0 else now_ms
+        batches = adopted(copy.records, end=end, pad_to=message.pad_to, epoch=message.epoch, timestamp=timestamp)
+        writer.write_copy(batches, now_ms)
+    return Written(log.end_offset, log.end_offset - 1, differs=message.expected_end != end)
+
+
+def _read_only(topic: str, mirror: str) -> errors.KafkaError:
+    if mirror == RESTORE:
+        return errors.PolicyViolationError(
+            f"the topic {topic} is read-only while it is restored: let `logeion backup restore` finish"
+        )
+    return errors.PolicyViolationError(
+        f"the topic {topic} is a read-only copy of the mirror {mirror}: write to the source, "
+        f"or run `logeion mirror promote {mirror}`"
+    )
+
+
+def aborts(log: Log) -> list[WriteMarker]:
+    """The markers that an unmarked log needs. No coordinator here knows a copied transaction, so none would end it."""
+    if log.config.mirror or log.producers.first_open() is None:
+        return []
+    return [
+        WriteMarker(
+            epoch=log.epoch,
+            producer_id=producer_id,
+            producer_epoch=state.epoch,
+            commit=False,
+            coordinator_epoch=max(state.coordinator_epoch, 0),
+            timeout_ms=0,
+        )
+        for producer_id, state in log.producers.items()
+        if producer_id >= COPIED_PRODUCER and state.transaction_start >= 0
+    ]
+
+
+def padded_to(log: Log) -> int:
+    """An offset below which the log has only empty batches. Raises ``StorageError``."""
+    batches = (header for segment in log.segments.values() for _, header in segment.walk(0))
+    for number, header in enumerate(batches):
+        if header.count or number == HEADERS:
+            return max(header.base_offset, log.start_offset)
+    return log.end_offset
