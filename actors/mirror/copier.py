@@ -1,0 +1,313 @@
+"""Copies the partitions of one mirror that this node leads. ``machine`` decides; this file sends the requests.
+
+One task reads the logs here, one follows the source's metadata, and one fetches from each broker of the source. That
+one appends an answer while it fetches the next, so it holds at most two answers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterable, Iterator
+from itertools import groupby
+from typing import NamedTuple, cast
+
+from logeion.client.admin.copies import copy_records, error_of
+from logeion.client.errors import refusal
+from logeion.client.net.cluster import Cluster
+from logeion.wire import apis, errors
+from logeion.wire.fields import ZERO_UUID
+from logeion.wire.mirrors import PartitionStatus
+
+from .machine import Assigned, Copy, Step
+
+FETCH, LIST_OFFSETS = 1, 2
+EARLIEST, LATEST = -2, -1
+# The bytes of one fetch, and of the fetches from all brokers together. A larger batch still comes whole.
+FETCH_BYTES, ALL_FETCHES_BYTES = 4 << 20, 32 << 20
+TAIL_BYTES = 64 << 10
+FETCH_WAIT_MS = 500
+# After an answer of fewer bytes the next fetch waits, so that single records do not cost two requests each.
+SMALL_BYTES, LINGER_S = 64 << 10, 0.01
+TICK_S, METADATA_S, APPEND_S = 0.1, 10.0, 10.0
+# With a limit on bytes a second, one fetch takes the bytes of this time.
+BURST_S = 0.25
+
+
+class Append(NamedTuple):
+    copy: Copy
+    generation: int
+    request: apis.PartitionCopy
+
+
+class Copier:
+    """``assign`` and ``bytes_per_s`` (0 or None: no limit) may change while it runs."""
+
+    def __init__(
+        self, source: Cluster, target: Cluster, *, mirror: str, node: int, created_ms: int, now_ms: Callable[[], int]
+    ) -> None:
+        self.bytes_per_s: float | None = None
+        self._source, self._target = source, target
+        self._mirror, self._node, self._created_ms, self._now_ms = mirror, node, created_ms, now_ms
+        self._now = asyncio.get_running_loop().time
+        # The partition that has waited longest for records comes first, because a broker fills its answer in order.
+        self._copies: dict[tuple[str, int], Copy] = {}
+        self._fetchers: dict[int, asyncio.Task[None]] = {}
+        self._debt_bytes = self._debt_at = 0.0
+
+    def assign(self, partitions: Iterable[Assigned]) -> None:
+        """Replaces the partitions to copy."""
+        wanted = {(assigned.topic_id, assigned.partition): assigned for assigned in partitions}
+        self._copies = {key: copy for key, copy in self._copies.items() if key in wanted}
+        for key, assigned in wanted.items():
+            if key in self._copies:
+                self._copies[key].assigned = assigned
+            else:
+                self._copies[key] = Copy(assigned, self._created_ms)
+
+    def status(self) -> list[PartitionStatus]:
+        """The progress of each assigned partition."""
+        return sorted((copy.status() for copy in self._copies.values()), key=lambda row: (row.topic, row.partition))
+
+    async def run(self) -> None:
+        """Copies until it is cancelled. The errors of both clusters are retried, and shown in ``status``."""
+        tasks = [asyncio.create_task(self._read_logs()), asyncio.create_task(self._follow_metadata())]
+        try:
+            while True:
+                for task in (*tasks, *self._fetchers.values()):
+                    if task.done():
+                        task.result()
+                self._fetchers = {broker: task for broker, task in self._fetchers.items() if not task.done()}
+                for copy in self._copies.values():
+                    if copy.leader >= 0 and copy.leader not in self._fetchers and copy.step is not Step.STOPPED:
+                        self._fetchers[copy.leader] = asyncio.create_task(self._copy_from(copy.leader))
+                await asyncio.sleep(TICK_S)
+        finally:
+            await _cancel(*tasks, *self._fetchers.values())
+
+    def _due(self, step: Step, broker: int | None = None) -> list[Copy]:
+        now = self._now()
+        copies = self._copies.values()
+        return [copy for copy in copies if copy.step is step and copy.due_at <= now and broker in (None, copy.leader)]
+
+    async def _read_logs(self) -> None:
+        while True:
+            for step, read in ((Step.END, self._read_ends), (Step.TAIL, self._read_tails)):
+                if copies := self._due(step):
+                    try:
+                        await read(copies)
+                    except errors.LogeionError as error:
+                        for copy in copies:
+                            copy.target_failed(str(error), self._now())
+            await asyncio.sleep(LINGER_S if self._due(Step.TAIL) else TICK_S)
+
+    async def _read_ends(self, copies: list[Copy]) -> None:
+        if self._node not in self._target.metadata.brokers:
+            await self._target.refresh(())
+        asked = [apis.PartitionCopy(copy.assigned.topic_id, copy.assigned.partition) for copy in copies]
+        for copy, result in zip(copies, await self._copy_records(asked, self._own_purpose), strict=True):
+            if error := error_of(result):
+                copy.target_failed(str(error), self._now())
+            elif copy.step is Step.END:
+                copy.found_end(result)
+
+    async def _read_tails(self, copies: list[Copy]) -> None:
+        def row(copy: Copy) -> apis.FetchPartition:
+            return apis.FetchPartition(copy.assigned.partition, -1, copy.tail_offset, partition_max_bytes=TAIL_BYTES)
+
+        rows = [(copy, copy.assigned.topic_id, row(copy)) for copy in copies]
+        for copy, data in await _fetch(self._target, self._node, self._own_purpose, rows, FETCH_BYTES):
+            try:
+                if data.error_code:
+                    raise refusal(data.error_code, "read the copy's last batch")
+                if copy.step is Step.TAIL:
+                    copy.found_tail(_records(data))
+            except errors.KafkaError as error:
+                copy.target_failed(str(error), self._now())
+
+    @property
+    def _own_purpose(self) -> str:
+        return f"mirror {self._mirror}"
+
+    async def _copy_records(self, copies: list[apis.PartitionCopy], purpose: str) -> list[apis.PartitionCopied]:
+        return await copy_records(self._target, self._node, self._mirror, copies, timeout_s=APPEND_S, purpose=purpose)
+
+    async def _follow_metadata(self) -> None:
+        all_at = 0.0
+        while True:
+            now = self._now()
+            copies = [copy for copy in self._copies.values() if copy.step is not Step.STOPPED and copy.due_at <= now]
+            if now >= all_at:
+                all_at = now + METADATA_S
+            else:
+                copies = [copy for copy in copies if copy.leader < 0]
+            if copies:
+                await self._locate(copies)
+            await asyncio.sleep(TICK_S)
+
+    async def _locate(self, copies: list[Copy]) -> None:
+        metadata, began = self._source.metadata, self._now()
+        try:
+            await self._source.refresh({copy.assigned.topic for copy in copies})
+        except errors.LogeionError as error:
+            for copy in copies:
+                if copy.leader < 0:
+                    copy.source_failed(str(error), self._now(), began)
+            return
+        for copy in copies:
+            try:
+                copy.check_topic(metadata.topic(copy.assigned.topic).topic_id)
+                copy.located(*metadata.leading(copy.assigned.topic, copy.assigned.partition)[:2])
+            except errors.KafkaError as error:
+                # The metadata raises the same object each time, whose traceback would grow.
+                copy.source_failed(str(error.with_traceback(None)), self._now())
+
+    async def _copy_from(self, broker: int) -> None:
+        purpose = f"{self._own_purpose} from {broker}"
+        appending = asyncio.create_task(self._append([], purpose))
+        try:
+            while any(copy.leader == broker and copy.step is not Step.STOPPED for copy in self._copies.values()):
+                await self._keep_rate()
+                if copies := self._due(Step.BOUNDS, broker):
+                    await self._read_bounds(broker, purpose, copies)
+                copies = self._due(Step.FETCH, broker)
+                appends = await self._read_batches(broker, purpose, copies) if copies else []
+                if appends or appending.done():
+                    await appending
+                    appending = asyncio.create_task(self._append(appends, purpose))
+                if sum(len(append.request.records) for append in appends) < SMALL_BYTES:
+                    await asyncio.sleep(LINGER_S if copies else TICK_S)
+            await appending
+        finally:
+            self._source.release(purpose)
+            self._target.release(purpose)
+            await _cancel(appending)
+
+    async def _keep_rate(self) -> None:
+        """Waits until the limit allows all that was fetched."""
+        while True:
+            now, rate = self._now(), self.bytes_per_s
+            self._debt_bytes = max(self._debt_bytes - (now - self._debt_at) * rate, 0.0) if rate else 0.0
+            self._debt_at = now
+            if not rate or self._debt_bytes < 1:
+                return
+            await asyncio.sleep(min(self._debt_bytes / rate, BURST_S))
+
+    @contextlib.contextmanager
+    def _asking(self, copies: list[Copy]) -> Iterator[Callable[[Copy, int], bool]]:
+        """Handles the failures of a request to the source. Gives a check of a partition's answer, by its error code."""
+        turns, began = {copy: copy.turn for copy in copies}, self._now()
+
+        def counts(copy: Copy, code: int) -> bool:
+            if copy.turn != turns[copy]:
+                return False
+            if code == errors.OffsetOutOfRangeError.code:
+                copy.out_of_range()
+            elif code:
+                if code == errors.UnknownLeaderEpochError.code:
+                    # A source that was restored has older epochs, which the known metadata would never accept.
+                    self._source.metadata.topics.pop(copy.assigned.topic, None)
+                copy.source_failed(str(refusal(code, f"read {copy.assigned.topic}")), self._now())
+            return not code
+
+        try:
+            yield counts
+        except errors.LogeionError as error:
+            for copy in copies:
+                if copy.turn == turns[copy]:
+                    copy.source_failed(str(error), self._now(), began)
+
+    async def _read_bounds(self, broker: int, purpose: str, copies: list[Copy]) -> None:
+        async def offsets(timestamp: int) -> dict[Copy, int]:
+            topics: dict[str, list[apis.ListOffsetsPartition]] = {}
+            for (name, index), copy in by_name.items():
+                topics.setdefault(name, []).append(apis.ListOffsetsPartition(index, copy.epoch, timestamp))
+            request = apis.ListOffsetsRequest(-1, topics=[apis.ListOffsetsTopic(*topic) for topic in topics.items()])
+            request.timeout_ms = int(self._source.request_timeout_s * 1000)
+            answer = await self._source.call(LIST_OFFSETS, request, node=broker, purpose=purpose)
+            return {
+                asked: row.offset
+                for topic in cast(apis.ListOffsetsResponse, answer).topics
+                for row in topic.partitions
+                if (asked := by_name.get((topic.name, row.partition_index)))
+                if counts(asked, row.error_code) and row.offset >= 0
+            }
+
+        by_name = {(copy.assigned.topic, copy.assigned.partition): copy for copy in copies}
+        with self._asking(copies) as counts:
+            starts = await offsets(EARLIEST)
+            for copy, end in (await offsets(LATEST)).items():
+                if copy in starts:
+                    copy.bounded(starts[copy], end)
+
+    async def _read_batches(self, broker: int, purpose: str, copies: list[Copy]) -> list[Append]:
+        def row(copy: Copy) -> apis.FetchPartition:
+            return apis.FetchPartition(copy.assigned.partition, copy.epoch, copy.fetch_offset, partition_max_bytes=size)
+
+        in_all = min(int(self.bytes_per_s * BURST_S), ALL_FETCHES_BYTES) if self.bytes_per_s else ALL_FETCHES_BYTES
+        size = max(min(in_all // len(self._fetchers), FETCH_BYTES), 1)
+        rows = [(copy, copy.assigned.source_id, row(copy)) for copy in copies]
+        appends, asked_ms = [], self._now_ms()
+        with self._asking(copies) as counts:
+            answers = await _fetch(self._source, broker, purpose, rows, size)
+            now_ms = self._now_ms()
+            for copy, data in answers:
+                records, key = _records(data), (copy.assigned.topic_id, copy.assigned.partition)
+                self._debt_bytes += len(records)
+                if self._copies.get(key) is not copy or not counts(copy, data.error_code):
+                    continue
+                if request := copy.fetched(records, data.log_start_offset, data.high_watermark, asked_ms, now_ms):
+                    appends.append(Append(copy, copy.generation, request))
+                    self._copies[key] = self._copies.pop(key)
+        return appends
+
+    async def _append(self, appends: list[Append], purpose: str) -> None:
+        if not (appends := [append for append in appends if append.generation == append.copy.generation]):
+            return
+        began = self._now()
+        outcomes: list[int | str]
+        try:
+            outcomes = [
+                result.end if result.matched else str(error_of(result) or "another node has appended to the copy")
+                for result in await self._copy_records([append.request for append in appends], purpose)
+            ]
+        except errors.LogeionError as error:
+            outcomes = [str(error)] * len(appends)
+        for (copy, generation, _), outcome in zip(appends, outcomes, strict=True):
+            if generation != copy.generation:
+                continue
+            if isinstance(outcome, int):
+                copy.appended(outcome)
+            else:
+                copy.target_failed(outcome, self._now(), began)
+
+
+async def _fetch(
+    cluster: Cluster, node: int, purpose: str, rows: list[tuple[Copy, str, apis.FetchPartition]], size: int
+) -> list[tuple[Copy, apis.PartitionData]]:
+    """One fetch, with open transactions. Each row has its topic's id. Raises LogeionError."""
+    runs = groupby(rows, lambda row: (row[0].assigned.topic, row[1]))
+    topics = [apis.FetchTopic(name, topic_id, [row[2] for row in run]) for (name, topic_id), run in runs]
+    request = apis.FetchRequest(max_wait_ms=FETCH_WAIT_MS, min_bytes=1, max_bytes=size, topics=topics)
+    by_id = all(topic.topic_id != ZERO_UUID for topic in topics)
+    answer = cast(apis.FetchResponse, await cluster.call(FETCH, request, node=node, purpose=purpose, by_id=by_id))
+    if answer.error_code:
+        raise refusal(answer.error_code, f"fetch from broker {node}")
+    names = {topic.topic_id: topic.topic for topic in topics}
+    asked = {(copy.assigned.topic, row.partition): copy for copy, _, row in rows}
+    return [
+        (copy, data)
+        for topic in answer.responses
+        for data in topic.partitions
+        if (copy := asked.pop((topic.topic or names.get(topic.topic_id, ""), data.partition_index), None))
+    ]
+
+
+def _records(data: apis.PartitionData) -> memoryview:
+    return memoryview(cast("bytes | None", data.records) or b"")
+
+
+async def _cancel(*tasks: asyncio.Task[None]) -> None:
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)

@@ -1,0 +1,322 @@
+"""The copy of one partition: what to read next, what to append, and when to stop (decision 0091). Pure.
+
+    END ──▶ TAIL ──▶ FETCH ◀──▶ BOUNDS        FETCH and BOUNDS may lead to STOPPED
+     ▲                 │
+     └─────────────────┘ an append has failed
+
+The log here is the only state that lasts. A copy begins by reading its own last batch, and fetches that batch from the
+source again. It repeats this comparison after each error and each change of the source's leader.
+"""
+
+from __future__ import annotations
+
+import zlib
+from enum import Enum
+from typing import NamedTuple
+
+from logeion.client.net.retries import backoff_s
+from logeion.wire import mirrors
+from logeion.wire.apis import PartitionCopied, PartitionCopy
+from logeion.wire.batch import HEADER_SIZE, MAGIC, MAGIC_AT, BatchHeader, iter_headers
+from logeion.wire.copies import COPIED_PRODUCER
+from logeion.wire.errors import CorruptMessageError
+from logeion.wire.fields import ZERO_UUID
+
+WAY_OUT = "delete the topic here to copy it again, or promote the mirror with --force"
+# Errors are shown once they have lasted this long. Each new topic and each change of a leader causes a few.
+SHOWN_AFTER_S = 1.0
+
+
+class Assigned(NamedTuple):
+    """A partition that this node leads. ``delete_retention_ms`` is None unless its topic is compacted."""
+
+    topic: str
+    topic_id: str
+    partition: int
+    source_id: str
+    delete_retention_ms: int | None = None
+
+
+class Step(Enum):
+    """What a copy needs next."""
+
+    END = "where the log here ends"
+    TAIL = "the last batch of the log here"
+    FETCH = "the source's batches"
+    BOUNDS = "where the source's log starts and ends"
+    STOPPED = "an operator"
+
+
+class Fingerprint(NamedTuple):
+    """What tells a batch from another one at the same offset."""
+
+    header: BatchHeader
+    body_crc: int
+
+    @classmethod
+    def of(cls, records: memoryview, at: int, header: BatchHeader) -> Fingerprint:
+        return cls(header, zlib.crc32(records[at + HEADER_SIZE : at + header.size]))
+
+    def matches(self, other: Fingerprint) -> bool:
+        """Whether both can be the same batch. Either side's compaction may have rewritten it."""
+        ours, theirs = self.header, other.header
+        if _identity(ours) != _identity(theirs):
+            return False
+        if any(_is_thinned(header) or header.delete_horizon_ms is not None for header in (ours, theirs)):
+            return True
+        return (self.body_crc, ours.max_timestamp) == (other.body_crc, theirs.max_timestamp)
+
+
+def _identity(header: BatchHeader) -> tuple[int, ...]:
+    producer = header.producer_id | COPIED_PRODUCER
+    return header.base_offset, header.last_offset, producer, header.producer_epoch, header.base_sequence
+
+
+def _is_thinned(header: BatchHeader) -> bool:
+    return header.count <= header.last_offset_delta
+
+
+class Copy:
+    """One partition. ``created_ms`` is a time before which none of its records was copied."""
+
+    def __init__(self, assigned: Assigned, created_ms: int) -> None:
+        self.assigned = assigned
+        self.step: Step = Step.END
+        self.due_at: float = 0.0
+        self.leader: int = -1  # at the source; -1 until fresh metadata names one
+        self.epoch: int = -1
+        # Answers of the source count only in the ``turn`` of their request, and appends only in their ``generation``.
+        self.turn: int = 0
+        self.generation: int = 0
+        self.end: int = -1  # committed here
+        self.position: int = -1  # the end after the appends that are under way
+        self.tail_offset: int = -1
+        self.source_end: int = -1
+        self._source_start = 0
+        self._start = self._padded_to = self._trim_to = 0
+        self._last: Fingerprint | None = None  # of the last batch with records
+        self._empty = True  # the log here has no record
+        self._compared = False
+        # The source's compaction had not touched what the copy still needs at this time.
+        self._current_ms = created_ms
+        self._goal: tuple[int, int] | None = None  # an end of the source, and a time before it was told
+        self._failures, self._failing_since = 0, 0.0
+        self._error = self._stop = ""
+
+    def status(self) -> mirrors.PartitionStatus:
+        """The state is "copying" only while the source is known to continue the log here."""
+        error = self._error if self._stop or self._failures else ""
+        working = mirrors.COPYING if self._compared else mirrors.STARTING
+        return mirrors.PartitionStatus(
+            topic=self.assigned.topic,
+            partition=self.assigned.partition,
+            state=self._stop or (mirrors.RETRYING if error else working),
+            end=self.end,
+            source_end=self.source_end,
+            error=error,
+        )
+
+    @property
+    def fetch_offset(self) -> int:
+        """Where the next fetch from the source begins."""
+        offset = self.position if self._compared or self._last is None else self._last.header.last_offset
+        return max(offset, self._source_start)
+
+    def found_end(self, log: PartitionCopied) -> None:
+        """The answer in the step END."""
+        self.end = self.position = log.end
+        self._start, self._padded_to = log.start, log.padded_to
+        self._last, self._empty = None, log.padded_to >= log.end
+        self._look_below(log.end)
+
+    def found_tail(self, records: memoryview) -> None:
+        """The batches here from ``tail_offset`` on. Raises CorruptMessageError."""
+        for at, header in iter_headers(records):
+            if header.base_offset > self.tail_offset:
+                self.step = Step.FETCH  # compaction has removed the batch
+            elif header.count:
+                self._last, self.step = Fingerprint.of(records, at, header), Step.FETCH
+            else:
+                self._look_below(header.base_offset)
+            return
+
+    def _look_below(self, offset: int) -> None:
+        self.tail_offset = offset - 1
+        self.step = Step.TAIL if offset > self._padded_to else Step.FETCH
+
+    def located(self, leader: int, epoch: int) -> None:
+        """The source's metadata names this leader."""
+        if (leader, epoch) != (self.leader, self.epoch):
+            self.leader, self.epoch = leader, epoch
+            self._doubt()
+
+    def check_topic(self, source_id: str) -> None:
+        """The source's metadata names this id for the topic."""
+        known = self.assigned.source_id
+        if source_id != known and ZERO_UUID not in (source_id, known):
+            self.stop(mirrors.RECREATED, "the source's topic was deleted and created again")
+
+    def out_of_range(self) -> None:
+        """The source may lack the offset. Only ListOffsets tells for sure: a new leader's high watermark may lag."""
+        self._doubt()
+        self.step = Step.BOUNDS
+
+    def bounded(self, start: int, end: int) -> None:
+        """The answer in the step BOUNDS."""
+        self.source_end = end
+        if end < self.position:
+            self.stop(mirrors.TRUNCATED, f"the source's log ends at offset {end}, but the copy at {self.position}")
+        elif start > self.position and not self._empty:
+            self.stop(mirrors.DELETED, f"the source deleted offsets {self.position} to {start - 1} before their copy")
+        else:
+            self._source_start, self.step = start, Step.FETCH
+
+    def fetched(self, records: memoryview, start: int, end: int, asked_ms: int, now_ms: int) -> PartitionCopy | None:
+        """What to append of the source's answer, which has this log start and high watermark (-1: unknown)."""
+        if 0 <= end < self.position or start > self.fetch_offset:
+            self.out_of_range()
+            return None
+        batches = self._readable(records)
+        if self._stop or not self._compare(records, batches, end):
+            return None
+        batches = [(at, header) for at, header in batches if header.next_offset > self.position]
+        if self._may_lack_deletions([header for _, header in batches], now_ms):
+            self.stop(
+                mirrors.COMPACTED,
+                f"the copy was behind for longer than delete.retention.ms, and the source has compacted offsets from "
+                f"{self.position} on, so tombstones or transaction markers may be gone",
+                f"raise delete.retention.ms at the source, then {WAY_OUT}",
+            )
+            return None
+        if self._empty:
+            self._current_ms = max(self._current_ms, asked_ms)
+        if end >= 0:
+            self.source_end = end
+            self._goal = self._goal or (end, asked_ms)
+            self._check_goal()
+        return self._append(records, batches, start)
+
+    def _readable(self, records: memoryview) -> list[tuple[int, BatchHeader]]:
+        """The whole batches before the first unreadable one. Stops the copy once it has come to that one."""
+        batches: list[tuple[int, BatchHeader]] = []
+        fault = ""
+        try:
+            batches.extend(iter_headers(records))
+        except CorruptMessageError as error:
+            fault = f"a damaged batch ({error})"
+        if len(records) > MAGIC_AT and records[MAGIC_AT] < MAGIC:
+            fault = "records in a format from before Kafka 0.11"
+        if fault and not batches:
+            advice = f"delete these records at the source, then {WAY_OUT}"
+            self.stop(mirrors.UNREADABLE, f"the source has {fault} at offset {self.fetch_offset}", advice)
+        return batches
+
+    def _compare(self, records: memoryview, batches: list[tuple[int, BatchHeader]], end: int) -> bool:
+        """Whether the source is known to continue the log here. Stops the copy if the two differ."""
+        last = self._last
+        for at, header in batches:
+            if header.base_offset >= self.position:
+                break
+            if not header.count:
+                continue
+            differs = header.next_offset > self.position
+            if last is not None and header.base_offset <= last.header.last_offset <= header.last_offset:
+                differs = not last.matches(Fingerprint.of(records, at, header))
+            if differs:
+                why = f"the source's log was truncated, and has other records at offset {header.base_offset} now"
+                self.stop(mirrors.TRUNCATED, why)
+                return False
+        if batches or (end >= 0 and self.fetch_offset >= self.position):
+            self._compared = True
+        return self._compared
+
+    def _may_lack_deletions(self, headers: list[BatchHeader], now_ms: int) -> bool:
+        """Whether the source may have dropped a tombstone or a marker that concerns a record here.
+
+        It keeps those for ``delete.retention.ms`` after the compaction that removes their records. That compaction came
+        after we read such a record, and after the batch before the gap was written.
+        """
+        retention_ms = self.assigned.delete_retention_ms
+        if retention_ms is None or self._empty:
+            return False
+        offset, written_ms = self.position, -1 if self._last is None else self._last.header.max_timestamp
+        for header in headers:
+            gap = header.base_offset > offset or _is_thinned(header)
+            if gap and now_ms - max(self._current_ms, written_ms if written_ms <= now_ms else -1) > retention_ms:
+                return True
+            offset, written_ms = header.next_offset, header.max_timestamp if header.count else written_ms
+        return False
+
+    def _append(self, records: memoryview, batches: list[tuple[int, BatchHeader]], start: int) -> PartitionCopy | None:
+        start = max(start, self._source_start)
+        if self._empty and batches and batches[0][1].base_offset < start:
+            batches = batches[:1]  # see ``_beginning``
+        # Without a batch it is unknown whether one begins below the source's start, where padding would be in its way.
+        waits = self._empty and not batches and start != self.source_end
+        if not waits:
+            self._trim_to = max(min(self._trim_to, start), self._beginning(start))
+        if not batches and (waits or self._trim_to <= self._start):
+            if self.end == self.position:
+                self._failures = 0
+            return None
+        append = PartitionCopy(self.assigned.topic_id, self.assigned.partition, self.position)
+        if self._trim_to > self._start:
+            self._start = append.pad_to = append.trim_to = self._trim_to
+        if batches:
+            at, header = batches[-1]
+            append.records, self.position = records[batches[0][0] : at + header.size], header.next_offset
+        self.position = max(self.position, append.pad_to)
+        if newest := next((batch for batch in reversed(batches) if batch[1].count), None):
+            self._last, self._empty = Fingerprint.of(records, *newest), False
+        return append
+
+    def _beginning(self, source_start: int) -> int:
+        """Where the log here should start. Only padding and the deleted part of the first batch are trimmed.
+
+        A crash may have come between the first append and its trim. The log then has padding and that one batch.
+        """
+        if self._empty:
+            return source_start
+        last = self._last
+        untrimmed = last is not None and self._start < self._padded_to == last.header.base_offset
+        return source_start if untrimmed and source_start < self.position else min(source_start, self._padded_to)
+
+    def appended(self, end: int) -> None:
+        """An append of this generation is committed."""
+        self.end, self._failures = max(self.end, end), 0
+        self._check_goal()
+
+    def _check_goal(self) -> None:
+        if self._goal is not None and self.end >= self._goal[0]:
+            self._current_ms, self._goal = max(self._current_ms, self._goal[1]), None
+
+    def source_failed(self, error: str, now: float, asked_at: float | None = None) -> None:
+        """A request to the source has failed. The copy waits for fresh metadata."""
+        self.leader = -1
+        self._failed(f"at the source: {error}", now, asked_at or now)
+
+    def target_failed(self, error: str, now: float, asked_at: float | None = None) -> None:
+        """A request to this cluster has failed, so it is unknown where the log ends."""
+        self.generation += 1
+        if not self._stop:
+            self.step = Step.END
+        self._failed(f"in this cluster: {error}", now, asked_at or now)
+
+    def _failed(self, error: str, now: float, asked_at: float) -> None:
+        if not self._stop:
+            self._doubt()
+            if not self._failures:
+                self._failing_since = asked_at
+            self._failures += 1
+            self._error = error if now - self._failing_since >= SHOWN_AFTER_S else ""
+            self.due_at = now + backoff_s(self._failures)
+
+    def _doubt(self) -> None:
+        self.turn += 1
+        self._compared, self._source_start = False, 0
+
+    def stop(self, state: str, reason: str, advice: str = WAY_OUT) -> None:
+        """Ends the copy. The log here stays as it is."""
+        if not self._stop:
+            self._doubt()
+            self.step, self._stop, self._error = Step.STOPPED, state, f"{reason}; {advice}"
