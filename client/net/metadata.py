@@ -60,9 +60,8 @@ class Metadata:
         self.cluster_id = response.cluster_id
         self.controller_id = response.controller_id
         if everything:
-            self.topics = {
-                name: info for name, info in self.topics.items() if any(name == topic.name for topic in response.topics)
-            }
+            listed = {topic.name for topic in response.topics}
+            self.topics = {name: info for name, info in self.topics.items() if name in listed}
             self.failed = {}
         for topic in response.topics:
             name = topic.name or ""

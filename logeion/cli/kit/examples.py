@@ -79,6 +79,15 @@ schema check orders-value shop.events:Order  # exits with 10 if not compatible
 schema diff orders-value  # the last two versions
 schema diff orders-value shop.events:Order  # what the class would change
 schema delete orders-value --version 1
+mirror create old --from kafka-1:9092 --dry-run  # what would be copied
+mirror create old --from kafka 'shop-*' _schemas  # by a profile
+mirror ls
+mirror describe old  # lag and errors
+mirror alter old --throttle 50MB/s
+mirror pause old
+mirror resume old
+mirror promote old  # after the source's clients have stopped
+mirror delete old
 backup create monday  # the whole cluster
 backup create monday orders 'shop-*'  # some topics
 backup verify monday

@@ -1,0 +1,232 @@
+"""Checks a new mirror against both clusters, and says what it would copy. Changes nothing."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Awaitable, Iterator, Mapping
+from fnmatch import fnmatchcase
+from typing import TypeVar, cast
+
+import msgspec
+
+from logeion.wire import apis, errors
+from logeion.wire.acls import Operation
+from logeion.wire.copies import MARK
+from logeion.wire.mirrors import MirrorDefinition
+
+from ..consumer.group_offsets import GroupOffsets
+from ..consumer.scan import for_each
+from ..errors import ClientError, said
+from ..net.cluster import METADATA, Cluster
+from ..positions import are_ids
+from . import mirror_reads as reads
+from . import mirror_rules as rules
+from .admin import Admin
+from .mirror_rules import SCHEMAS_TOPIC, TopicState, some
+
+# Any of these settings says that a topic has records in an object store.
+TIERED = ("remote.storage.enable", "confluent.tier.enable", "redpanda.remote.write")
+
+T = TypeVar("T")
+
+
+class PlannedTopic(msgspec.Struct, frozen=True):
+    """A topic to copy. ``offsets`` is at least its number of records."""
+
+    name: str
+    partitions: int
+    offsets: int
+    settings: dict[str, str]
+
+
+class Plan(msgspec.Struct):
+    """What a mirror would copy now. ``warnings`` say what it would not, and ``obstacles`` forbid the mirror."""
+
+    source_cluster_id: str
+    topics: list[PlannedTopic] = []
+    groups: list[str] = []
+    acls: int = 0
+    warnings: list[str] = []
+    obstacles: list[str] = []
+
+
+async def plan_mirror(definition: MirrorDefinition, source: Cluster, target: Cluster) -> Plan:
+    """The plan. Raises LogeionError for a wrong address, password, right or topic."""
+    defaults = await reads.default_settings(target)
+    with _at_source(definition):
+        plan = Plan(await _identify(definition, source, target))
+        topics = await _readable_topics(definition, source)
+        partitions = reads.partitions_of(topics.values())
+        starts = await reads.all_offsets(source, partitions, reads.START)
+        ends = await reads.all_offsets(source, partitions, reads.END)
+        for topic in topics.values():
+            offsets = sum(ends[where] - starts[where] for where in reads.partitions_of([topic]))
+            plan.topics.append(
+                PlannedTopic(topic.name, topic.partitions, offsets, rules.first_settings(topic, defaults))
+            )
+        plan.warnings += _topic_warnings(definition, topics, defaults)
+        if SCHEMAS_TOPIC in source.metadata.topics and SCHEMAS_TOPIC not in topics:
+            plan.warnings.append(f"the schemas are not copied: add the topic {SCHEMAS_TOPIC} if records need them")
+        await _plan_groups(plan, source, topics)
+        await _plan_access(plan, definition, Admin(source), topics)
+    await _check_target(plan, definition, target, topics, defaults)
+    return plan
+
+
+@contextlib.contextmanager
+def _at_source(definition: MirrorDefinition) -> Iterator[None]:
+    """Makes an error say which of the two clusters it comes from."""
+    try:
+        yield
+    except errors.LogeionError as error:
+        error.args = (f"the source {definition.source.bootstrap_servers}: {said(error)}",)
+        if isinstance(error, ClientError):
+            error.message = error.args[0]
+        raise
+
+
+async def _identify(definition: MirrorDefinition, source: Cluster, target: Cluster) -> str:
+    """Logs in at each broker of the source, and returns its cluster id. Raises LogeionError."""
+    await source.start()
+    if source.metadata.cluster_id == target.metadata.cluster_id:
+        raise ClientError("it is this cluster itself", "name the cluster to copy from")
+    if definition.source_cluster_id not in ("", source.metadata.cluster_id):
+        raise ClientError("it is not the cluster that this mirror copies", "create a new mirror for another cluster")
+    for node in list(source.metadata.brokers):
+        await source.connection(node)
+    return source.metadata.cluster_id or ""
+
+
+async def _readable_topics(definition: MirrorDefinition, source: Cluster) -> dict[str, TopicState]:
+    topics, failed = await reads.topic_states(source, definition)
+    # The list of all topics hides those without the right Describe. A question by name tells why a topic is missing.
+    named = {name for name in definition.topics if not any(wildcard in name for wildcard in "*?[")}
+    request = apis.MetadataRequest(
+        [apis.MetadataRequestTopic(name=name) for name in sorted({*named, *topics, *failed})],
+        allow_auto_topic_creation=False,
+        include_topic_authorized_operations=True,
+    )
+    described = cast(apis.MetadataResponse, await source.call(METADATA, request)).topics
+    denied = errors.TopicAuthorizationFailedError
+    # The operations are negative if the broker does not tell them.
+    rights = {topic.name or "": topic.topic_authorized_operations for topic in described if not topic.error_code}
+    lacking = {
+        "Describe": [topic.name or "" for topic in described if topic.error_code == denied.code],
+        "Read": [name for name, bits in rights.items() if bits >= 0 and not bits & 1 << Operation.READ],
+        "DescribeConfigs": [name for name, error in failed.items() if isinstance(error, denied)],
+    }
+    if texts := [f"the right {right} on the topics {some(names)}" for right, names in lacking.items() if names]:
+        raise denied(f"the mirror's user lacks {', and '.join(texts)}")
+    if failed:
+        raise failed[min(failed)]
+    # A mirror that exists already outlives the topics that it names.
+    if (missing := named - rights.keys()) and not definition.source_cluster_id:
+        raise errors.UnknownTopicOrPartitionError(f"there is no topic {some(missing)}")
+    if internal := named - missing - topics.keys():
+        raise ClientError(f"{some(internal)} is internal", "leave it out: group offsets follow their topics")
+    return topics
+
+
+def _topic_warnings(
+    definition: MirrorDefinition, topics: Mapping[str, TopicState], defaults: Mapping[str, str]
+) -> Iterator[str]:
+    for pattern in definition.topics or ("*",):
+        if not any(fnmatchcase(name, pattern) for name in topics):
+            yield f"no topic matches {pattern!r} yet, or the mirror's user lacks the right Describe on such topics"
+    found: dict[str, list[str]] = {}
+    for topic in topics.values():
+        texts = [f"Logeion has no setting {name}" for name in rules.unknown_settings(topic, defaults)]
+        if any(topic.settings.get(name) == "true" for name in TIERED):
+            texts.append("Logeion has no tiered storage, so all records need room on the nodes' disks")
+        if not are_ids([topic.topic_id]):
+            texts.append("the source has no topic ids, so a topic that is created again may go unnoticed")
+        texts += [
+            f"{name}={topic.settings[name]} is not copied; this cluster's value counts"
+            for name in sorted(topic.own)
+            if name.startswith(rules.OURS) and topic.settings[name] != defaults.get(name)
+            if name not in rules.first_settings(topic, defaults) and not name.startswith(MARK)
+        ]
+        for text in texts:
+            found.setdefault(text, []).append(topic.name)
+    yield from (f"{text} ({some(names)})" for text, names in found.items())
+
+
+async def _plan_groups(plan: Plan, source: Cluster, topics: Mapping[str, TopicState]) -> None:
+    groups, offsets, denied = await Admin(source).groups(), GroupOffsets(source), []
+
+    async def look(group: str) -> None:
+        try:
+            if any(where.topic in topics for where in await offsets.committed(group)):
+                plan.groups.append(group)
+        except errors.GroupAuthorizationFailedError:
+            denied.append(group)
+
+    await for_each([group.group for group in groups if group.kind.lower() != "share"], look)
+    if denied:
+        raise errors.GroupAuthorizationFailedError(
+            f"the mirror's user lacks the right Describe on the groups {some(denied)}"
+        )
+    plan.groups.sort()
+    if not groups:
+        plan.warnings.append("the source has no groups, or the mirror's user lacks the right Describe on them")
+    for kind, text in (
+        ("share", "the progress and settings of queues (share groups) are not copied"),
+        ("streams", "Logeion has no Streams groups: start these programs here with group.protocol=classic"),
+    ):
+        if names := [group.group for group in groups if group.kind.lower() == kind]:
+            plan.warnings.append(f"{text} ({some(names)})")
+
+
+async def _plan_access(
+    plan: Plan, definition: MirrorDefinition, source: Admin, topics: Mapping[str, TopicState]
+) -> None:
+    try:
+        acls = await (source.acls() if definition.acls else _if_shown(source.acls()))
+    except errors.ClusterAuthorizationFailedError as error:
+        raise type(error)("the mirror's user lacks the right Describe on the cluster, which ACLs need") from None
+    followed = sum(rules.is_followed(acl, topics) for acl in acls)
+    if definition.acls:
+        plan.acls = followed
+        if followed < len(acls):
+            plan.warnings.append(f"ACLs on the cluster or on other topics are not copied ({len(acls) - followed})")
+    elif followed:
+        plan.warnings.append(f"ACLs are copied only with --acls ({followed})")
+    if users := [user.name for user in await _if_shown(source.users())]:
+        plan.warnings.append(f"users and passwords are not copied: create them here ({some(users)})")
+    if quotas := await _if_shown(source.quotas()):
+        plan.warnings.append(f"quotas are not copied ({len(quotas)})")
+
+
+async def _if_shown(listing: Awaitable[list[T]]) -> list[T]:
+    """A mirror works without these lists, so the source may refuse them. It may also have unknown kinds of entries."""
+    with contextlib.suppress(errors.KafkaError, ValueError):
+        return await listing
+    return []
+
+
+async def _check_target(
+    plan: Plan,
+    definition: MirrorDefinition,
+    target: Cluster,
+    topics: Mapping[str, TopicState],
+    defaults: Mapping[str, str],
+) -> None:
+    here, failed = await reads.topic_states(target, definition)
+    reasons = {name: str(error) for name, error in failed.items() if name in topics}
+    existing = [topic for topic in here.values() if topic.name in topics]
+    ends = await reads.all_offsets(target, reads.partitions_of(existing), reads.END)
+    filled = {where.topic for where, end in ends.items() if end}
+    for topic in existing:
+        reasons[topic.name] = rules.obstacle(
+            definition.name, topics[topic.name], topic, has_records=topic.name in filled
+        )
+    new = [reads.new_topic(topic, rules.first_settings(topic, defaults)) for topic in topics.values()]
+    for result in await reads.create_topics(target, new, validate_only=True):
+        if result.error_code not in (0, errors.TopicAlreadyExistsError.code):
+            reasons[result.name] = result.error_message or str(errors.for_code(result.error_code)())
+    plan.obstacles += [f"{name} cannot be copied: {reason}" for name, reason in sorted(reasons.items()) if reason]
+    if definition.acls:
+        try:
+            await Admin(target).acls(resource="cluster")
+        except errors.SecurityDisabledError:
+            plan.obstacles.append("this cluster has no authorizer: set acls.enabled, or leave out --acls")

@@ -1,0 +1,312 @@
+"""``logeion mirror``: copies of another cluster's topics, at the same offsets."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from logeion.cli.kit import profiles
+from logeion.cli.kit.common import (
+    NOT_AUTHORISED,
+    CliError,
+    as_cli_error,
+    confirm,
+    connection_options,
+    count,
+    name_cluster,
+    output_option,
+    print_json,
+    print_table,
+    raise_each,
+    run_admin,
+    run_client,
+    size_text,
+    yes_option,
+)
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import note, say
+from logeion.cli.kit.units import rate_of
+
+if TYPE_CHECKING:
+    from logeion.client.admin.admin import Admin
+    from logeion.client.admin.mirror_plan import Plan
+    from logeion.client.net.cluster import Cluster
+    from logeion.wire.mirrors import MirrorDefinition, PartitionStatus, Secrets, Source
+
+FROM_HELP = "The source: HOST:PORT, a profile, or a client.properties file."
+
+_name = click.argument("name")
+_throttle = click.option("--throttle", metavar="RATE", help="The limit for all nodes together, such as 50MB/s, or off.")
+
+
+@click.group()
+def mirror() -> None:
+    """Copy topics from Kafka or another cluster, with every offset kept."""
+
+
+@mirror.command()
+@_name
+@click.argument("topics", nargs=-1)
+@click.option("--from", "origin", required=True, metavar="ADDRESS|PROFILE", help=FROM_HELP)
+@click.option("--acls", is_flag=True, help="Also copy the ACLs of these topics, of groups and of transactional ids.")
+@_throttle
+@click.option("--dry-run", is_flag=True, help="Only say what would be copied, and what would not.")
+@output_option
+@connection_options
+def create(
+    name: str,
+    topics: tuple[str, ...],
+    origin: str,
+    acls: bool,
+    throttle: str | None,
+    dry_run: bool,
+    output: str,
+    bootstrap: str,
+    timeout_s: float,
+) -> None:
+    """Begin to copy records, topic settings and group offsets into this cluster.
+
+    TOPICS are names or patterns; the default is all topics. New topics that match follow too. The copies are
+    read-only until `promote`. Both this host and the nodes must reach the source.
+    """
+    from msgspec.structs import replace
+
+    from logeion.client.admin.admin import Admin
+    from logeion.wire.mirrors import MirrorDefinition
+
+    source, secrets = _source(origin)
+    wanted = MirrorDefinition(name=name, source=source, topics=topics, acls=acls, bytes_per_second=_rate(throttle) or 0)
+    name_cluster()
+
+    async def work(cluster: Cluster) -> Plan:
+        if any(other.definition.name == name for other in await Admin(cluster).mirrors()):
+            raise CliError(f"the mirror {name} exists already", f"`{again(f'mirror describe {name}')}` shows it")
+        plan = await _plan(wanted, secrets, cluster)
+        if not dry_run and not plan.obstacles:
+            await Admin(cluster).create_mirror(replace(wanted, source_cluster_id=plan.source_cluster_id), secrets)
+        return plan
+
+    plan = run_client(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json(_plain(plan))
+    else:
+        _print_plan(name, plan, dry_run=dry_run)
+    raise_each([CliError(obstacle) for obstacle in plan.obstacles])
+
+
+def _source(origin: str) -> tuple[Source, Secrets]:
+    """This command's own profile is not used: its password must not go to the source."""
+    from logeion.client.admin.mirror_source import stored
+    from logeion.errors import ConfigError
+
+    is_address = ":" in origin and not profiles.path_of(origin).exists()
+    try:
+        return stored(
+            {"bootstrap_servers": ",".join(origin.replace(",", " ").split())} if is_address else {"profile": origin}
+        )
+    except ConfigError as error:
+        raise click.UsageError(f"--from takes HOST:PORT or a profile: {error}") from None
+
+
+def _rate(throttle: str | None) -> int | None:
+    if throttle is None:
+        return None
+    return 0 if throttle == "off" else rate_of(throttle)
+
+
+async def _plan(definition: MirrorDefinition, secrets: Secrets, target: Cluster) -> Plan:
+    from logeion.client.admin.mirror_plan import plan_mirror
+    from logeion.client.admin.mirror_source import source_cluster
+    from logeion.errors import LogeionError
+
+    limits = {name: getattr(target, name) for name in ("request_timeout_s", "connect_timeout_s", "deadline_s")}
+    source = source_cluster(definition.source, secrets, client_id=target.client_id, **limits)
+    try:
+        return await plan_mirror(definition, source, target)
+    except LogeionError as error:
+        failure = as_cli_error(error)
+        if failure.message.startswith("the source "):
+            # The usual hints name commands for this cluster.
+            denied = failure.exit_code == NOT_AUTHORISED
+            failure.hint = (
+                "check the login in --from, and its ACLs at the source" if denied else getattr(error, "hint", "")
+            )
+        raise failure from error
+    finally:
+        await source.close()
+
+
+def _print_plan(name: str, plan: Plan, *, dry_run: bool) -> None:
+    if dry_run:
+        print_table(
+            ["topic", "partitions", "offsets", "settings"],
+            [
+                (topic.name, topic.partitions, topic.offsets, " ".join(map("=".join, topic.settings.items())) or None)
+                for topic in plan.topics
+            ],
+        )
+        say(f"groups: {', '.join(plan.groups) or 'none'}")
+    for warning in plan.warnings:
+        note(f"warning: {warning}")
+    if not plan.obstacles:
+        acls = f", {count(plan.acls, 'ACL')}" if plan.acls else ""
+        done = "would create" if dry_run else "created"
+        say(f"{done} the mirror {name}: {count(len(plan.topics), 'topic')}, {count(len(plan.groups), 'group')}{acls}")
+
+
+@mirror.command()
+@_name
+@click.option("--from", "origin", metavar="ADDRESS|PROFILE", help=FROM_HELP)
+@_throttle
+@connection_options
+def alter(name: str, origin: str | None, throttle: str | None, bootstrap: str, timeout_s: float) -> None:
+    """Change a mirror's limit, or the address and credentials of its source."""
+    from msgspec.structs import replace
+
+    from logeion.client.admin.admin import Admin
+
+    if origin is None and throttle is None:
+        raise click.UsageError("nothing to change: add --from or --throttle")
+    source, secrets = (None, None) if origin is None else _source(origin)
+    rate = _rate(throttle)
+    name_cluster()
+
+    async def work(cluster: Cluster) -> None:
+        admin = Admin(cluster)
+        old = next((each.definition for each in await admin.mirrors() if each.definition.name == name), None)
+        if old is not None and source is not None and secrets is not None:
+            await _plan(replace(old, source=source), secrets, cluster)
+        await admin.alter_mirror(name, source=source, secrets=secrets, bytes_per_second=rate)
+
+    run_client(bootstrap, timeout_s, work)
+    say(f"changed {name}")
+
+
+@mirror.command()
+@output_option
+@connection_options
+def ls(output: str, bootstrap: str, timeout_s: float) -> None:
+    """List the mirrors."""
+    mirrors = run_admin(bootstrap, timeout_s, lambda admin: admin.mirrors())
+    rows = [
+        (each.definition.name, each.state, each.definition.source.bootstrap_servers, each.topics) for each in mirrors
+    ]
+    if output == "json":
+        print_json([dict(zip(("name", "state", "source", "topics"), row, strict=True)) for row in rows])
+    else:
+        print_table(["mirror", "state", "source", "topics"], [(*row, len(topics)) for *row, topics in rows])
+
+
+@mirror.command()
+@_name
+@output_option
+@connection_options
+def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Show each partition's lag, and what does not follow."""
+    found = run_admin(bootstrap, timeout_s, lambda admin: admin.describe_mirror(name))
+    if output == "json":
+        print_json(_plain(found))
+        return
+    definition = found.definition
+    limit = f", at most {size_text(definition.bytes_per_second)}/s" if definition.bytes_per_second else ""
+    what = (" ".join(definition.topics) or "all topics") + (" with ACLs" if definition.acls else "")
+    say(f"{name} is {found.state}: {what} from {definition.source.bootstrap_servers}{limit}")
+    _print_progress(found.partitions, found.problems, found.notes)
+
+
+def _print_progress(partitions: list[PartitionStatus], problems: list[str], notes: list[str]) -> None:
+    from logeion.client.admin.mirror_rules import some
+
+    rows, failing = [], dict[str, list[str]]()
+    for status in partitions:
+        ends = [end if end >= 0 else None for end in (status.end, status.source_end)]
+        rows.append((status.topic, status.partition, status.state, *ends, status.lag))
+        if status.error:
+            failing.setdefault(status.error, []).append(f"{status.topic}-{status.partition}")
+    if rows:
+        print_table(["topic", "partition", "state", "end", "source-end", "lag"], rows)
+    for problem in [f"{some(names)}: {error}" for error, names in failing.items()] + problems:
+        say(f"problem: {problem}")
+    for text in notes:
+        say(f"note: {text}")
+
+
+@mirror.command()
+@_name
+@connection_options
+def pause(name: str, bootstrap: str, timeout_s: float) -> None:
+    """Stop copying for now. The topics stay read-only."""
+    name_cluster()
+    run_admin(bootstrap, timeout_s, lambda admin: admin.pause_mirror(name))
+    say(f"paused {name}")
+
+
+@mirror.command()
+@_name
+@connection_options
+def resume(name: str, bootstrap: str, timeout_s: float) -> None:
+    """Copy again, and check stopped partitions again."""
+    name_cluster()
+    run_admin(bootstrap, timeout_s, lambda admin: admin.resume_mirror(name))
+    say(f"resumed {name}")
+
+
+@mirror.command()
+@_name
+@click.option("--force", is_flag=True, help="Do not ask the source. Records may be missing; open transactions abort.")
+@yes_option
+@output_option
+@connection_options
+def promote(name: str, force: bool, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """End a mirror, and make its topics writable. This cannot be undone.
+
+    Stop the source's producers and consumers first. The command refuses until all is copied, the source's ends stand
+    still, and no transaction is open.
+    """
+    risk = ", and give up what is not copied yet" if force else ""
+    confirm(f"End the mirror {name}{risk}?", yes, unattended=True)
+    report = run_admin(bootstrap, timeout_s, lambda admin: admin.promote_mirror(name, force=force))
+    if output == "json":
+        print_json(_plain(report))
+        return
+    _print_progress(report.partitions if force else [], report.problems, report.notes)
+    if report.aborted:
+        say("aborted these open transactions, which may be committed in other partitions:")
+        print_table(
+            ["topic", "partition", "producer", "first-offset"],
+            [(each.topic, each.partition, each.producer_id, each.first_offset) for each in report.aborted],
+        )
+    if force:
+        say("note: start readers that store their own offsets, such as processors and exports, before the producers")
+    say(f"promoted {name}: clients can write to {count(len(report.topics), 'topic')}")
+
+
+@mirror.command()
+@_name
+@yes_option
+@connection_options
+def delete(name: str, yes: bool, bootstrap: str, timeout_s: float) -> None:
+    """Forget a mirror. Its topics stay, and are read-only unless it was promoted."""
+    confirm(f"Delete the mirror {name}?", yes, unattended=True)
+
+    async def work(admin: Admin) -> list[str]:
+        topics = [topic for each in await admin.mirrors() if each.definition.name == name for topic in each.topics]
+        await admin.delete_mirror(name)
+        return topics
+
+    topics = run_admin(bootstrap, timeout_s, work)
+    say(f"deleted {name}")
+    if topics:
+        note(f"still read-only: {count(len(topics), 'topic')}; a new mirror named {name} goes on with them")
+
+
+def _plain(value: Any) -> Any:
+    """For JSON, with the fields that the protocol omits because they have their defaults."""
+    if isinstance(value, list | tuple):
+        return [_plain(item) for item in value]
+    if hasattr(value, "__struct_fields__"):
+        return {
+            name: _plain(getattr(value, name)) for name in (*value.__struct_fields__, "lag") if hasattr(value, name)
+        }
+    return value
