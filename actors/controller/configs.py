@@ -22,7 +22,7 @@ from ..messages import AlterConfigs, ConfigChange
 from ..metadata.image import CORDONED, THROTTLED, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged, Topic
 from ..metadata.safety import MIN_ISR, UNCLEAN
 from ..settings.resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, LOSSES, TABLES, TOPIC
-from . import elections, features, losses
+from . import elections, features, losses, mirrors
 
 LEAST_LAG, MOST_LAG = "min.compaction.lag.ms", "max.compaction.lag.ms"
 
@@ -48,7 +48,9 @@ def alter(image: MetadataImage, request: AlterConfigs, limits: GroupLimits) -> l
             records = [*_alter_named(image, request, limits)]
         case _:
             raise InvalidRequestError(f"resources of the kind {request.resource} cannot be altered here")
-    return [*features.needed_by(image, records), *records]
+    levels = features.needed_by(image, records)
+    mirrors.check_marks(image, records)
+    return [*levels, *records]
 
 
 def _alter_topic(image: MetadataImage, request: AlterConfigs) -> list[MetadataRecord]:

@@ -124,6 +124,10 @@ def _check(image: MetadataImage, change: FeatureChange) -> None:
     if level > present and change.upgrade != UPGRADE:
         raise errors.InvalidUpdateVersionError(f"{at}: level {wanted} is no downgrade")
     has_records = name == TRANSACTION_VERSION or (name == SHARE_VERSION and image.topic(QUEUES_TOPIC) is not None)
+    if name == MIRROR_VERSION and level < present:
+        if image.mirrors:
+            raise errors.InvalidUpdateVersionError(f"{at}: mirror {min(image.mirrors)!r} needs that level")
+        has_records = image.last_deleted_mirror is not None
     loses = name in (METADATA_VERSION, SECURITY) or (has_records and not level)
     if loses and level < present and change.upgrade != UNSAFE_DOWNGRADE:
         raise errors.InvalidUpdateVersionError(

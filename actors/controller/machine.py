@@ -45,6 +45,7 @@ from . import (
     history,
     isr,
     losses,
+    mirrors,
     reassignments,
     safety,
     security,
@@ -66,6 +67,9 @@ Request = (
     | m.AlterConfigs
     | m.AlterSecurity
     | m.DeleteAcls
+    | m.ChangeMirror
+    | m.StopCopies
+    | m.CommitPromotion
     | m.AllocateProducerIds
     | m.ElectLeaders
     | m.ReassignPartitions
@@ -205,6 +209,12 @@ class ControllerMachine:
                     return self._alter_security(request)
                 case m.DeleteAcls():
                     return self._delete_acls(request)
+                case m.ChangeMirror():
+                    return self._recorded(mirrors.alter(self.image, request))
+                case m.StopCopies():
+                    return self._recorded(mirrors.stop(self.image, request))
+                case m.CommitPromotion():
+                    return self._recorded(mirrors.promote(self.image, request))
                 case m.AllocateProducerIds():
                     return self._allocate(request)
                 case m.ElectLeaders():

@@ -166,6 +166,7 @@ class VoterStorage:
         """
         self._refuse_damage()
         log = self._log = Log.open(self.directory, _CONFIG, files=self._files, now_ms=self._now_ms(), topic_id=TOPIC_ID)
+        self._keep_private()
         state = self._read_state()
         if state is not None:
             self._voters = state.voters
@@ -212,6 +213,13 @@ class VoterStorage:
         term, voted_for = (known, None) if known > state.term else (state.term, state.voted_for)
         first = self._voters if state.blank and state.new_disk else ()
         return Stored(term, voted_for, snapshot, entries, state.blank, state.cut_voters, first)
+
+    def _keep_private(self) -> None:
+        """The log has mirrors' passwords. The group keeps its permissions: a container may return as another user."""
+        try:
+            self._files.exclude_others(str(self.directory))
+        except OSError as error:
+            log.warning("other users may read the secrets in %s: chmod o= failed: %s", self.directory, error.strerror)
 
     def _refuse_damage(self) -> None:
         """Recovery does not see a wrong term or a lost end. With either, this voter could elect a wrong leader."""

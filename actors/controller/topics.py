@@ -32,7 +32,7 @@ from ..metadata.image import (
 from ..rules.topic_names import INTERNAL_TOPICS, REPLICAS, check_name
 from ..settings.config import GroupsSection
 from ..settings.group_settings import group_ranges
-from . import features
+from . import features, mirrors
 from .configs import GroupLimits, checked
 from .placement import place
 
@@ -93,6 +93,7 @@ def create(
         ConfigChanged(resource="topic", name=wanted.name, key=key, value=value) for key, value in configs.items()
     ]
     records: list[MetadataRecord] = [*features.needed_by(image, set_on_it)]
+    mirrors.check_marks(image, set_on_it)
     records += [TopicCreated(topic_id=topic_id, name=wanted.name, internal=internal), *set_on_it]
     return records + _new_partitions(image, topic_id, 0, replicas)
 

@@ -23,6 +23,7 @@ from .admin.configs import alter_configs, describe_configs, incremental_alter_co
 from .admin.find_coordinator import find_coordinator
 from .admin.leaders import alter_partition_reassignments, elect_leaders, list_partition_reassignments
 from .admin.metadata_cache import MetadataCache
+from .admin.mirrors import administer_mirrors
 from .admin.quorum import add_raft_voter, describe_quorum, remove_raft_voter, unregister_broker, update_features
 from .admin.topics import create_partitions, create_topics, delete_topics
 from .admin.topics_metadata import describe_topic_partitions, metadata
@@ -201,6 +202,7 @@ def api_rows(
         "AddRaftVoter": ApiRow(partial(add_raft_voter, cluster), whole(on_cluster(ALTER))),
         "RemoveRaftVoter": ApiRow(partial(remove_raft_voter, cluster), whole(on_cluster(ALTER))),
         "UpdateFeatures": ApiRow(partial(update_features, cluster), whole(on_cluster(ALTER))),
+        "Mirrors": ApiRow(partial(administer_mirrors, cluster), in_handler),
         "UnregisterBroker": ApiRow(partial(unregister_broker, cluster), whole(on_cluster(ALTER))),
     }
 

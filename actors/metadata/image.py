@@ -247,6 +247,8 @@ class MetadataImage:
         self.security: SecurityImage = SecurityImage()
         self.mirrors: dict[str, MirrorChanged] = {}
         self.mirror_stops: dict[Key, MirrorStop] = {}
+        # Snapshots keep this, because a voter's log may still have that mirror's records.
+        self.last_deleted_mirror: MirrorDeleted | None = None
         self.own_defaults: dict[str, str] = dict(defaults)
         self.defaults: dict[str, str] = self.own_defaults
         # The cluster's safety settings; empty below ``safety.version`` 1.
@@ -326,6 +328,7 @@ class MetadataImage:
                 self.mirrors[record.definition.name] = record
             case MirrorDeleted():
                 self.mirrors.pop(record.name, None)
+                self.last_deleted_mirror = record
             case MirrorStop(state=""):
                 self.mirror_stops.pop((record.topic_id, record.partition), None)
             case MirrorStop():
@@ -559,6 +562,8 @@ class MetadataImage:
         found += (TopicDeleted(topic_id=topic_id) for topic_id in self.deleted)
         found += self.set_configs()
         found += self.security.records()
+        if self.last_deleted_mirror is not None:
+            found.append(self.last_deleted_mirror)
         found += self.mirrors.values()
         found += self.mirror_stops.values()
         if self.next_producer_id:

@@ -20,6 +20,7 @@ from ..net.metadata import TopicInfo
 from ..settings import ClientSettings, checked
 from .access import Access
 from .controller import REQUEST
+from .mirrors import Mirrors
 from .queues import DEAD_LETTER_TOPIC, Queues
 from .redrive import Redrive, Redriven
 from .transactions import Transactions
@@ -76,7 +77,7 @@ class _Answer(Protocol):
     error_message: str | None
 
 
-class Admin(Queues, Access, Transactions):
+class Admin(Queues, Access, Transactions, Mirrors):
     """Administrative calls. Each raises the broker's error as a KafkaError, or a ClientError."""
 
     def __init__(

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Unpack
 
 from logeion.wire import scram
+from logeion.wire.mirrors import MirrorDefinition, MirrorDescription, PromotionReport, Secrets, Source
 
 from ..acls import Acl, AclFilter
 from ..admin.access import MECHANISMS, Quota, User
@@ -275,3 +276,48 @@ class Admin:
         Raises ConfigError if a coordinator still has the transaction: that coordinator may commit it elsewhere.
         """
         self._run(self._core.abort_hanging_transaction(found))
+
+    def create_mirror(self, definition: MirrorDefinition, secrets: Secrets | None = None) -> None:
+        """Stores a mirror, and the cluster begins to copy. Raises DuplicateResourceError.
+
+        Unlike ``logeion mirror create``, this does not try the source first. The types are in ``logeion.wire.mirrors``.
+        """
+        self._run(self._core.create_mirror(definition, secrets))
+
+    def alter_mirror(
+        self,
+        name: str,
+        *,
+        source: Source | None = None,
+        secrets: Secrets | None = None,
+        bytes_per_second: int | None = None,
+    ) -> None:
+        """Changes how the source is reached, or the limit (0 for none). A new ``source`` drops the stored secrets."""
+        self._run(self._core.alter_mirror(name, source=source, secrets=secrets, bytes_per_second=bytes_per_second))
+
+    def mirrors(self) -> list[MirrorDescription]:
+        """All mirrors, sorted by name, without their progress."""
+        return self._run(self._core.mirrors())
+
+    def describe_mirror(self, name: str) -> MirrorDescription:
+        """A mirror with the progress of each partition."""
+        return self._run(self._core.describe_mirror(name))
+
+    def pause_mirror(self, name: str) -> None:
+        """Stops copying. The topics stay read-only."""
+        self._run(self._core.pause_mirror(name))
+
+    def resume_mirror(self, name: str) -> None:
+        """Copies again. Stopped partitions are checked again, unless their source was truncated."""
+        self._run(self._core.resume_mirror(name))
+
+    def promote_mirror(self, name: str, *, force: bool = False) -> PromotionReport:
+        """Ends a mirror for good, and makes its topics writable. Raises PolicyViolationError unless all is copied.
+
+        ``force`` works without the source, and aborts the open transactions.
+        """
+        return self._run(self._core.promote_mirror(name, force=force))
+
+    def delete_mirror(self, name: str) -> None:
+        """Removes a mirror. Its topics are kept, and stay read-only unless it was promoted."""
+        self._run(self._core.delete_mirror(name))

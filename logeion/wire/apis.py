@@ -17,6 +17,7 @@ from .schema.copies import *
 from .schema.data import *
 from .schema.groups import *
 from .schema.log_dirs import *
+from .schema.mirrors import *
 from .schema.offsets import *
 from .schema.quorum import *
 from .schema.security import *
@@ -242,5 +243,6 @@ APIS: dict[int, Api] = {
             flexible_from=0,
             advertised=False,
         ),
+        Api(32_001, "Mirrors", MirrorsRequest, MirrorsResponse, 0, 0, flexible_from=0, advertised=False),
     )
 }

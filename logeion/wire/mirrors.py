@@ -13,6 +13,8 @@ import msgspec
 RUNNING: Final = "running"
 PAUSED: Final = "paused"
 PROMOTED: Final = "promoted"
+# The state of a partition whose source has lost records that were copied.
+TRUNCATED: Final = "truncated"
 
 TlsFile = Literal["ssl_cafile", "ssl_crlfile", "ssl_certfile", "ssl_keyfile"]
 SecretText = Literal[

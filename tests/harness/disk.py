@@ -325,6 +325,9 @@ class MemoryFiles(Files, abc.ABC):
         self._change("mkdir", path)
         self.device.names.setdefault(path, {})
 
+    def exclude_others(self, path: str) -> None:
+        """This disk has one user."""
+
     def rename(self, source: str, target: str) -> None:
         inode = self._inode(source)
         self._change("rename", source)

@@ -38,6 +38,7 @@ PARTITION = Peer("partition", NotLeaderOrFollowerError, RequestTimedOutError, Re
 QUEUE = Peer("queue", NotLeaderOrFollowerError, RequestTimedOutError, RequestTimedOutError)
 GATEWAY = Peer("gateway", ShareSessionNotFoundError, ShareSessionNotFoundError, ShareSessionNotFoundError)
 REPLICA = Peer("replica", ReplicaNotAvailableError, ReplicaNotAvailableError, ReplicaNotAvailableError)
+MIRROR = Peer("mirror process", RequestTimedOutError, RequestTimedOutError, RequestTimedOutError)
 COORDINATOR = Peer("coordinator", NotCoordinatorError, CoordinatorNotAvailableError, CoordinatorLoadInProgressError)
 
 

@@ -17,5 +17,6 @@ def trace_client(kind: str, peer: tuple[str, int], header: RequestHeader, size: 
     if trace is not None:
         name = APIS[header.api_key].name
         text = f"{name} v{header.api_version} client_id={(header.client_id or '')[:TEXT_MAX]}"
-        # The size of a login would tell the length of its password.
-        trace.add(kind, show_address(*peer), header.correlation_id, text, 0 if name.startswith("Sasl") else size)
+        # The size of a login or of a mirror would tell the length of its password.
+        shown = 0 if name.startswith(("Sasl", "Mirrors")) else size
+        trace.add(kind, show_address(*peer), header.correlation_id, text, shown)

@@ -19,6 +19,7 @@ from ...kinds import kind_of
 from ...messages.exit_codes import EXIT_LOST, EXIT_MOVED
 from ...metadata import image as md
 from ...metadata import safety
+from ...metadata.mirrors import MirrorChanged, MirrorDeleted, MirrorStop
 from ...metadata.security import AclChanged, CredentialChanged, QuotaChanged
 from ...runtime.recent import Recent
 
@@ -139,6 +140,16 @@ class Chronicle:
                 self._note("info", "node.stopping", f"node {node} is stopping", logged, node=node)
             case md.FeatureLevelSet(name=name, level=level):
                 self._note("info", "feature.changed", f"{name} is {level}", logged, feature=name, level=level)
+            case MirrorChanged(definition=definition, state=state):
+                known = image.mirrors.get(definition.name)
+                how = "created" if known is None else "changed" if known.state == state else state
+                self._note("info", "mirror.changed", f"mirror {definition.name} is {how}", logged, name=definition.name)
+            case MirrorDeleted(name=name):
+                self._note("info", "mirror.changed", f"mirror {name} is deleted", logged, name=name)
+            case MirrorStop(partition=partition, state=state) if state and record.topic_id in image.topics:
+                name = image.topics[record.topic_id].name
+                text = f"the copy of {name}-{partition} has stopped: {state}"
+                self._note("error", "mirror.stopped", text, logged, topic=name, partition=partition)
             case _ if type(record) in _SECURITY:
                 self._note("info", "security.changed", f"{_SECURITY[type(record)]} has changed", logged)
 

@@ -119,6 +119,6 @@ def sees_event(rights: Rights, event: Event) -> bool:
         return False
     if event.kind.startswith(ACTS):
         return f"User:{fields['user']}" == rights.principal or allows(ALTER, CLUSTER)
-    if subject in ("security", "loss"):
-        return allows(DESCRIBE if subject == "security" else DESCRIBE_CONFIGS, CLUSTER)
+    if subject in ("security", "mirror", "loss"):
+        return allows(DESCRIBE_CONFIGS if subject == "loss" else DESCRIBE, CLUSTER)
     return subject in ("node", "quorum", "feature", "topic", "partition", "group")

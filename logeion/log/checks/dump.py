@@ -17,6 +17,8 @@ from .at_rest import LogAtRest
 _CODEC_NAMES = {number: name for name, number in CODECS.items()}
 # A batch that decompresses to more bytes than this is shown without its records.
 _MAX_DECOMPRESSED = 256 << 20
+# In msgpack, the tag of the metadata record that holds a mirror's secrets. It follows the first byte.
+_MIRROR_TAG = b"\xa4type\xadMirrorChanged"
 
 
 def dump(directory: Path, *, records: bool = False, files: Files | None = None) -> Iterator[dict[str, Any]]:
@@ -81,4 +83,6 @@ def dump(directory: Path, *, records: bool = False, files: Files | None = None) 
 
 
 def _text(data: bytes | None) -> str | None:
+    if data is not None and data.startswith(_MIRROR_TAG, 1):
+        return "MirrorChanged (not shown: it has secrets)"
     return None if data is None else data.decode("utf-8", "backslashreplace")

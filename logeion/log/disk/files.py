@@ -162,6 +162,12 @@ class Files:
         """Make the directory and those above it; one that exists is fine."""
         os.makedirs(path, mode=0o755, exist_ok=True)
 
+    def exclude_others(self, path: str) -> None:
+        """Take all permissions from users who are neither the owner nor in the group."""
+        mode = os.stat(path).st_mode
+        if mode & 0o007:
+            os.chmod(path, mode & 0o7770)
+
     def rename(self, source: str, target: str) -> None:
         """Rename within a directory, replacing ``target`` in one step."""
         os.rename(source, target)

@@ -1,0 +1,122 @@
+"""The request Mirrors. The Controller makes the changes, and this node's mirror process knows the progress."""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+
+from logeion.wire import apis, errors, mirrors
+from logeion.wire.mirrors import PROMOTED, MirrorDescription, PromotionReport, Result
+
+from ... import messages as m
+from ...lanes.lane import LaneError, socket_path
+from ...metadata.image import MetadataImage
+from ...rules.mirrors import check_level, copies_of, mirror_named
+from ..core.cluster_view import ClusterView
+from ..core.lane_errors import MIRROR, Reply, as_kafka, checked
+from ..core.requests import AGAIN_S, Deadline, ask_applied, ask_controller, error_text, until_applied
+from ..core.rights import ALTER, CLUSTER, DESCRIBE
+from ..port.connection import Exchange
+
+COMMAND_BYTES_MAX = 1024 * 1024
+# The part of a request's time that the mirror process gets. The rest is for the commit and the answer.
+PROCESS_SHARE = 0.8
+
+_commands: msgspec.msgpack.Decoder[mirrors.Command] = msgspec.msgpack.Decoder(mirrors.Command)
+
+
+async def administer_mirrors(
+    cluster: ClusterView, exchange: Exchange, request: apis.MirrorsRequest
+) -> apis.MirrorsResponse:
+    """Carry out one command. Reading needs DESCRIBE on the cluster, and all else ALTER."""
+    try:
+        command = _decoded(request.command)
+        right = DESCRIBE if isinstance(command, mirrors.Describe | mirrors.ListAll) else ALTER
+        if denial := exchange.connection.rights.denial(right, CLUSTER):
+            raise denial
+        result = await _carry_out(cluster, command, Deadline.of_request(request.timeout_ms))
+    except errors.KafkaError as error:
+        return apis.MirrorsResponse(error_code=error.code, error_message=error_text(error))
+    return apis.MirrorsResponse(result=msgspec.msgpack.encode(result))
+
+
+def _decoded(command: bytes) -> mirrors.Command:
+    if len(command) > COMMAND_BYTES_MAX:
+        raise errors.InvalidRequestError(f"a mirror may take {COMMAND_BYTES_MAX} bytes with its TLS files")
+    try:
+        return _commands.decode(command)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        # The decoder's own text may quote a secret.
+        raise errors.InvalidRequestError(
+            "the command about mirrors cannot be read: check the types of its values, and the node's release"
+        ) from None
+
+
+async def _carry_out(cluster: ClusterView, command: mirrors.Command, deadline: Deadline) -> Result:
+    # The client's last change may have gone through another node. Without a quorum, what is known here must do.
+    await cluster.confirmation.confirm(min(1.0, deadline.left / 4), began=cluster.loop.time())
+    # The Controller of an older release could not even read the messages.
+    check_level(cluster.image)
+    match command:
+        case mirrors.ListAll():
+            return Result([_listed(cluster.image, name) for name in sorted(cluster.image.mirrors)])
+        case mirrors.Describe():
+            return Result([await _describe(cluster, command.name, deadline)])
+        case mirrors.Promote():
+            return Result(report=await _promote(cluster, command, deadline))
+        case _:
+            change = m.ChangeMirror(change=command, now_ms=cluster.system.now_ms())
+            try:
+                reply = await ask_controller(cluster, change, m.Recorded, deadline)
+            except errors.NotControllerError as error:
+                # This code tells the client that the change may have been made.
+                raise errors.RequestTimedOutError(str(error)) from error
+            await until_applied(cluster, reply.committed, deadline)
+            return Result()
+
+
+def _listed(image: MetadataImage, name: str) -> MirrorDescription:
+    mirror, topics = mirror_named(image, name), sorted(topic.name for topic in copies_of(image, name))
+    return MirrorDescription(definition=mirror.definition, state=mirror.state, topics=topics)
+
+
+async def _describe(cluster: ClusterView, name: str, deadline: Deadline) -> MirrorDescription:
+    if mirror_named(cluster.image, name).state == PROMOTED:
+        return _listed(cluster.image, name)
+    try:
+        question = m.DescribeMirror(name=name, applied=cluster.applied)
+        return (await _ask(cluster, question, m.MirrorDescribed, Deadline(deadline.left / 2))).description
+    except errors.RequestTimedOutError as error:
+        return msgspec.structs.replace(_listed(cluster.image, name), problems=[f"the progress is unknown: {error}"])
+
+
+async def _promote(cluster: ClusterView, command: mirrors.Promote, deadline: Deadline) -> PromotionReport:
+    name = command.name
+    if mirror_named(cluster.image, name).state == PROMOTED:
+        return PromotionReport(notes=[f"mirror {name} was promoted before; the report of that promotion is not kept"])
+    timeout_ms = int(deadline.left * PROCESS_SHARE * 1000)
+    question = m.PreparePromotion(name=name, force=command.force, applied=cluster.applied, timeout_ms=timeout_ms)
+    prepared = await _ask(cluster, question, m.PromotionPrepared, deadline)
+    commit = m.CommitPromotion(name=name, mirror_id=prepared.mirror_id, checked=prepared.checked)
+    await ask_applied(cluster, commit, m.Recorded, deadline)
+    return prepared.report
+
+
+async def _ask(
+    cluster: ClusterView, question: m.DescribeMirror | m.PreparePromotion, expected: type[Reply], deadline: Deadline
+) -> Reply:
+    """The answer of this node's mirror process, which may be starting. Raises ``KafkaError``."""
+    while deadline.left > AGAIN_S and mirror_named(cluster.image, question.name).state != PROMOTED:
+        try:
+            lane = await cluster.system.dial(socket_path(cluster.data_dir / "run", m.MIRROR))
+        except (OSError, LaneError):
+            await asyncio.sleep(AGAIN_S)
+            continue
+        try:
+            return checked(await lane.request(question, timeout_s=max(deadline.left, AGAIN_S)), expected)
+        except LaneError as error:
+            raise as_kafka(error, MIRROR) from error
+        finally:
+            lane.close()
+    raise errors.RequestTimedOutError(f"mirror/{cluster.node} does not run: see `logeion actors`")

@@ -1,0 +1,31 @@
+"""What the metadata says of mirrors, for the Controller and the Gateways. Pure."""
+
+from __future__ import annotations
+
+from logeion.wire.copies import MARK
+from logeion.wire.errors import ResourceNotFoundError, UnsupportedVersionError
+
+from ..metadata.features import MIRROR_VERSION
+from ..metadata.image import MetadataImage, Topic
+from ..metadata.mirrors import MirrorChanged
+
+
+def check_level(image: MetadataImage) -> None:
+    """Raises ``UnsupportedVersionError`` while a node may run that cannot read the records of mirrors."""
+    if not image.features.get(MIRROR_VERSION):
+        raise UnsupportedVersionError(f"mirrors are off: upgrade all nodes, then finalise {MIRROR_VERSION}=1")
+
+
+def mirror_named(image: MetadataImage, name: str) -> MirrorChanged:
+    """The mirror of this name. Raises ``ResourceNotFoundError``."""
+    if name in image.mirrors:
+        return image.mirrors[name]
+    advice = "`logeion mirror ls` lists the mirrors"
+    if copies_of(image, name):
+        advice = f"its topics stay read-only until you create and promote it, or remove their setting {MARK}"
+    raise ResourceNotFoundError(f"there is no mirror {name!r}: {advice}")
+
+
+def copies_of(image: MetadataImage, name: str) -> list[Topic]:
+    """The topics that are marked as copies of this mirror."""
+    return [topic for topic in image.topics.values() if image.configs_of("topic", topic.name).get(MARK) == name]

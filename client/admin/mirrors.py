@@ -1,0 +1,105 @@
+"""The administration of mirrors. Only Logeion has these operations."""
+
+from __future__ import annotations
+
+import uuid
+from typing import cast
+
+import msgspec
+
+from logeion.wire import apis, errors, mirrors
+from logeion.wire.mirrors import Command, MirrorDefinition, MirrorDescription, PromotionReport, Result, Secrets, Source
+
+from .. import clock
+from ..net.retries import advise
+from .base import AdminBase
+from .copies import until_unmarked
+
+MIRRORS = 32_001
+# How long a promotion waits until all leaders know of it.
+LEADERS_S = 10.0
+NO_MIRRORS = (
+    "this cluster has no mirrors: they need Logeion after 0.2.0 on all nodes, "
+    "and `logeion cluster features --set mirror.version=1`"
+)
+
+
+class Mirrors(AdminBase):
+    """Changes need ALTER on the cluster, and reading needs DESCRIBE. An unknown name raises ResourceNotFoundError."""
+
+    async def create_mirror(self, definition: MirrorDefinition, secrets: Secrets | None = None) -> None:
+        """Stores a mirror, and the cluster begins to copy. Raises DuplicateResourceError.
+
+        Unlike ``logeion mirror create``, this does not try the source first. The types are in ``logeion.wire.mirrors``.
+        """
+        await self._command(mirrors.Create(uuid.uuid4().hex, definition, secrets or Secrets()))
+
+    async def alter_mirror(
+        self,
+        name: str,
+        *,
+        source: Source | None = None,
+        secrets: Secrets | None = None,
+        bytes_per_second: int | None = None,
+    ) -> None:
+        """Changes how the source is reached, or the limit (0 for none). A new ``source`` drops the stored secrets."""
+        if secrets is not None and source is None:
+            raise errors.ConfigError("a mirror's secrets change only together with its source: give both")
+        access = None if source is None else (source, secrets or Secrets())
+        await self._command(mirrors.Alter(name, access, bytes_per_second))
+
+    async def mirrors(self) -> list[MirrorDescription]:
+        """All mirrors, sorted by name, without their progress."""
+        return (await self._command(mirrors.ListAll())).mirrors
+
+    async def describe_mirror(self, name: str) -> MirrorDescription:
+        """A mirror with the progress of each partition."""
+        return (await self._command(mirrors.Describe(name))).mirrors[0]
+
+    async def pause_mirror(self, name: str) -> None:
+        """Stops copying. The topics stay read-only."""
+        await self._command(mirrors.Pause(name))
+
+    async def resume_mirror(self, name: str) -> None:
+        """Copies again. Stopped partitions are checked again, unless their source was truncated."""
+        await self._command(mirrors.Resume(name))
+
+    async def promote_mirror(self, name: str, *, force: bool = False) -> PromotionReport:
+        """Ends a mirror for good, and makes its topics writable. Raises PolicyViolationError unless all is copied.
+
+        ``force`` works without the source, and aborts the open transactions.
+        """
+        report = (await self._command(mirrors.Promote(name, force))).report
+        try:
+            async with clock.timeout(LEADERS_S):
+                await until_unmarked(self._cluster, name, report.topics)
+        except (errors.LogeionError, TimeoutError):
+            # The promotion is committed, so its report must not be lost.
+            report.notes.append("not every leader has confirmed the promotion, so the first writes may be refused")
+        return report
+
+    async def delete_mirror(self, name: str) -> None:
+        """Removes a mirror. Its topics are kept, and stay read-only unless it was promoted."""
+        await self._command(mirrors.Delete(name))
+
+    async def _command(self, command: Command) -> Result:
+        request = apis.MirrorsRequest(self._controller.timeout_ms, msgspec.msgpack.encode(command))
+        maybe_done = False
+
+        async def attempt() -> Result:
+            nonlocal maybe_done
+            try:
+                answer = cast(apis.MirrorsResponse, await self._controller.call_once(MIRRORS, request))
+                if answer.error_code:
+                    raise errors.for_code(answer.error_code)(answer.error_message or "")
+            except errors.UnsupportedVersionError as error:
+                raise errors.UnsupportedVersionError(NO_MIRRORS) from error
+            except errors.LogeionError as error:
+                gone = isinstance(error, errors.ResourceNotFoundError)
+                if gone and maybe_done and isinstance(command, mirrors.Delete):
+                    return Result()
+                maybe_done |= advise(error).maybe_done
+                raise
+            return msgspec.msgpack.decode(answer.result, type=Result)
+
+        return await self._cluster.retrying(attempt, what="a request about mirrors")
