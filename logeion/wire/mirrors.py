@@ -15,6 +15,16 @@ PAUSED: Final = "paused"
 PROMOTED: Final = "promoted"
 # The state of a partition whose source has lost records that were copied.
 TRUNCATED: Final = "truncated"
+# The other states in which a partition has stopped. Its ``error`` tells more.
+RECREATED: Final = "recreated"
+DELETED: Final = "records deleted"
+COMPACTED: Final = "compacted"
+UNREADABLE: Final = "unreadable"
+STOPS: Final = (TRUNCATED, RECREATED, DELETED, COMPACTED, UNREADABLE)
+# The states of a partition that goes on. It is "starting" until its last batch was compared with the source's.
+STARTING: Final = "starting"
+COPYING: Final = "copying"
+RETRYING: Final = "retrying"
 
 TlsFile = Literal["ssl_cafile", "ssl_crlfile", "ssl_certfile", "ssl_keyfile"]
 SecretText = Literal[
