@@ -10,6 +10,7 @@ from logeion.client import clock
 from logeion.client.admin.admin import Admin
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
+from logeion.wire.copies import SOURCE_ID
 from logeion.wire.errors import (
     InvalidPartitionsError,
     LogeionError,
@@ -159,12 +160,17 @@ async def tombstones_kept_ms(cluster: Cluster, topic: str) -> int:
     return int(await _setting(cluster, topic, "delete.retention.ms") or TOMBSTONES_KEPT_MS)
 
 
-async def _setting(cluster: Cluster, topic: str, name: str) -> str | None:
+async def source_id(cluster: Cluster, topic: str) -> str | None:
+    """The id of the topic from which a mirror has copied this one. None if this user may not see it."""
+    return await _setting(cluster, topic, SOURCE_ID, "")
+
+
+async def _setting(cluster: Cluster, topic: str, name: str, default: str | None = None) -> str | None:
     try:
         settings = await cluster.retrying(lambda: Admin(cluster).topic_configs(topic), what=f"settings of {topic!r}")
     except TopicAuthorizationFailedError:
         return None
-    return next((setting.value for setting in settings if setting.name == name), None)
+    return next((setting.value or "" for setting in settings if setting.name == name), default)
 
 
 def _unequal(processor: Processor, counts: Mapping[str, int]) -> StreamsError:

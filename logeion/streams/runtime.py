@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
@@ -229,11 +230,14 @@ class Runtime:
         committed = self._wait(self._offsets.committed(processor.name, inputs, stable=True))
         spans = self._wait(self._reader.spans(tp for tp in changelogs if tp.topic == processor.checkpoints))
         spans |= self._wait(self._reader.spans(tp for tp in inputs + changelogs if tp not in spans))
+        source_id = functools.cache(lambda topic: self._wait(layout.source_id(self._cluster, topic)))
         for number in new:
             of_changelogs = {tp: spans[tp] for tp in changelogs if tp.partition == number}
             of_inputs = {tp: spans[tp] for tp in inputs if tp.partition == number}
             copy = self._copy(f"task-{number}", processor.changelogs, of_changelogs, follow=False)
-            self._tasks[number] = OwnedTask(processor, claims[number], copy, of_inputs, committed, self._unframe)
+            self._tasks[number] = OwnedTask(
+                processor, claims[number], copy, of_inputs, committed, self._unframe, source_id
+            )
         self._start_restored()
 
     def _copy(self, name: str, topics: list[str], spans: dict[TopicPartition, Span], *, follow: bool) -> Copy:

@@ -19,7 +19,10 @@ from .stored_schemas import Schemas, Unframe
 
 
 class OwnedTask:
-    """``inputs`` has the span of each input, and ``group_offsets`` what the group has committed, both at the claim."""
+    """``inputs`` has the span of each input, and ``group_offsets`` what the group has committed, both at the claim.
+
+    ``source_id`` gives ``layout.source_id`` of an input.
+    """
 
     def __init__(
         self,
@@ -29,6 +32,7 @@ class OwnedTask:
         inputs: Mapping[TopicPartition, Span],
         group_offsets: Mapping[TopicPartition, CommittedOffset],
         unframe: Unframe,
+        source_id: Callable[[str], str | None],
     ) -> None:
         self.claim: Position = claim
         self.copy: Copy = copy
@@ -36,6 +40,7 @@ class OwnedTask:
         self.machine: Machine | None = None
         self._processor = processor
         self._group_offsets = group_offsets
+        self._source_id = source_id
         self._schemas = Schemas(copy.store, processor.checkpoints, unframe)
         self._steps = self._check()
 
@@ -67,13 +72,14 @@ class OwnedTask:
         """Makes the machine of a checked task. Returns where to read each input. Raises StreamsError, StoreError."""
         processor, checkpoint = self._processor, self._checkpoint
         offsets = {tp: self._offset(checkpoint, tp, span) for tp, span in self.inputs.items()}
-        checkpoint.topic_ids |= {tp.topic: span.topic_id for tp, span in self.inputs.items()}
         for tp, offset in offsets.items():
             goes_on = checkpoint.offsets.get(tp.topic) == offset
             if not goes_on or checkpoint.sampled_from.get(tp.topic, offset) >= offset:  # a restore lowers offsets
                 checkpoint.sampled_from[tp.topic] = offset
-            if self._group_offsets.get(tp) != own_offsets.own(offset):
-                checkpoint.offsets.pop(tp.topic, None)  # so that a commit follows, which tells the group
+            topic_id = self.inputs[tp].topic_id
+            if self._group_offsets.get(tp) != own_offsets.own(offset) or checkpoint.topic_ids.get(tp.topic) != topic_id:
+                checkpoint.offsets.pop(tp.topic, None)  # so that a commit follows, which stores both
+            checkpoint.topic_ids[tp.topic] = topic_id
         starts = {tp.topic: (offset, reads[tp.topic]) for tp, offset in offsets.items()}
         schemas = self._schemas, everywhere
         self.machine = Machine(processor, self.claim.tp.partition, partitions, schemas, checkpoint, starts)
@@ -84,18 +90,23 @@ class OwnedTask:
         processor, where = self._processor, f"{tp.topic}[{tp.partition}]"
         reset = f"logeion group reset {processor.name} -t {tp.topic}:{tp.partition}"
         offset, of_group = checkpoint.offsets.get(tp.topic), self._group_offsets.get(tp)
+        topic_id = checkpoint.topic_ids.get(tp.topic, "")
+        # A mirror's copy has another id, but the same offsets.
+        is_same = topic_id == span.topic_id or (bool(topic_id) and topic_id == self._source_id(tp.topic))
         if of_group is not None and not own_offsets.is_own(of_group.offset, of_group.metadata):
-            if offset is None or checkpoint.topic_ids.get(tp.topic) == span.topic_id:
+            if offset is None or is_same:
                 self._check_reset(tp, span, offset, of_group.offset)
             offset = of_group.offset
         elif offset is None:
             return span.start
-        elif (topic_id := checkpoint.topic_ids.get(tp.topic, "")) != span.topic_id:
+        elif not is_same:
             offset = None if of_group is None else own_offsets.translated(of_group.metadata, topic_id, offset)
             if offset is None:
+                is_hidden = self._source_id(tp.topic) is None
+                grant = "if a mirror has copied it, grant DescribeConfigs on it; else " if is_hidden else ""
                 raise StreamsError(
                     f"{processor!r} cannot go on in {where}: the topic was made again, or restored alone",
-                    "name the first unprocessed record with --to-offset; if all records are new: "
+                    f"{grant}name the first unprocessed record with --to-offset; if all records are new: "
                     f"{reset} --to-earliest --yes",
                 )
         if not span.start <= offset <= span.end:

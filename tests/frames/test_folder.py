@@ -20,7 +20,7 @@ SPANS = [Span(0, 10, 100), Span(1, 0, 0)]
 def begin(path: Path, plan: Plan = FIRST, spans: list[Span] = SPANS) -> list[Span]:
     folder = Folder(path)
     with folder.locked():
-        return folder.begin(plan, spans)
+        return folder.begin(plan, spans, lambda: "")
 
 
 def test_a_run_writes_the_offsets_that_no_file_has(tmp_path: Path) -> None:
@@ -63,7 +63,7 @@ def test_a_folder_that_lacks_skipped_records_never_looks_whole(tmp_path: Path, l
         begin(tmp_path, replace(FIRST, skipping=later))  # so far no record was left out
         folder = Folder(tmp_path)
         with folder.locked():
-            (span,) = folder.begin(replace(FIRST, skipping=["a"]), SPANS)
+            (span,) = folder.begin(replace(FIRST, skipping=["a"]), SPANS, lambda: "")
             folder.unfinished.touch()
             folder.finish(Span(0, span.start, span.start + 1), undecoded)
     with pytest.raises(CliError, match="has left out records"):

@@ -117,7 +117,8 @@ def export(
                 options = {"--since": since, "--until": until, "--type": named, "--raw": raw, "--text": text}
                 skipping = sorted(subjects) if scan.policy == "skip" else None
                 plan = Plan(topic, scan.topic_id, options, [span.start for span in scan.spans], scan.columns, skipping)
-                written = write(scan, target.begin(plan, scan.spans), target, file_records)
+                missing = target.begin(plan, scan.spans, lambda: run(_source_id(cluster, topic)))
+                written = write(scan, missing, target, file_records)
     if written.undecoded:
         fate = "the column _error says why" if scan.policy == "keep" else "no file has them"
         note(f"note: {count(written.undecoded, 'record')} cannot be decoded; {fate}")
@@ -125,6 +126,14 @@ def export(
         print_json({"topic": topic, "folder": str(folder), **msgspec.structs.asdict(written), "gaps": scan.gaps})
     else:
         say(f"{count(written.records, 'record')} in {count(written.files, 'new file')} -> {folder}")
+
+
+async def _source_id(cluster: Cluster, topic: str) -> str | None:
+    from logeion.streams.layout import source_id
+
+    if (found := await source_id(cluster, topic)) is None:
+        note(f"note: if a mirror has copied {topic}, the export needs the right DescribeConfigs on it to go on")
+    return found
 
 
 def _typed(topic: str, named: str | None, text: bool) -> Topic[Any, Any]:

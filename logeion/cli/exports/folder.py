@@ -13,7 +13,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -122,14 +122,20 @@ class Folder:
             self.unfinished.unlink(missing_ok=True)
             os.close(lock)
 
-    def begin(self, now: Plan, spans: list[Span]) -> list[Span]:
-        """Compares this run with the earlier ones, and stores its plan. Returns the offsets to be written."""
+    def begin(self, now: Plan, spans: list[Span], source_id: Callable[[], str | None]) -> list[Span]:
+        """Compares this run with the earlier ones, and stores its plan. Returns the offsets to be written.
+
+        ``source_id`` gives the id of the topic from which a mirror has copied this one.
+        """
         path, before = self._path / PLAN, None
         if path.exists():
             try:
                 before = msgspec.json.decode(self._files.read_file(str(path), PLAN_BYTES_MAX), type=Plan)
             except ValueError as error:
                 raise CliError(f"{path} is damaged, or of a newer release: {error}", NEW_FOLDER) from error
+        stored = before
+        if before is not None and before.topic_id != now.topic_id and before.topic_id == source_id():
+            before = msgspec.structs.replace(before, topic_id=now.topic_id)
         names = filter(None, (_NAME.fullmatch(entry.name) for entry in self._path.iterdir()))
         files = [Span(int(name[1]), int(name[2]), int(name[3]) + 1) for name in names]
         plan = msgspec.structs.replace(now, skipping=None)
@@ -138,7 +144,7 @@ class Folder:
         elif before is not None and (before.topic_id, before.options) == (now.topic_id, now.options):
             plan = msgspec.structs.replace(plan, starts=before.starts)  # no file binds the columns yet
         missing = plan.missing(spans, files)
-        if plan != before:
+        if plan != stored:
             if before is not None and files and plan.columns != before.columns:
                 note("note: the new files have more columns; DuckDB reads old and new files with union_by_name=true")
             self._store(plan)
