@@ -18,6 +18,7 @@ from logeion.wire import apis
 from tests.harness.browser import address, running
 from tests.harness.in_process import run
 from tests.harness.polling import until
+from tests.harness.restores import renumber
 from tests.harness.share_member import Member, busy_queue, new_queue
 from tests.harness.wire_client import WITHIN_S, WireClient
 
@@ -82,27 +83,31 @@ def test_a_node_that_does_not_lead_names_the_leader(nodes: Cluster, worker: Memb
     assert [endpoint.node_id for endpoint in answer.node_endpoints] == [leader]
 
 
-def test_a_restored_queue_goes_on_where_it_was_although_its_records_have_new_offsets(
-    nodes: Cluster, worker: Member, tmp_path: Path
+@pytest.mark.parametrize(("kind", "start"), [("the same", 3), ("new", 0)])
+def test_a_restored_queue_goes_on_where_it_was_also_if_its_records_have_new_offsets(
+    nodes: Cluster, worker: Member, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, start: int
 ) -> None:
+    if kind == "new":
+        renumber(monkeypatch)
     with logeion.connect(nodes.bootstrap) as client:
         client.admin.delete_records("mail", 0, 3)
     assert "1 queue" in run("backup", "create", tmp_path / "saved", "-b", nodes.bootstrap)
     refused = run("backup", "restore", tmp_path / "saved", "mail=copy", "-b", nodes.bootstrap, code=1)
     assert "the queue mail has workers" in refused
     with broker() as target, logeion.connect(target.bootstrap) as client, WireClient(target.bootstrap) as wire:
-        assert "new offsets, 0 groups, 1 queue" in run(
+        assert f"{kind} offsets, 0 groups, 1 queue" in run(
             "backup", "restore", tmp_path / "saved", "-r", 1, "-b", target.bootstrap
         )
         (backlog,) = client.admin.queue_backlog("mail").values()
-        assert (backlog.start_offset, backlog.waiting, backlog.locked, backlog.delayed, backlog.dead) == (2, 7, 0, 2, 1)
+        assert backlog.start_offset == start + 2
+        assert (backlog.waiting, backlog.locked, backlog.delayed, backlog.dead) == (7, 0, 2, 1)
         assert ("share.retry.delay.ms", "3600000") in [
             (setting.name, setting.value) for setting in client.admin.queue_configs("mail")
         ]
         topic_id = wire.ask(3, 12, apis.MetadataRequest([apis.MetadataRequestTopic(name="mail")])).topics[0].topic_id
         with Member(target.bootstrap, ("mail", topic_id)) as again:
             offsets = [offset for first, last, _ in again.take() for offset in range(first, last + 1)]
-        assert offsets == [2, 3, 4, 9, 10, 11, 12]
+        assert offsets == [start + offset for offset in (2, 3, 4, 9, 10, 11, 12)]
 
 
 def test_a_back_up_from_before_queues_still_opens(nodes: Cluster, worker: Member, tmp_path: Path) -> None:

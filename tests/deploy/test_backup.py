@@ -24,19 +24,23 @@ from confluent_kafka import TopicPartition as Place
 from msgspec.structs import replace
 
 from logeion import Acl, Client, TopicPartition, aio, connect
-from logeion.cli.backups import archive, cut, refill, restore, shared
+from logeion.cli.backups import archive, cut, refill, restore, shared, source
 from logeion.cli.kit.common import CliError, run_client
 from logeion.cli.main import cli
 from logeion.client.admin.operations import Operations
 from logeion.client.errors import DeadlineError
-from logeion.errors import OffsetOutOfRangeError
+from logeion.errors import OffsetOutOfRangeError, PolicyViolationError
 from logeion.testing import cluster
 from logeion.testing.plugin import TopicFactory
 from logeion.testing.secured import SecuredBroker, secured_broker
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
+from logeion.wire.copies import MARK, RESTORE, SOURCE_ID
 from logeion.wire.records import Record, build_batch
 from tests.harness.in_process import records, run, values
 from tests.harness.polling import until
+from tests.harness.restores import renumber
+from tests.mirror.harness import offsets as offsets_of
+from tests.mirror.harness import read
 
 
 class Case:
@@ -59,6 +63,12 @@ class Case:
 
     def restored(self, partition: int = 0) -> list[bytes | None]:
         return values(self.bootstrap, self.copy, partition)
+
+    def span(self, topic: str, partition: int = 0) -> tuple[int, ...]:
+        return tuple(
+            offsets_of(self.bootstrap, [topic], at)[TopicPartition(topic, partition)]
+            for at in (source.START, source.END)
+        )
 
     def untouched(self) -> bool:
         return self.copy not in [topic.name for topic in self.admin.topics()]
@@ -100,7 +110,12 @@ def test_records_and_settings_come_back_although_the_settings_forbid_such_record
     assert "retention will delete" in case.restore("-c", "retention.ms=100000")
 
 
-def test_groups_go_on_with_the_same_record_and_only_committed_records_are_kept(case: Case) -> None:
+@pytest.mark.parametrize("offsets", ["the same", "new"])
+def test_groups_go_on_with_the_same_record_and_only_committed_records_are_kept(
+    case: Case, monkeypatch: pytest.MonkeyPatch, offsets: str
+) -> None:
+    if offsets == "new":
+        renumber(monkeypatch)
     case.send(b"deleted", b"keep-1")
     case.admin.delete_records(case.name, 0, 1)
     writer, slow = (case.client.producer(transactional_id=case.name + end) for end in "ab")
@@ -116,12 +131,14 @@ def test_groups_go_on_with_the_same_record_and_only_committed_records_are_kept(c
         case.admin.commit_group_offsets(f"{case.name}-{offset}", {TopicPartition(case.name, 0): offset})
     assert "warning" not in case.save()
     slow.abort_transaction()
-    assert "3 records at new offsets, 13 groups" in case.restore()
-    old, new = records(case.bootstrap, case.name), case.restored()
+    assert f"3 records at {offsets} offsets, 13 groups" in case.restore()
+    old, new = records(case.bootstrap, case.name), records(case.bootstrap, case.copy)
+    assert [record.offset for record in new] == ([0, 1, 2] if offsets == "new" else [1, 4, 9])
+    start, end = case.span(case.copy)
     for offset in range(13):
         moved = case.admin.group_offsets(f"{case.name}-{offset}")[TopicPartition(case.copy, 0)]
-        assert moved <= 3
-        assert new[moved:] == [
+        assert start <= moved <= end
+        assert [record.value for record in new if record.offset >= moved] == [
             record.value for record in old if record.offset >= offset and record.value.startswith(b"keep")
         ]
 
@@ -310,6 +327,7 @@ def test_a_lost_answer_doubles_nothing_and_a_foreign_record_is_noticed(
 
     case.send(b"a")
     case.save()
+    renumber(monkeypatch)
     after_first(monkeypatch, refill, "_produce", lose)
     case.restore()
     assert case.restored() == [b"a"]
@@ -318,6 +336,112 @@ def test_a_lost_answer_doubles_nothing_and_a_foreign_record_is_noticed(
     said = case.restore(code=1)
     assert "is unfinished" in said and "other producers" in said
     assert "an earlier restore" in case.restore("--skip", "existing", code=1)
+
+
+def with_gaps(case: Case) -> None:
+    """Partition 0 begins inside a batch, has a short and a long gap, and ends with a marker. Partition 1 is emptied."""
+    now = int(time.time() * 1000)
+    batch = build_batch([Record(0, now, None, b"deleted"), Record(1, now, b"key", b"first", [("h", b"1")])])
+    run_client(case.bootstrap, 30, lambda to: refill._produce(to, TopicPartition(case.name, 0), batch))
+    case.send(b"deleted", b"deleted", partition=1)
+    for partition in (0, 1):
+        case.admin.delete_records(case.name, partition, partition + 1)
+    writer = case.client.producer(transactional_id=case.name)
+    for aborted in (1, 100):
+        writer.begin_transaction()
+        case.send(*[b"aborted"] * aborted, by=writer)
+        writer.abort_transaction()
+        with writer.transaction():
+            case.send(b"after %d" % aborted, by=writer)
+    until(lambda: case.span(case.name) == (1, 109), 30, "the last marker")
+
+
+def assert_same_offsets(case: Case) -> None:
+    assert [case.span(case.copy, partition) for partition in (0, 1)] == [(1, 109), (2, 2)]
+    restored = read(case.bootstrap, case.copy, "read_uncommitted")
+    assert restored == read(case.bootstrap, case.name) and list(restored[0]) == [1, 4, 107]
+
+
+def test_offsets_are_kept_across_gaps_and_clients_go_on_at_once(case: Case) -> None:
+    with_gaps(case)
+    case.save()
+    assert "note" not in case.restore()
+    assert_same_offsets(case)
+    case.name, case.copy, case.folder = case.copy, f"{case.copy}2", case.folder.with_name("again")
+    assert "warning" not in case.save()
+    case.restore()
+    assert case.producer.send(case.copy, b"next", partition=0).result().offset == 109
+    with case.client.queue(case.copy, group=case.copy) as queue:
+        for value in (b"first", b"after 1", b"after 100", b"next"):
+            job = queue.poll(30)
+            assert job.value == value
+            job.accept().result(30)
+        until(lambda: not any(backlog.lag for backlog in case.admin.queue_backlog(case.copy).values()), 30)
+
+
+@pytest.mark.parametrize("stored", ["padding", "one batch", "all"])
+def test_a_copy_goes_on_after_a_lost_answer(case: Case, monkeypatch: pytest.MonkeyPatch, stored: str) -> None:
+    real, failures = refill._copy, [DeadlineError("no answer", "")]
+
+    async def failing(to: Any, tp: TopicPartition, batches: bytes, expected: int, start: int, end: int) -> Any:
+        if not batches or not failures:
+            return await real(to, tp, batches, expected, start, end)
+        size = {"padding": 0, "one batch": read_header(batches).size, "all": len(batches)}[stored]
+        await real(to, tp, batches[:size], expected, 0, start)
+        raise failures.pop()
+
+    with_gaps(case)
+    case.save()
+    monkeypatch.setattr(refill, "_copy", failing)
+    case.restore()
+    assert not failures
+    assert_same_offsets(case)
+
+
+def test_an_unfinished_topic_takes_no_records_of_clients(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
+    def pad() -> None:
+        run_client(case.bootstrap, 30, lambda to: refill._copy(to, TopicPartition(case.copy, 0), b"", 1, 0, 50))
+
+    case.send(b"a" * 400_000, b"b" * 400_000)
+    case.save()
+    after_first(monkeypatch, refill, "_copy", pad)
+    said = case.restore(code=1)
+    assert "is unfinished" in said and "ends at offset 50, not 1" in said
+    with pytest.raises(PolicyViolationError, match="restore"):
+        case.producer.send(case.copy, b"x").result()
+    assert "an earlier restore" in case.restore("--skip", "existing", code=1)
+
+
+def test_records_that_their_producer_has_numbered_wrongly_are_restored(case: Case) -> None:
+    same = [Record(0, int(time.time() * 1000), None, value) for value in (b"a", b"b")]
+    batch = build_batch(same, codec=1, last_offset=1)
+    run_client(case.bootstrap, 30, lambda to: refill._produce(to, TopicPartition(case.name, 0), batch))
+    case.save()
+    case.restore()
+    assert [(record.offset, record.value) for record in records(case.bootstrap, case.copy)] == [(0, b"a"), (1, b"b")]
+
+
+def test_a_mirrors_settings_in_the_back_up_of_an_older_release_are_left_out(case: Case) -> None:
+    case.save()
+    manifest = archive.read_manifest(case.folder)
+    manifest.topics[0].settings.update({MARK: RESTORE, SOURCE_ID: manifest.topics[0].topic_id})
+    archive.finish(case.folder, manifest)
+    case.restore()
+    until(lambda: case.admin.topic_configs(case.copy) == case.admin.topic_configs(case.name), 10)
+
+
+@pytest.mark.second_tier
+def test_without_the_right_or_the_feature_records_get_new_offsets(case: Case) -> None:
+    with_gaps(case)
+    case.save()
+    with secured_broker() as new, connect(**new.admin) as client:
+        ada, admin = profile(new, new.user("ada")), profile(new, new.admin)
+        client.admin.create_acls([Acl("ada", "all", "topic", case.name)])
+        said = run("backup", "restore", case.folder, *ada)
+        assert "3 records at new offsets" in said and "Alter on the cluster" in said
+        run("cluster", "features", "--set", "mirror.version=0", "--downgrade", *admin)
+        said = run("backup", "restore", case.folder, f"{case.name}=other", *admin)
+        assert "3 records at new offsets" in said and "mirror.version" in said
 
 
 @pytest.mark.second_tier

@@ -17,8 +17,15 @@ from logeion.streams import layout, own_offsets
 from logeion.streams.repartitioning import Repartitioning
 from tests.harness.in_process import run
 from tests.harness.polling import until
+from tests.harness.restores import renumber
 from tests.streams.programs import Counter
 from tests.streams.scene import WAIT_S, Scene
+
+
+@pytest.fixture(params=["the same offsets", "new offsets"])
+def either_way(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param == "new offsets":
+        renumber(monkeypatch)
 
 
 def command(scene: Scene, *words: Any, code: int = 0) -> str:
@@ -74,6 +81,7 @@ def copier(scene: Scene, inputs: str = "a") -> tuple[streams.Processor, list[Top
 
 @pytest.mark.second_tier
 @pytest.mark.parametrize("how", ["whole", "without groups", "interrupted"])
+@pytest.mark.usefixtures("either_way")
 def test_a_processor_that_worked_during_the_back_up_goes_on_exactly(
     scene: Scene, monkeypatch: pytest.MonkeyPatch, how: str
 ) -> None:
@@ -100,6 +108,7 @@ def test_a_processor_that_worked_during_the_back_up_goes_on_exactly(
 
 
 @pytest.mark.second_tier
+@pytest.mark.usefixtures("either_way")
 def test_a_compacted_changelog_is_restored(scene: Scene) -> None:
     counter, sent = scene.counter(), []
     soon = {"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
@@ -124,6 +133,7 @@ def test_a_compacted_changelog_is_restored(scene: Scene) -> None:
 
 @pytest.mark.second_tier
 @pytest.mark.parametrize("works_meanwhile", [False, True])
+@pytest.mark.usefixtures("either_way")
 def test_a_repartitioned_input_and_a_history_are_restored(
     scene: Scene, monkeypatch: pytest.MonkeyPatch, works_meanwhile: bool
 ) -> None:
@@ -163,6 +173,7 @@ def test_a_repartitioned_input_and_a_history_are_restored(
     assert scene.values(sink, 8) == list(range(1, 9))
 
 
+@pytest.mark.usefixtures("either_way")
 def test_an_input_may_be_restored_alone_but_checkpoints_may_not(scene: Scene) -> None:
     counter = scene.counter()
     send_with_gaps(scene, counter, 2)
@@ -180,6 +191,7 @@ def test_an_input_may_be_restored_alone_but_checkpoints_may_not(scene: Scene) ->
 
 
 @pytest.mark.second_tier
+@pytest.mark.usefixtures("either_way")
 def test_checkpoints_are_not_restored_beside_a_restored_changelog_that_has_grown(scene: Scene) -> None:
     counter = scene.counter()
     scene.send(counter.source, "a")
@@ -201,6 +213,7 @@ def test_an_offset_is_translated_only_where_that_is_sure() -> None:
     assert (places(15), places(9), places(15, "other")) == ([None, 5, 7, 15, 15], [None, 5, None, 9, 9], [None] * 5)
 
 
+@pytest.mark.usefixtures("either_way")
 def test_a_restore_does_not_hide_input_that_was_lost_before(scene: Scene) -> None:
     counter = scene.counter()
     scene.send(counter.source, "a")

@@ -79,6 +79,7 @@ class SavedTopic(msgspec.Struct, frozen=True):
     offsets: list[SavedOffset]
     queues: list[SavedProgress] = []
     topic_id: str = ""  # older back-ups lack it
+    source_id: str = ""  # of the topic from which a mirror has copied this one
 
     @property
     def size(self) -> int:

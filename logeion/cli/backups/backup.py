@@ -118,8 +118,8 @@ def restore(
 ) -> None:
     """Restore a whole back-up, or some of its topics.
 
-    The topics must not exist. Records are numbered from 0 again, and each group goes on with the record that was its
-    next. --timeout counts for each request.
+    The topics must not exist. Records keep their offsets if the cluster allows that, and are otherwise numbered from 0.
+    Each group goes on with the record that was its next. --timeout counts for each request.
     """
     from msgspec.structs import replace
 

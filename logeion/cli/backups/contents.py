@@ -7,6 +7,7 @@ although all checksums are right.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import pairwise
 from pathlib import Path
 
 from logeion.cli.kit.common import CliError
@@ -30,6 +31,11 @@ def decoded(path: Path, saved: archive.SavedPartition) -> Iterator[tuple[BatchHe
         except LogeionError as error:
             yield header, [], str(error)
         else:
+            offsets = [header.base_offset - 1, *(record.offset for record in records), header.next_offset]
+            if not all(before < after for before, after in pairwise(offsets)):
+                # A faulty producer has numbered them. They get the offsets that the broker has counted for them.
+                for offset, record in enumerate(records, header.base_offset):
+                    record.offset = offset
             yield header, [record for record in records if record.offset >= saved.start], ""
 
 

@@ -16,6 +16,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from logeion.cli.kit.common import count
 from logeion.cli.kit.progress import Progress
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
@@ -26,6 +27,7 @@ from logeion.client.consumer.scan import for_each
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
 from logeion.client.positions import Aborted, TopicPartition
+from logeion.wire.copies import MARK, SOURCE_ID
 from logeion.wire.errors import LogeionError, OffsetOutOfRangeError
 
 from . import archive, cut, queues, shared
@@ -114,6 +116,7 @@ async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, who
     of_cluster = await shared.read(cluster) if whole else Shared()
     replicas = await _replicas(cluster, topics)
     saved = [await _described(cluster, number, topic, replicas[topic.name]) for number, topic in enumerate(topics)]
+    unfinished = [topic.name for topic in saved if topic.settings.pop(MARK, None)]
     numbers = {topic.name: topic.number for topic in saved}
     source = SourceCluster(cluster, topics)
     starts = await source.offsets(source.partitions, START)
@@ -123,6 +126,11 @@ async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, who
         for tp in source.partitions
     }
     positions, warnings = await _rounds(source, copies)
+    if unfinished:
+        warnings.append(
+            f"a mirror or restore was filling {count(len(unfinished), 'topic')}, such as {unfinished[0]}: "
+            "the last transactions may be saved in only some of their partitions"
+        )
     for tp, copy in copies.items():
         saved[numbers[tp.topic]].partitions.append(await asyncio.to_thread(copy.finish))
     for topic in saved:
@@ -167,7 +175,10 @@ async def _described(cluster: Cluster, number: int, topic: TopicInfo, replicas: 
             own[config.name] = config.value
         elif config.name in INHERITED:
             inherited[config.name] = config.value
-    return SavedTopic(number, topic.name, replicas, own, inherited, [], [], topic_id=topic.topic_id)
+    source_id = own.pop(SOURCE_ID, "")
+    return SavedTopic(
+        number, topic.name, replicas, own, inherited, [], [], topic_id=topic.topic_id, source_id=source_id
+    )
 
 
 async def _rounds(source: SourceCluster, copies: dict[TopicPartition, Copy]) -> tuple[Positions, list[str]]:

@@ -54,7 +54,7 @@ class Processors:
             for state in task.checkpoint.shapes
         }
 
-    def check(self, ends: Mapping[TopicPartition, int]) -> None:
+    def check(self, ends: Mapping[TopicPartition, int], *, keeps_offsets: bool) -> None:
         """Raises CliError if old checkpoints would meet newer state: the processor would count records twice.
 
         ``ends`` are those of the ``changelogs`` that exist. They may hold only what an interrupted restore has written.
@@ -62,6 +62,8 @@ class Processors:
         for (name, partition), end in sorted(ends.items()):
             topic, count = self._all.get(name), 0
             if topic is not None and partition < len(topic.partitions):
+                if keeps_offsets and end == topic.partitions[partition].end:
+                    continue
                 path = archive.records_file(self._folder, topic.number, partition)
                 count = sum(header.count for header, _ in archive.batches(path, topic.partitions[partition].size))
             if end > count:
@@ -93,7 +95,7 @@ class Processors:
             # A changelog that had lost state before the back-up is still refused.
             if partition < len(saved) and saved[partition].end >= written[name]:
                 filled = self._restored.get(name)
-                written[name] = filled[1][partition].count if filled else min(saved[partition].size, 1)
+                written[name] = filled[1][partition].end if filled else min(saved[partition].size, 1)
         new = msgspec.structs.replace(old, offsets=offsets, topic_ids=topic_ids, written=written)
         return {newest.offset: msgspec.json.encode(new)}
 
@@ -106,7 +108,10 @@ class Processors:
         new = refill.moved(old)
         if not topic.topic_id or old < partition.start:
             return new, own_offsets.own(new).metadata
-        return new, own_offsets.restored(new, refill.count, topic.topic_id, old, partition.end)
+        # A processor that has not run since a promotion still knows the id of the mirror's source.
+        task = self._tasks.get(saved.group + SUFFIX, {}).get(saved.partition)
+        known_id = topic.topic_id if task is None or exact is None else task.checkpoint.topic_ids[topic.name]
+        return new, own_offsets.restored(new, refill.end, known_id, old, partition.end)
 
     def _offset(self, checkpoints: str, topic: SavedTopic, partition: int) -> int | None:
         """None also if the processor had lost its place before the back-up. It must then refuse after the restore."""
@@ -114,7 +119,8 @@ class Processors:
         if newest is None or partition >= len(topic.partitions):
             return None
         offset, saved = newest.checkpoint.offsets.get(topic.name, -1), topic.partitions[partition]
-        is_same_topic = topic.topic_id in ("", newest.checkpoint.topic_ids.get(topic.name))
+        known_id = newest.checkpoint.topic_ids.get(topic.name)
+        is_same_topic = not topic.topic_id or known_id in (topic.topic_id, topic.source_id)
         return offset if is_same_topic and saved.start <= offset <= saved.end else None
 
 

@@ -4,22 +4,28 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from typing import cast
 
 from logeion.cli.kit.common import CliError
+from logeion.client.admin.copies import copy_records, error_of
+from logeion.client.consumer.scan import AT_ONCE
 from logeion.client.errors import refusal
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.batches import SEQUENCE_LIMIT
 from logeion.client.producer.record_bytes import BATCH_OVERHEAD, size_bound
 from logeion.wire import apis
+from logeion.wire.copies import RESTORE
 from logeion.wire.errors import for_code
 from logeion.wire.records import Record, build_batch
 
 from . import archive, contents
 
 PRODUCE, INIT_PRODUCER_ID = 0, 22
+# A longer gap ends a batch, because a queue's workers go through each offset within a batch.
+GAP_MAX = 16
 
 
 async def new_producer(cluster: Cluster) -> tuple[int, int]:
@@ -36,9 +42,9 @@ async def new_producer(cluster: Cluster) -> tuple[int, int]:
 
 
 class Refill:
-    """The records get the offsets 0, 1, 2 and so on. ``marks`` are the old offsets that ``moved`` is asked for.
+    """``copy`` keeps the records' offsets, and ``produce`` numbers them from 0. ``end`` is then the partition's end.
 
-    ``values`` replaces the values at some old offsets.
+    ``marks`` are the old offsets that ``moved`` is asked for. ``values`` replaces the values at some old offsets.
     """
 
     def __init__(self, path: Path, saved: archive.SavedPartition, marks: set[int], values: dict[int, bytes]) -> None:
@@ -46,15 +52,18 @@ class Refill:
         self._marks = sorted(marks, reverse=True)
         self._moved: dict[int, int] = {}
         self.count: int = 0
+        self.end: int = 0
         self.first_timestamp: int = -1
 
     @property
     def renumbered(self) -> bool:
         """Whether the partition ends at another offset than the saved one."""
-        return self.count != self._saved.end
+        return self.end != self._saved.end
 
     def moved(self, mark: int) -> int:
-        """The new offset of the first record that was at or after this old offset; else the new end."""
+        """The new offset from which a reader gets the records that were at or after this old offset."""
+        if not self.renumbered:
+            return min(max(mark, self._saved.start), self.end)
         return self._moved.get(mark, self.count)
 
     def _portions(self, limit: int, advance: Callable[[int], None]) -> Iterator[tuple[int, list[Record]]]:
@@ -69,7 +78,6 @@ class Refill:
                     yield codec, records
                     codec, records, size = 0, [], BATCH_OVERHEAD
                 self._count(record)
-                record.offset = len(records)
                 records.append(record)
                 codec, size = codec or header.codec, size + more
             advance(header.size)
@@ -83,7 +91,32 @@ class Refill:
             self.first_timestamp = record.timestamp
         self.count += 1
 
-    async def write(
+    async def copy(self, cluster: Cluster, tp: TopicPartition, limit: int, advance: Callable[[int], None]) -> None:
+        """Like ``produce``, into a topic that is marked for a restore."""
+        for codec, records in self._portions(limit, advance):
+            batches = {run[0].offset: build_batch(run, codec=codec) for run in _runs(records)}
+            await self._extend(cluster, tp, batches, records[-1].offset + 1)
+        if self.end < self._saved.end:
+            await self._extend(cluster, tp, {}, self._saved.end)
+
+    async def _extend(self, cluster: Cluster, tp: TopicPartition, batches: dict[int, bytes], end: int) -> None:
+        """Brings the log to ``end``. ``batches`` are by their first offsets."""
+        where = f"{tp.topic}-{tp.partition}"
+        while True:
+            # After a lost answer the log may have some of the batches already.
+            lacking = b"".join(batch for offset, batch in batches.items() if offset >= self.end)
+            send = partial(_copy, cluster, tp, lacking, self.end, self._saved.start, end)
+            result = await cluster.retrying(send, what=f"writing to {where}")
+            if not self.end <= result.end <= end:
+                raise CliError(
+                    f"{where} ends at offset {result.end}, not {self.end}",
+                    "check `logeion cluster health`, and run only one restore at a time",
+                )
+            self.end = result.end
+            if result.matched:
+                return
+
+    async def produce(
         self,
         cluster: Cluster,
         tp: TopicPartition,
@@ -95,6 +128,8 @@ class Refill:
         build = partial(build_batch, producer_id=producer[0], producer_epoch=producer[1])
         where, offset = f"{tp.topic}-{tp.partition}", 0
         for codec, records in self._portions(limit, advance):
+            for delta, record in enumerate(records):
+                record.offset = delta
             batch = build(records, codec=codec, base_sequence=offset % SEQUENCE_LIMIT)
             landed = await cluster.retrying(partial(_produce, cluster, tp, batch), what=f"writing to {where}")
             if landed != offset:
@@ -103,6 +138,27 @@ class Refill:
                     "stop the topic's other producers until the restore is over",
                 )
             offset += len(records)
+        self.end = offset
+
+
+def _runs(records: list[Record]) -> Iterator[list[Record]]:
+    cuts = [at for at in range(1, len(records)) if records[at].offset - records[at - 1].offset > GAP_MAX]
+    return (records[begin:end] for begin, end in pairwise([0, *cuts, len(records)]))
+
+
+async def _copy(
+    cluster: Cluster, tp: TopicPartition, batches: bytes, expected_end: int, start: int, end: int
+) -> apis.PartitionCopied:
+    info = await cluster.topic(tp.topic)
+    copy = apis.PartitionCopy(info.topic_id, tp.partition, expected_end, batches, pad_to=end, trim_to=start)
+    # A connection carries out one copy at a time.
+    leader, purpose = cluster.metadata.leader(*tp), f"restore {tp.partition % AT_ONCE}"
+    [result] = await copy_records(
+        cluster, leader, RESTORE, [copy], timeout_s=cluster.request_timeout_s, purpose=purpose
+    )
+    if (error := error_of(result)) is not None:
+        raise error
+    return result
 
 
 async def _produce(cluster: Cluster, tp: TopicPartition, batch: bytes) -> int:

@@ -16,13 +16,20 @@ from logeion.cli.kit.progress import Progress
 from logeion.cli.kit.terminal import note, say
 from logeion.client.admin.access import checked_result
 from logeion.client.admin.admin import CREATE_TOPICS, Admin
+from logeion.client.admin.copies import can_copy, until_unmarked
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.consumer.scan import for_each
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.log.config import VALIDATION_CONFIGS
 from logeion.wire import apis
-from logeion.wire.errors import GroupIdNotFoundError, InvalidReplicationFactorError, TopicAlreadyExistsError
+from logeion.wire.copies import MARK, MIRROR_VERSION, RESTORE, SOURCE_ID
+from logeion.wire.errors import (
+    ClusterAuthorizationFailedError,
+    GroupIdNotFoundError,
+    InvalidReplicationFactorError,
+    TopicAlreadyExistsError,
+)
 
 from . import archive, queues, shared
 from .archive import SavedTopic, Shared
@@ -64,9 +71,10 @@ class Restore:
         self._cluster, self._folder, self._topics, self._shared = cluster, folder, topics, of_cluster
         self._admin, self._groups = Admin(cluster), GroupOffsets(cluster)
         self._processors = processors
+        self._keeps_offsets = False
 
     async def check(self) -> None:
-        """Raises an error for what would stop the restore half-way."""
+        """Raises an error for what would stop the restore half-way. Call it before ``run``."""
         for topic in self._topics:
             try:
                 await self._settings(topic)
@@ -79,13 +87,24 @@ class Restore:
                 raise CliError(
                     f"{topic.name} needs {topic.replicas} nodes", "start more nodes, or add --replicas N"
                 ) from error
+        self._keeps_offsets = bool(self._topics) and await self._can_keep_offsets()
         changelogs = self._processors.changelogs(self._topics)
         present = SourceCluster(self._cluster, [each for each in await self._admin.topics() if each.name in changelogs])
-        self._processors.check(await present.offsets(present.partitions, END))
+        self._processors.check(await present.offsets(present.partitions, END), keeps_offsets=self._keeps_offsets)
         groups = {offset.group for topic in self._topics for offset in topic.offsets}
         await for_each(groups, self._check_group)
         await queues.check(self._cluster, {saved.group for topic in self._topics for saved in topic.queues}, groups)
         await shared.check(self._admin, self._shared)
+
+    async def _can_keep_offsets(self) -> bool:
+        needed = f"a Logeion cluster with the feature {MIRROR_VERSION}"
+        if await can_copy(self._cluster):
+            needed = "the right Alter on the cluster"
+            with contextlib.suppress(ClusterAuthorizationFailedError):
+                await self._validated(self._topics[0], {MARK: RESTORE})
+                return True
+        note(f"note: records are numbered from 0, because keeping their offsets needs {needed}")
+        return False
 
     async def _check_group(self, group: str) -> None:
         with contextlib.suppress(GroupIdNotFoundError):
@@ -110,7 +129,8 @@ class Restore:
         """The restored topic's own settings, and all its settings. Saved defaults that differ become its own."""
         defaults = await self._validated(topic, {})
         own = {key: value for key, value in topic.inherited.items() if defaults.get(key, value) != value}
-        own |= topic.settings
+        # An older release saves a mirror's settings like all others.
+        own |= {key: value for key, value in topic.settings.items() if key not in (MARK, SOURCE_ID)}
         return own, await self._validated(topic, own) if own else defaults
 
     async def _validated(self, topic: SavedTopic, own: Mapping[str, str]) -> dict[str, str]:
@@ -132,6 +152,8 @@ class Restore:
         name = topic.name
         final, here = await self._settings(topic)
         filling = {key: value for key, value in FILLING.items() if key in here}
+        if self._keeps_offsets:
+            filling[MARK] = RESTORE
         # Each batch must fit into a segment, also if its codec makes it larger.
         room = int(here["segment.bytes"]) // 2
         limit = min(BATCH_BYTES, int(here["max.message.bytes"]), room)
@@ -150,6 +172,8 @@ class Restore:
         except BaseException:
             note(f"{name} is unfinished: run `{again(f'topic delete {name}')}`, and restore again with --skip existing")
             raise
+        if self._keeps_offsets:
+            await until_unmarked(self._cluster, RESTORE, [name])
         _report(topic, refills, here)
 
     async def _fill(self, topic: SavedTopic, limit: int) -> list[Refill]:
@@ -167,12 +191,18 @@ class Restore:
             )
             for index, saved in enumerate(topic.partitions)
         ]
-        producer = await new_producer(self._cluster)
+        producer = None if self._keeps_offsets else await new_producer(self._cluster)
         with Progress(topic.size) as progress:
+
+            def advance(size: int) -> None:
+                progress.advance(size, topic.name)
 
             async def write(index: int) -> None:
                 tp = TopicPartition(topic.name, index)
-                await refills[index].write(self._cluster, tp, producer, limit, lambda n: progress.advance(n, tp.topic))
+                if producer is None:
+                    await refills[index].copy(self._cluster, tp, limit, advance)
+                else:
+                    await refills[index].produce(self._cluster, tp, producer, limit, advance)
 
             await for_each(range(len(refills)), write)
         return refills
