@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -11,10 +13,17 @@ from hypothesis import strategies as st
 
 from logeion.log.batches import copies
 from logeion.log.batches.copies import REQUEST_OFFSETS, SPAN_MAX, STEP_OFFSETS, adopted, steps
+from logeion.log.checks.at_rest import LogAtRest
+from logeion.log.checks.scrub import Scrub
+from logeion.log.checks.verify import verify
+from logeion.log.log import Log
+from logeion.log.reading.records_end import RecordsEnd
 from logeion.wire import errors
 from logeion.wire.batch import HEADER_SIZE, iter_headers, pack_batch, read_header, stamped, verify_crc
 from logeion.wire.copies import COPIED_PRODUCER
 from logeion.wire.records import Record, build_batch
+
+from .world import NOW, batches_of, compact, find_offset, open_log, records_of, settle
 
 
 def source(*offsets: int, timestamp: int = 1_000, **options: Any) -> bytes:
@@ -86,3 +95,42 @@ def test_bounded_steps_leave_no_gap_and_each_batch_at_its_offset(gaps: list[int]
                 found += [header.base_offset] * header.count
             assert end - began <= STEP_OFFSETS + 1 and len(found) - before <= 3
     assert (found, end) == (offsets, wanted)
+
+
+def assert_sound(log: Log, offsets: list[int]) -> None:
+    directory = Path(log.store.directory)
+    scrub = Scrub(LogAtRest(directory).survey(log.config), replicated=True)
+    list(scrub.steps())
+    assert (list(records_of(log)), verify(directory).problems, scrub.finding) == (offsets, [], "")
+
+
+@pytest.mark.parametrize("gap", [5, SPAN_MAX - 1, SPAN_MAX + 5, 5 * SPAN_MAX])
+def test_a_padded_log_is_searched_compacted_and_replicated(tmp_path: Path, gap: int) -> None:
+    offsets = [gap, 2 * gap, 3 * gap]
+    records = b"".join(source(offset, timestamp=NOW + number) for number, offset in enumerate(offsets))
+    with closing(open_log(None, tmp_path / "t-0", compact=True)) as log:
+        log.append_fetched(adopt(records, 0, 4 * gap), now_ms=NOW)
+        settle(log)
+        for name in ("padded-0", "compacted-0"):
+            assert_sound(log, offsets)
+            assert find_offset(log, NOW + 1) == (2 * gap, NOW + 1, 1)
+            assert find_offset(log, -3) == (3 * gap, NOW + 2, 1)
+            assert RecordsEnd(log).search(0) == 3 * gap + 1
+            replica = open_log(None, tmp_path / name, compact=True, index_interval_bytes=0)
+            replica.append_fetched(b"".join(data for _, data in batches_of(log)), now_ms=NOW)
+            replica.close(clean=False)
+            with closing(open_log(None, tmp_path / name, compact=True)) as replica:
+                assert replica.end_offset == 4 * gap
+                assert_sound(replica, offsets)
+            compact(log, NOW)
+
+
+def test_padding_expires_with_the_records_beside_it(tmp_path: Path) -> None:
+    with closing(open_log(None, tmp_path / "t-0", segment_ms=100, retention_ms=500)) as log:
+        log.append_fetched(adopt(source(5, timestamp=NOW - 900)), now_ms=NOW)
+        log.append_fetched(adopt(source(9, timestamp=NOW), 6, 12), now_ms=NOW)
+        settle(log)
+        log.apply_retention(NOW)
+        assert (log.start_offset, list(records_of(log))) == (6, [9])
+        log.apply_retention(NOW + 900)
+        assert log.start_offset == 12

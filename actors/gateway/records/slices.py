@@ -7,6 +7,7 @@ from logeion.wire import errors
 from logeion.wire.apis import (
     AbortedTransaction,
 )
+from logeion.wire.batch import HEADER_SIZE, iter_headers, verify_crc
 from logeion.wire.records import build_batch
 
 from ...messages import Advanced, ReadFailed
@@ -14,10 +15,12 @@ from .sources import Source
 
 # How often a slice is taken if its segment is replaced meanwhile.
 SLICE_ATTEMPTS = 3
+# A fetch passes over at most so many slices of padding, each with at most so many batches.
+PADDING_MAX = 64
 
 
 def take_slice(
-    source: Source, state: Advanced, offset: int, limit: int, committed: bool
+    source: Source, state: Advanced, offset: int, limit: int, committed: bool, passes: int = PADDING_MAX
 ) -> tuple[ByteRange | None, list[AbortedTransaction]]:
     """The readable batches from ``offset`` on; the caller releases them. Raises ``KafkaError``."""
     link, view = source.link, source.view
@@ -31,7 +34,34 @@ def take_slice(
     except errors.StorageError as error:
         link.cluster.suspicion.tell(ReadFailed(topic_id=link.key[0], partition=link.key[1], offset=offset))
         raise errors.KafkaStorageError(str(error)) from error
-    return piece, aborted
+    if piece is None or piece.size % HEADER_SIZE or not passes or (end := _padding_end(piece)) is None:
+        return piece, aborted
+    # KafkaJS moves on only by records. It would fetch the same padding for ever.
+    try:
+        later = take_slice(source, state, end, limit, committed, passes - 1)
+    except errors.KafkaError:
+        piece.release()
+        raise
+    if later[0] is None:
+        return piece, aborted
+    piece.release()
+    return later
+
+
+def _padding_end(piece: ByteRange) -> int | None:
+    """The offset behind a slice that has only empty batches without a producer; None for any other slice."""
+    if piece.size > PADDING_MAX * HEADER_SIZE:
+        return None
+    try:
+        data = piece.read()
+        headers = [header for _, header in iter_headers(data)]
+        if len(headers) * HEADER_SIZE < piece.size or any(header.has_producer for header in headers):
+            return None
+        # A damaged header must not let the consumer skip records.
+        verify_crc(data, headers[-1], piece.size - HEADER_SIZE)
+    except (OSError, errors.CorruptMessageError):
+        return None
+    return headers[-1].next_offset
 
 
 def _uncommitted(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:

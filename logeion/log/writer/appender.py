@@ -263,7 +263,7 @@ class Appender:
     def roll(self, base: int | None = None) -> None:
         """See ``Log.roll``. The new segment begins at ``base``, by default at the log's end."""
         old = self._segments.active
-        if not old.size:
+        if not old.size and base is None:
             return
         begin = self._segments.end if base is None else base
         self._durability.before_roll()
@@ -276,7 +276,8 @@ class Appender:
         """Whether this batch, after those of the run, belongs into a new segment: size, age, or a full index."""
         segment = self._segments.active
         if not segment.size and not run.placed:
-            return False
+            # Compaction may have left a gap that is longer than a segment's index can count.
+            return header.last_offset - segment.base > MAX_RELATIVE
         if run.position + header.size > config.segment_bytes:
             return True
         # A producer's batch has base offset 0; a batch from the leader already has its final offset.

@@ -183,3 +183,17 @@ def test_an_older_node_is_let_in_again_once_nothing_needs_the_level() -> None:
     assert alter(world, "topic", "t", ("preallocate", None)) == 0
     assert lower(2) == 0
     assert isinstance(world.of_first_release().register(2, features=FIRST), m.NodeRegistered)
+
+
+@pytest.mark.parametrize("key", ["logeion.mirror", "logeion.mirror.source.id"])
+def test_the_settings_of_a_copy_need_their_feature_and_keep_it(key: str) -> None:
+    def set_level(level: int) -> bool:
+        change = m.FeatureChange(name="mirror.version", level=level, upgrade=1 if level else 2)
+        return isinstance(world.ask(m.UpdateFeatures(changes=[change])), m.Recorded)
+
+    world = World(1)
+    world.topic("t", [1])
+    assert set_level(0) and alter(world, "topic", "t", (key, ".restore")) == 40
+    assert set_level(1) and alter(world, "topic", "t", (key, ".restore")) == 0
+    assert not set_level(0)
+    assert alter(world, "topic", "t", (key, None)) == 0 and set_level(0)
