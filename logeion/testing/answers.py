@@ -30,6 +30,7 @@ ASKED = (
     "creations",
     "filters",
     "entries",
+    "partitions",
 )
 ANSWERED = (
     "responses",
@@ -40,6 +41,7 @@ ANSWERED = (
     "replica_election_results",
     "filter_results",
     "entries",
+    "partitions",
 )
 ASKED_PARTS = ("partition_data", "partitions", "partition_indexes")
 ANSWERED_PARTS = ("partition_responses", "partitions", "partition_result")

@@ -44,6 +44,9 @@ def take_slice(
         raise
     if later[0] is None:
         return piece, aborted
+    if _padding_end(later[0]) is not None:
+        later[0].release()
+        return piece, aborted
     piece.release()
     return later
 
