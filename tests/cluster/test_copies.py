@@ -12,7 +12,7 @@ import pytest
 import logeion
 from logeion.client.admin.copies import can_copy, until_marked, until_unmarked
 from logeion.client.net.cluster import Cluster
-from logeion.log.batches.copies import SPAN_MAX, STEP_BATCHES
+from logeion.log.batches.copies import STEP_BATCHES
 from logeion.wire import apis, errors
 from logeion.wire.batch import iter_headers
 from logeion.wire.copies import ASK, MARK, RESTORE
@@ -77,10 +77,10 @@ def test_a_fetch_gets_mere_padding_only_at_the_end_of_the_log(broker: Broker, ad
             "padded", partitions=[apis.FetchPartition(fetch_offset=offset, partition_max_bytes=70)]
         )
         answer = ask(broker.bootstrap, 1, 12, apis.FetchRequest(topics=[wanted])).responses[0].partitions[0]
-        return [(header.next_offset, header.count) for _, header in iter_headers(answer.records)]
+        return [(header.base_offset, header.count) for _, header in iter_headers(answer.records)]
 
     copy(broker.bootstrap, marked_topic(admin, "padded"), 0, source(3), source(FAR), pad_to=2 * FAR)
-    assert (fetched(0), fetched(4), fetched(FAR + 1)) == ([(4, 1)], [(FAR + 1, 1)], [(FAR + 1 + SPAN_MAX, 0)])
+    assert (fetched(0), fetched(4), fetched(FAR + 1)) == ([(3, 1)], [(FAR, 1)], [(FAR + 1, 0)])
     with logeion.connect(broker.bootstrap) as client:
         assert pyarrow.table(client.scan("padded")).num_rows == 2
 
