@@ -21,6 +21,8 @@ class Placement(Enum):
     ROOT = auto()
     # On each node. The Supervisor starts it, and restarts it.
     EACH_NODE = auto()
+    # The same, but only while Node finds work for it in the metadata log. Its crashes never end the node.
+    WHILE_NEEDED = auto()
     # As many as the other actors need. Node asks the Supervisor for them.
     POOL = auto()
     # With each replica of a partition, as the metadata log says.
@@ -33,9 +35,9 @@ class Placement(Enum):
     FOR_SHARE_GROUP = auto()
 
 
-ROOT, EACH_NODE, POOL, WITH_REPLICA, BESIDE_LEADER, ON_DEMAND, FOR_SHARE_GROUP = Placement
+ROOT, EACH_NODE, WHILE_NEEDED, POOL, WITH_REPLICA, BESIDE_LEADER, ON_DEMAND, FOR_SHARE_GROUP = Placement
 # An actor with one of these placements is a process of its own. All other actors share the workers.
-OWN_PROCESS = (ROOT, EACH_NODE, POOL)
+OWN_PROCESS = (ROOT, EACH_NODE, WHILE_NEEDED, POOL)
 IN_WORKER = (WITH_REPLICA, BESIDE_LEADER, ON_DEMAND, FOR_SHARE_GROUP)
 
 
@@ -54,7 +56,7 @@ class Kind:
     label: str = ""
     # The logger whose level operators can set; by default that of the shell's package.
     logger: str = ""
-    # Whether a node imports the shell at its start. Otherwise a worker imports it for the first actor of the kind.
+    # Whether a node imports the shell at its start. Otherwise a process imports it for its first actor of the kind.
     preloaded: bool = True
     # Whether the kind runs only where the settings' section of its name turns it on. Elsewhere it is not even imported.
     optional: bool = False
@@ -72,6 +74,7 @@ _ROWS = (
     Kind("worker", "logeion.actors.tree.worker:WorkerShell", POOL, logger="logeion.actors.tree.worker"),
     Kind("gateway", "logeion.actors.gateway.actor:GatewayShell", EACH_NODE),
     Kind("registry", "logeion.actors.registry.actor:RegistryShell", EACH_NODE, optional=True),
+    Kind("mirror", "logeion.actors.mirror.actor:MirrorShell", WHILE_NEEDED, preloaded=False),
     Kind("partition", "logeion.actors.partition.actor:PartitionShell", WITH_REPLICA),
     Kind("replica", "logeion.actors.replica.actor:ReplicaShell", WITH_REPLICA),
     Kind("coordinator", "logeion.actors.coordinator.actor:CoordinatorShell", ON_DEMAND, OFFSETS_TOPIC),

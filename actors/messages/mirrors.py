@@ -6,7 +6,7 @@ from logeion.wire import mirrors as _mirrors
 
 from .base import Message
 
-# The name of the process's lane socket.
+# The name of the process's kind, and of its lane socket.
 MIRROR = "mirror"
 
 

@@ -14,6 +14,7 @@ import msgspec
 
 from logeion.host import allowance
 from logeion.wire.errors import InvalidRequestError, NotControllerError
+from logeion.wire.mirrors import PROMOTED
 
 from .. import messages as m
 from ..kinds import OWN_PROCESS, placed
@@ -103,6 +104,8 @@ class NodeShell(Shell):
         self._killed = False
         # The log levels that were set at run time, as Node last told its processes; None until they are known.
         self._levels: dict[str, str] | None = None
+        # The same for the kinds that run only while they are needed.
+        self._needed: list[str] | None = None
         self._lanes: dict[str, Lane] = {}
         # The AwaitReady requests: lane, request number, and how many nodes must be in the cluster.
         self._awaiting: list[tuple[Lane, int, int]] = []
@@ -185,6 +188,9 @@ class NodeShell(Shell):
             self.steering.note(message)
             self.workers.supervisor(message, self.loop.time())
             self._carry_out()
+        if isinstance(message, m.ActorsListed):
+            # A new lane begins with a list, and the old lane may have lost a message.
+            self._needed = None
 
     def _note_killed(self, event: m.ActorsListed | m.ActorStarted | m.ActorExited) -> None:
         """Note an actor's end as an event. A stop is clean only if nothing has to be killed."""
@@ -248,6 +254,8 @@ class NodeShell(Shell):
         if self._stopped:
             return
         self._arm()
+        if self.machine.state.caught_up:
+            self._note_needed()
         if not self._ready and self.machine.readiness.ready:
             self._ready = True
             log.info("ready node=%d partitions=%d", self.spec.node, len(self.machine.state.locals))
@@ -264,6 +272,13 @@ class NodeShell(Shell):
             for lane in self._lanes.values():
                 if lane.peer is not None and lane.peer.kind not in WORKER_KINDS:
                     lane.tell(message)
+
+    def _note_needed(self) -> None:
+        mirrors = self.machine.image.mirrors.values()
+        needed = [m.MIRROR] if any(mirror.state != PROMOTED for mirror in mirrors) else []
+        if needed != self._needed:
+            self._needed = needed
+            self.tell_supervisor(m.KeepActors(kinds=needed))
 
     def _arm(self) -> None:
         moments = [deadline for deadline in (self.machine.deadline, self.workers.deadline) if deadline is not None]

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from ..kinds import EACH_NODE, KINDS, ROOT
+from ..kinds import EACH_NODE, KINDS, ROOT, WHILE_NEEDED
 from ..messages import Hello, Slice
 from .thespian_traps import printable
 
@@ -54,7 +54,7 @@ class ActorSpec(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     @property
     def title(self) -> str:
         kind, what = KINDS.get(self.kind), self.kind
-        if kind is not None and kind.placement not in (ROOT, EACH_NODE):
+        if kind is not None and kind.placement not in (ROOT, EACH_NODE, WHILE_NEEDED):
             what = f"{kind.label} {self.actor.partition('/')[2]}"
         return printable(f"logeion[{self.node}] {what}")
 

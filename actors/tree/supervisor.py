@@ -2,8 +2,9 @@
 
 It is simple on purpose, and has no threads and no asyncio, because it forks. It notices an exit by SIGCHLD and by
 Thespian's ChildActorExited, and reports it to Node. The Supervisor itself restarts only the fixed actors, which each
-node has: Controller, Node and Gateways. Node decides about the workers. SIGTERM stops all actors in order: first the
-Gateways, then the actors that they talk to. From then on nothing is restarted.
+node has: Controller, Node and Gateways. The mirror process counts as fixed while Node says that it is needed. Node
+decides about the workers. SIGTERM stops all actors in order: the Gateways stop before the actors that they talk to.
+From then on nothing is restarted.
 
 The runner of a program has the same Supervisor with other children (``logeion/runner/supervisor.py``).
 """
@@ -14,6 +15,7 @@ import contextlib
 import logging
 import os
 import signal
+import sys
 import time
 from collections.abc import Sequence
 from datetime import timedelta
@@ -25,7 +27,7 @@ from thespian.actors import ActorAddress, ChildActorExited, ThespianWatch, Wakeu
 from logeion import host
 
 from .. import messages as m
-from ..kinds import EACH_NODE, KINDS, POOL, kind_of, placed
+from ..kinds import EACH_NODE, KINDS, POOL, WHILE_NEEDED, kind_of, placed
 from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH, EXIT_INTENSITY
 from ..runtime.shell import FAILURE, ActorProcess
 from ..runtime.specs import ActorSpec
@@ -42,13 +44,16 @@ log: logging.Logger = logging.getLogger(KINDS["supervisor"].logger)
 
 # When a fixed actor is started again, and when the Supervisor gives up and leaves it to the command.
 FIXED = Policy(intensity=10, period_s=30.0)
+# The node serves its clients without these actors, so the Supervisor never gives up because of them.
+KEPT = Policy(intensity=sys.maxsize, backoff_max_s=2.0)
+KEPT_KINDS = placed(WHILE_NEEDED)
 # For how many actors the restarts are counted. Beyond that the oldest count is forgotten, and begins at 0 again.
 COUNTED_MAX = 10_000
 # How soon to try again to send what Node did not take, or to accept a connection.
 FLUSH_S, FLUSH = 0.02, "flush"
 TEMPORARY = placed(POOL)
 # The order of stopping; how long a process may do nothing before SIGKILL, and how often that is checked.
-STOP_ORDER = [(kind,) for kind in reversed(placed(EACH_NODE, POOL))]
+STOP_ORDER = [(kind,) for kind in reversed(placed(EACH_NODE, WHILE_NEEDED, POOL))]
 STOP_QUIET_S, STOP_LOOK_S = 3.0, 0.5
 
 
@@ -115,6 +120,7 @@ class Supervisor(Actor):
         self._node_end = NodeEnd(self._spec.run_dir, hello)
         self._life = Life(self._spec.run_dir)
         self._flushing = False
+        self._pid = os.getpid()
         signal.signal(signal.SIGTERM, self._on_sigterm)
         self._thespian_sigchld = signal.getsignal(signal.SIGCHLD)
         signal.signal(signal.SIGCHLD, self._on_sigchld)
@@ -174,6 +180,8 @@ class Supervisor(Actor):
         self._life.answer()
 
     def _on_sigterm(self, *_: Any) -> None:
+        if os.getpid() != self._pid:
+            os._exit(0)  # a child has this handler for a moment after its fork, and must not stop the whole node
         host.raise_flag(self._wake)
 
     def _on_sigchld(self, number: int, frame: Any) -> None:
@@ -204,12 +212,31 @@ class Supervisor(Actor):
                 child = self._children.get(message.actor)
                 if child is not None and child.incarnation == message.incarnation:
                     child.signal(signal.SIGKILL if message.force else signal.SIGTERM)
+            case m.KeepActors():
+                for kind in KEPT_KINDS:
+                    self._keep(f"{kind}/{self._spec.node}", needed=kind in message.kinds)
             case m.ListActors():
                 self._node_end.tell(self._listed(message.number))
             case m.LogLevels():
                 log_levels.put(Config.decode(self._spec.config).log.level, message.levels)
             case _:
                 log.warning("message dropped message=%s", type(message).__name__)
+
+    def _keep(self, actor: str, *, needed: bool) -> None:
+        """Add a fixed actor, or remove it. One that is needed again while it ends is restarted at its exit."""
+        child = self._children.get(actor)
+        if needed and actor not in self._fixed and self._stopping < 0:
+            self._fixed[actor] = Restarts(KEPT)
+            if child is None:
+                self._restarts.pop(actor, None)
+                self._start_again(actor)
+        elif not needed and actor in self._fixed:
+            del self._fixed[actor]
+            self._due.pop(actor, None)
+            if child is None:
+                self._node_end.tell(self._listed())
+            else:
+                child.signal(signal.SIGTERM)
 
     def _start_temporary(self, message: m.StartActor) -> None:
         spec = ActorSpec.decode(message.spec)
@@ -292,7 +319,10 @@ class Supervisor(Actor):
         )
         if self._stopping >= 0 or child.kind in self.temporary:
             return
-        if code == EXIT_CONFIG:
+        if child.actor not in self._fixed:
+            self._node_end.tell(self._listed())
+            return
+        if code == EXIT_CONFIG and child.kind not in KEPT_KINDS:
             self._give_up("")
         self._restart(child.actor)
 

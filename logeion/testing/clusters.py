@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar, cast
 
-from logeion.actors.kinds import EACH_NODE, ROOT, placed
+from logeion.actors.kinds import EACH_NODE, ROOT, WHILE_NEEDED, placed
 from logeion.actors.runtime import signals
 from logeion.client import clock
 from logeion.client.blocking.background import background
@@ -32,7 +32,7 @@ from .running import BrokerError, Running, actors_at, temporary_folder
 NODES = 3
 METADATA = 3
 # The kinds of actors that every node has, whatever topics and groups exist.
-OF_A_NODE = placed(ROOT, EACH_NODE)
+OF_A_NODE = placed(ROOT, EACH_NODE, WHILE_NEEDED)
 WITHIN_S = 10.0
 HEALTHY_S = 30.0
 # How long to wait for one node's answer. A node that was paused never answers.

@@ -25,6 +25,8 @@ STOPS: Final = (TRUNCATED, RECREATED, DELETED, COMPACTED, UNREADABLE)
 STARTING: Final = "starting"
 COPYING: Final = "copying"
 RETRYING: Final = "retrying"
+# The state of a partition whose node does not answer. In a paused or promoted mirror, a partition has that state.
+UNKNOWN: Final = "unknown"
 
 TlsFile = Literal["ssl_cafile", "ssl_crlfile", "ssl_certfile", "ssl_keyfile"]
 SecretText = Literal[

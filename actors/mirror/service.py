@@ -1,0 +1,62 @@
+"""The mirrors of this node as the metadata log has them, and their progress on all nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from logeion.wire.errors import RequestTimedOutError
+from logeion.wire.mirrors import PROMOTED, MirrorDescription
+
+from .. import messages as m
+from ..gateway.core.cluster_view import ClusterView
+from ..lanes.kept_lane import raise_errors
+from ..node.monitor.peers import Peers
+from ..rules.mirrors import mirror_named
+from . import shares
+from .local import LocalMirror
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# How long another node may take for its report.
+REPORT_S = 2.0
+
+
+class Mirrors:
+    """Runs a ``LocalMirror`` for each mirror that is not promoted."""
+
+    def __init__(self, cluster: ClusterView, peers: Peers) -> None:
+        self.cluster: ClusterView = cluster
+        self.peers: Peers = peers
+        self._running: dict[str, tuple[LocalMirror, asyncio.Task[None]]] = {}
+
+    def follow(self) -> None:
+        """Start and end mirrors after a change of the metadata."""
+        stored = self.cluster.image.mirrors
+        for name, (mirror, task) in list(self._running.items()):
+            if not mirror.fits(stored.get(name)):
+                del self._running[name]
+                task.cancel()
+        for name, wanted in stored.items():
+            if wanted.state != PROMOTED and name not in self._running:
+                log.info("mirror %s of %s is %s", name, wanted.definition.source.bootstrap_servers, wanted.state)
+                mirror = LocalMirror(wanted, self.cluster, self.peers)
+                task = self.cluster.loop.create_task(mirror.run())
+                task.add_done_callback(raise_errors)
+                self._running[name] = (mirror, task)
+
+    def named(self, name: str) -> LocalMirror:
+        """Raises ``KafkaError``. The Gateway answers for a promoted mirror, when the client asks again."""
+        if mirror_named(self.cluster.image, name).state == PROMOTED:
+            raise RequestTimedOutError(f"mirror {name} has just been promoted")
+        return self._running[name][0]
+
+    async def describe(self, name: str) -> MirrorDescription:
+        """The progress on all nodes. Each answers once it has the metadata that this node has. Raises KafkaError."""
+        cluster, others = self.cluster, self.peers.others()
+        question = m.DescribeMirror(name=name, applied=cluster.applied, own=True)
+        asked = (self.peers.try_ask(node, m.MIRROR, question, m.MirrorDescribed, REPORT_S) for node in others)
+        answers = zip(others, await asyncio.gather(*asked), strict=True)
+        reports = {node: answer.description if answer else None for node, answer in answers}
+        reports[cluster.node] = self.named(name).report()
+        return shares.merged(cluster.image, cluster.image.mirrors[name], reports)

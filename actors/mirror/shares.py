@@ -1,0 +1,65 @@
+"""How the nodes share the work of a mirror, and how their reports make one description. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from logeion.wire.copies import SOURCE_ID
+from logeion.wire.mirrors import STARTING, UNKNOWN, MirrorDescription, PartitionStatus
+
+from ..metadata.image import MetadataImage
+from ..metadata.mirrors import MirrorChanged
+from ..rules.mirrors import copies_of
+from .machine import Assigned
+
+
+def syncing_node(image: MetadataImage) -> int | None:
+    """The node that copies topics, settings, groups' offsets and ACLs."""
+    return min(image.brokers.keys() - image.fenced, default=None)
+
+
+def partitions(image: MetadataImage, name: str) -> Iterator[tuple[int, Assigned]]:
+    """Each partition of a mirror, with its leader. A topic without a source id is not yet known to be empty."""
+    for topic in copies_of(image, name):
+        if source_id := image.configs_of("topic", topic.name).get(SOURCE_ID):
+            compacted = "compact" in image.topic_config(topic.name, "cleanup.policy")
+            retention_ms = int(image.topic_config(topic.name, "delete.retention.ms")) if compacted else None
+            for number, state in topic.partitions.items():
+                yield state.leader, Assigned(topic.name, topic.topic_id, number, source_id, retention_ms)
+
+
+def stopped(image: MetadataImage) -> set[tuple[str, int]]:
+    """The partitions with a stored stop, by the names of their topics."""
+    return {(topic.name, number) for topic_id, number in image.mirror_stops if (topic := image.topic_by_id(topic_id))}
+
+
+def merged(
+    image: MetadataImage, mirror: MirrorChanged, reports: Mapping[int, MirrorDescription | None]
+) -> MirrorDescription:
+    """The whole mirror. Only its leader's report counts for a partition. None stands for a node without an answer."""
+    answers = {node: report for node, report in sorted(reports.items()) if report is not None}
+    told = {(node, row.topic, row.partition): row for node, report in answers.items() for row in report.partitions}
+    topics = sorted(copies_of(image, mirror.definition.name), key=lambda topic: topic.name)
+    rows = []
+    for topic in topics:
+        for number, state in sorted(topic.partitions.items()):
+            row = told.get((state.leader, topic.name, number)) or PartitionStatus(
+                topic=topic.name,
+                partition=number,
+                state=STARTING if state.leader in answers else UNKNOWN,
+                error="it has no leader in this cluster: see `logeion cluster health`" if state.leader < 0 else "",
+            )
+            stop = image.mirror_stops.get((topic.topic_id, number))
+            rows.append(replace(row, state=stop.state, error=stop.reason) if stop else row)
+    problems = [f"mirror/{node} does not answer: see `logeion actors`" for node in sorted(reports.keys() - answers)]
+    problems += dict.fromkeys(problem for report in answers.values() for problem in report.problems)
+    return MirrorDescription(
+        definition=mirror.definition,
+        state=mirror.state,
+        topics=[topic.name for topic in topics],
+        partitions=rows,
+        problems=problems,
+        notes=list(dict.fromkeys(note for report in answers.values() for note in report.notes)),
+    )
