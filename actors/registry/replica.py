@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from logeion.wire import errors
+from logeion.wire.copies import MARK
 
 from .. import messages as m
 from ..gateway.core.cluster_view import ClusterView
@@ -52,6 +53,7 @@ class Replica:
         self._is_whole = False
         # None while there is no topic.
         self._route: Route | None = None
+        self._mirror = ""
         self._task: asyncio.Task[None] | None = None
         # The session of ``_route``, once it has loaded the log.
         self._session: RegistrySession | None = None
@@ -67,11 +69,12 @@ class Replica:
     # Sessions
 
     def follow(self) -> None:
-        """The metadata has changed: begin a new session if the leader epoch has."""
+        """The metadata has changed: begin a new session if the leader epoch has, or if a copy is promoted."""
         topic = self._cluster.image.topic(SCHEMAS_TOPIC)
         state = topic and self._cluster.image.partition(topic.topic_id, 0)
         route = Route(state.topic_id, state.partition, state.leader, state.leader_epoch) if state else None
-        if route == self._route:
+        was, self._mirror = self._mirror, self._cluster.image.topic_config(SCHEMAS_TOPIC, MARK)
+        if route == self._route and was == self._mirror:
             return
         if self._route is not None and (route is None or route.topic_id != self._route.topic_id):
             log.warning("%s was deleted, and with it all schemas", SCHEMAS_TOPIC)

@@ -22,6 +22,7 @@ import msgspec
 from logeion.log.reading.view import Descriptors, LogView
 from logeion.wire import errors
 from logeion.wire.batch import iter_headers
+from logeion.wire.copies import MARK, RESTORE
 from logeion.wire.records import Record as LogRecord
 from logeion.wire.records import batch_records, build_batch
 
@@ -222,6 +223,9 @@ class Writer(RegistrySession):
     async def _append(self, records: list[Record]) -> int:
         """The offset behind these records, once they are committed. After a ``RegistryError`` nothing is written."""
         self._check_topic()  # the topic may have changed while the caller waited
+        if mirror := self.cluster.image.topic_config(SCHEMAS_TOPIC, MARK):
+            until = "the restore has ended" if mirror == RESTORE else f"`logeion mirror promote {mirror}`"
+            raise RegistryError(Code.NOT_PERMITTED, f"{SCHEMAS_TOPIC} is a copy: the registry is read-only until {until}")
         now_ms, append = self.cluster.system.now_ms(), append_of(self._opening)
         batch = [
             LogRecord(offset=at, timestamp=now_ms, key=key, value=value) for at, (key, value) in enumerate(records)
