@@ -225,7 +225,9 @@ class Writer(RegistrySession):
         self._check_topic()  # the topic may have changed while the caller waited
         if mirror := self.cluster.image.topic_config(SCHEMAS_TOPIC, MARK):
             until = "the restore has ended" if mirror == RESTORE else f"`logeion mirror promote {mirror}`"
-            raise RegistryError(Code.NOT_PERMITTED, f"{SCHEMAS_TOPIC} is a copy: the registry is read-only until {until}")
+            raise RegistryError(
+                Code.NOT_PERMITTED, f"{SCHEMAS_TOPIC} is a copy: the registry is read-only until {until}"
+            )
         now_ms, append = self.cluster.system.now_ms(), append_of(self._opening)
         batch = [
             LogRecord(offset=at, timestamp=now_ms, key=key, value=value) for at, (key, value) in enumerate(records)

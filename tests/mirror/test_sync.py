@@ -1,0 +1,227 @@
+"""Single rounds of ``Sync`` between two real nodes.
+
+The rounds run under the name of a restore, which needs no stored mirror. So no mirror process makes rounds of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import uuid
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+import logeion
+from logeion.actors.mirror.sync import Sync
+from logeion.client.acls import Acl
+from logeion.client.admin import mirror_reads, mirror_rules
+from logeion.client.admin.admin import Admin
+from logeion.client.admin.copies import copy_records, until_marked
+from logeion.client.consumer.group_offsets import CommittedOffset, GroupOffsets
+from logeion.client.errors import ClientError
+from logeion.client.net.cluster import Cluster
+from logeion.client.positions import TopicPartition
+from logeion.testing import Broker, broker
+from logeion.wire.apis import PartitionCopy
+from logeion.wire.copies import MARK, RESTORE, SOURCE_ID
+from logeion.wire.mirrors import MirrorDefinition, Source
+from tests.harness.command import ANSWER_S
+from tests.harness.in_process import run
+from tests.harness.polling import until
+
+GUARDED = {"acls.enabled": "true", "acls.allow_if_no_acl": "true", "acls.super_users": "User:ANONYMOUS"}
+
+
+@pytest.fixture(scope="module")
+def nodes() -> Iterator[tuple[Broker, Broker]]:
+    with broker(GUARDED) as source, broker(GUARDED) as target:
+        run("cluster", "config", "--set", "log.retention.ms=-1", "-b", source.bootstrap)
+        yield source, target
+
+
+class Pair(contextlib.ExitStack):
+    """Both nodes. ``name`` is the test's own topic and group."""
+
+    def __init__(self, source: Broker, target: Broker) -> None:
+        super().__init__()
+        self.source, self.target, self.name = source, target, uuid.uuid4().hex
+        self.first = TopicPartition(self.name, 0)
+        self.run = self.enter_context(asyncio.Runner()).run
+        self.there, self.here = Cluster(source.bootstrap), Cluster(target.bootstrap)
+        self.callback(lambda: (self.run(self.there.close()), self.run(self.here.close())))
+        self.definition = MirrorDefinition(name=RESTORE, source=Source(source.bootstrap), topics=(f"{self.name}*",))
+
+    def round(self, *, final: bool = False, **options: Any) -> Sync:
+        sync = Sync(self.definition, self.there, self.here, **options)
+        self.run(sync.once(final))
+        return sync
+
+    def own_settings(self, suffix: str = "") -> dict[str, str | None]:
+        configs = self.run(Admin(self.here).topic_configs(self.name + suffix))
+        return {config.name: config.value for config in configs if config.source == "topic"}
+
+    def copy_to(self, end: int) -> None:
+        now = self.run(until_marked(self.here, RESTORE, [self.name]))[self.first]
+        copy = PartitionCopy(topic_id=self.here.metadata.topic(self.name).topic_id, expected_end=now, pad_to=end)
+        assert self.run(copy_records(self.here, 1, RESTORE, [copy]))[0].end == end
+
+    def begin(self, end: int) -> None:
+        self.source.topic(name=self.name)
+        self.round()
+        self.copy_to(end)
+
+    def commit(self, cluster: Cluster, offset: int, epoch: int = -1) -> None:
+        self.run(GroupOffsets(cluster).commit(self.name, *({self.first: value} for value in (offset, "text", epoch))))
+
+    def committed(self) -> CommittedOffset | None:
+        return self.run(GroupOffsets(self.here).committed(self.name)).get(self.first)
+
+
+@pytest.fixture
+def pair(nodes: tuple[Broker, Broker]) -> Iterator[Pair]:
+    with Pair(*nodes) as both:
+        yield both
+
+
+def test_topics_partitions_and_settings_follow_but_not_those_for_safety(pair: Pair) -> None:
+    name, source = pair.name, Admin(pair.there)
+    unsafe = {"unclean.leader.election.enable": "true", "logeion.flush": "os"}
+    pair.source.topic(2, name=name, configs={"cleanup.policy": "compact"} | unsafe)
+    other = pair.source.topic()
+    assert pair.round().problems == []
+    always = {MARK: RESTORE, SOURCE_ID: pair.run(source.topic(name)).topic_id, "retention.ms": "-1"}
+    assert pair.own_settings() == always | {"cleanup.policy": "compact"}
+
+    pair.run(source.grow_topic(name, 3))
+    pair.run(source.alter_topic(name, set_values={"segment.ms": "5000"}, unset=["cleanup.policy"]))
+    pair.run(Admin(pair.here).alter_topic(name, set_values={"min.insync.replicas": "2"}))
+    assert pair.round().problems == []
+    assert pair.own_settings() == always | {"segment.ms": "5000", "min.insync.replicas": "2"}
+    topics = {topic.name: len(topic.partitions) for topic in pair.run(Admin(pair.here).topics())}
+    assert (topics[name], topics.keys() & {other, mirror_reads.TRIAL_TOPIC}) == (3, set())
+
+
+def test_a_deleted_topic_stays_and_gets_nothing_from_its_successor(pair: Pair) -> None:
+    pair.begin(10)
+    before = pair.own_settings()
+    pair.run(Admin(pair.there).delete_topic(pair.name))
+    assert pair.round().notes == [f"topics that the source no longer shows are kept ({pair.name})"]
+    pair.source.topic(name=pair.name, configs={"retention.ms": "1"})
+    pair.commit(pair.there, 5)
+    (problem,) = pair.round().problems
+    assert "copy of another topic" in problem
+    assert (pair.own_settings(), pair.committed()) == (before, None)
+
+
+def test_only_an_empty_topic_that_fits_is_taken_over(pair: Pair) -> None:
+    for suffix, partitions in (("-filled", 2), ("-larger", 3), ("-smaller", 1)):
+        pair.source.topic(2, name=pair.name + suffix)
+        pair.target.topic(partitions, name=pair.name + suffix)
+    pair.target.produce(f"{pair.name}-filled", "ours", partition=1)
+    filled, larger = pair.round().problems
+    assert "has records here" in filled
+    assert "3 partitions here, but 2" in larger
+    assert pair.own_settings("-filled") == pair.own_settings("-larger") == {}
+    assert pair.own_settings("-smaller").keys() == {MARK, SOURCE_ID, "retention.ms"}
+
+
+def test_a_record_that_arrives_just_before_the_mark_prevents_the_copy(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pair.source.topic(name=pair.name)
+    pair.target.topic(name=pair.name)
+    all_offsets = mirror_reads.all_offsets
+
+    async def then_produce(*arguments: Any) -> Any:
+        ends = await all_offsets(*arguments)
+        await asyncio.to_thread(pair.target.produce, pair.name, "ours")
+        return ends
+
+    with monkeypatch.context() as patch:
+        patch.setattr(mirror_reads, "all_offsets", then_produce)
+        assert "has records here" in pair.round().problems[0]
+    assert f"unset its {MARK}" in pair.round().problems[0]
+    assert SOURCE_ID not in pair.own_settings()
+
+
+def test_an_offset_follows_without_its_epoch_and_never_beyond_the_copy(pair: Pair) -> None:
+    pair.begin(4)
+    pair.commit(pair.there, 7, epoch=12)
+    pair.round(stopped=lambda: [(pair.name, 0)])
+    assert pair.committed() is None
+    pair.round()
+    assert pair.committed() == CommittedOffset(4, "", -1)
+    pair.copy_to(10)
+    pair.round()
+    assert pair.committed() == CommittedOffset(7, "text", -1)
+    pair.commit(pair.there, 2)
+    assert pair.round(final=True).problems == []
+    assert pair.committed() == CommittedOffset(2, "text", -1)
+
+
+def test_a_group_with_members_here_is_left_alone_and_later_only_moved_forward(pair: Pair) -> None:
+    pair.begin(10)
+    pair.commit(pair.here, 5)
+    pair.commit(pair.there, 7)
+    with logeion.connect(pair.target.bootstrap) as client:
+        consumer = client.consume(pair.name, group_id=pair.name, enable_auto_commit=False)
+        until(lambda: consumer.poll(timeout=0.05) or client.admin.group(pair.name).members, ANSWER_S)
+        assert "with members here" in pair.round().notes[0]
+    pair.commit(pair.there, 3)
+    assert "not moved back" in pair.round().notes[0]
+    assert pair.committed() == CommittedOffset(5, "text")
+    pair.commit(pair.there, 8)
+    assert pair.round().notes == []
+    assert pair.committed() == CommittedOffset(8, "text")
+
+
+def test_a_consumer_without_membership_is_not_moved_back(pair: Pair) -> None:
+    pair.begin(10)
+    pair.commit(pair.here, 5, epoch=0)
+    pair.commit(pair.there, 3)
+    pair.round()
+    assert pair.committed() == CommittedOffset(5, "text", 0)
+
+
+def test_nothing_follows_after_a_promotion_or_from_another_cluster(pair: Pair) -> None:
+    pair.begin(10)
+    pair.commit(pair.there, 3)
+    promoted: list[bool] = []
+    # The round asks for the stopped partitions after it has read the source's offsets.
+    sync = pair.round(active=lambda: not promoted, stopped=lambda: promoted.append(True) or ())
+    assert "the mirror has ended" in sync.problems[0]
+    pair.definition = replace(pair.definition, source_cluster_id="former")
+    with pytest.raises(ClientError, match="another cluster"):
+        pair.round()
+    assert pair.committed() is None
+
+
+def test_acls_follow_on_request_and_ours_are_kept(pair: Pair) -> None:
+    name, source, target = pair.name, Admin(pair.there), Admin(pair.here)
+    pair.source.topic(name=name)
+    revoked, ours = Acl("ada", "write", "topic", name), Acl("bob", "read", "topic", name)
+    lasting = {Acl("ada", "read", "group", name), Acl("eve", "all", "topic", name[:9], prefixed=True, deny=True)}
+    pair.run(source.create_acls([revoked, *lasting, Acl("ada", "alter", "cluster"), Acl("ada", "read", "topic", "x")]))
+    pair.run(target.create_acls([ours]))
+    pair.round()
+    assert pair.run(target.acls()) == [ours]
+    pair.definition = replace(pair.definition, acls=True)
+    sync = pair.round()
+    assert set(pair.run(target.acls())) == {revoked, ours, *lasting}
+    pair.run(source.delete_acls([revoked]))
+    pair.run(sync.once())
+    assert set(pair.run(target.acls())) == {ours, *lasting}
+    assert sync.notes == [f"ACLs that the source lacks are kept (User:bob read {name})"]
+
+
+def test_settings_of_other_brokers_cause_no_change() -> None:
+    ratio, ours = "min.cleanable.dirty.ratio", "logeion.value.payload.validation"
+    theirs = {ratio: "1.0E-4", "message.format.version": "3.0", "remote.storage.enable": "true"}
+    source = mirror_rules.TopicState("t", "", 1, theirs, frozenset(theirs))
+    here = source._replace(settings={ratio: "0.0001", ours: "true"}, own=frozenset({ratio, ours}))
+    defaults = {ratio: "0.5", ours: "false", "remote.storage.enable": "false"}
+    assert mirror_rules.setting_changes(source, here, defaults) == ({}, [])
+    assert mirror_rules.unknown_settings(source, defaults) == ["message.format.version"]
