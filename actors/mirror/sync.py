@@ -91,10 +91,11 @@ class Sync:
         async with self._one_round:
             self._problems, self._notes = [], {}
             topics = await self._source_topics()
-            copies = await self._follow_topics(topics)
-            if self._definition.acls:
+            acls = await self._deny_first(topics) if self._definition.acls else None
+            copies = await self._follow_topics(topics, may_add=acls is not None or not self._definition.acls)
+            if acls is not None:
                 with self._trying("the ACLs do not follow"):
-                    await self._follow_acls(copies)
+                    await self._follow_acls(acls, copies)
             with self._trying("group offsets do not follow"):
                 await self._follow_groups(copies, final)
             self.problems = sorted(self._problems)
@@ -133,7 +134,7 @@ class Sync:
         self._problems += [f"{name} has just been deleted at the source" for name in topics if name not in kept]
         return kept
 
-    async def _follow_topics(self, topics: Mapping[str, TopicState]) -> dict[str, TopicState]:
+    async def _follow_topics(self, topics: Mapping[str, TopicState], *, may_add: bool) -> dict[str, TopicState]:
         """Returns those of the source's topics that have a copy now."""
         here, failed = await reads.topic_states(self._target, self._definition)
         defaults = await reads.default_settings(self._target)
@@ -142,6 +143,8 @@ class Sync:
             with self._trying(f"{name} does not follow"):
                 if name in failed:
                     raise failed[name]
+                if not may_add and not (name in here and rules.is_copy(self._name, here[name])):
+                    continue
                 if name in here:
                     await self._take_over(topic, here[name], defaults)
                     copies[name] = topic
@@ -229,13 +232,14 @@ class Sync:
                 return
             with self._trying(f"the offsets of the group {group.group} cannot be read at the source"):
                 committed = await calls.committed(group.group, deadline_s=GROUP_S)
-                asked = [where for where in committed if where.topic in copies]
-                if asked and final:
+                # Kafka tells of a first commit in an open transaction only if the request names its partition.
+                names = sorted({where.topic for where in committed} or copies) if final else []
+                if asked := reads.partitions_of(copies[name] for name in names if name in copies):
                     committed = await calls.committed(group.group, asked, stable=True, deadline_s=GROUP_S)
-                    if _has_members(group):
+                if followed := {where: offset for where, offset in committed.items() if where.topic in copies}:
+                    offsets[group.group] = followed
+                    if final and _has_members(group):
                         self._note("groups still have members at the source, whose later commits are lost", group.group)
-                if asked:
-                    offsets[group.group] = {where: at for where, at in committed.items() if where.topic in copies}
 
         await for_each(groups.values(), read)
         return offsets
@@ -260,16 +264,28 @@ class Sync:
 
     # ACLs
 
-    async def _follow_acls(self, copies: Mapping[str, TopicState]) -> None:
-        theirs, ours = set(await Admin(self._source).acls()), set(await self._admin.acls())
+    async def _deny_first(self, topics: Mapping[str, TopicState]) -> set[Acl] | None:
+        """Returns the source's ACLs, or None after an error. An ACL with * would open a new topic before its denial."""
+        with self._trying("the ACLs do not follow, so new topics wait"):
+            theirs = set(await Admin(self._source).acls())
+            denials = {acl for acl in theirs if acl.deny and rules.is_followed(acl, topics)}
+            new = denials.difference(await self._admin.acls(deny=True))
+            self._check_active()
+            self._seen_acls |= denials
+            await self._admin.create_acls(sorted(new))
+            return theirs
+        return None
+
+    async def _follow_acls(self, theirs: set[Acl], copies: Mapping[str, TopicState]) -> None:
+        ours = set(await self._admin.acls())
         wanted = {acl for acl in theirs if rules.is_followed(acl, copies)}
         self._seen_acls |= wanted
-        new, revoked = sorted(wanted - ours), sorted(self._seen_acls & ours - theirs)
+        new, revoked = sorted(wanted - ours), sorted((self._seen_acls & ours) - theirs)
         self._check_active()
-        # Whatever takes a right away comes first, so no step allows more than the source did or does.
-        for restricts in (True, False):
-            await self._admin.create_acls(acl for acl in new if acl.deny == restricts)
-            await self._admin.delete_acls(acl for acl in revoked if acl.deny != restricts)
+        # Denials go last, so that they outlive the permissions which they limit.
+        await self._admin.delete_acls(acl for acl in revoked if not acl.deny)
+        await self._admin.create_acls(new)
+        await self._admin.delete_acls(acl for acl in revoked if acl.deny)
         if new or revoked:
             log.info("mirror %s: created %d ACLs, and deleted %d", self._name, len(new), len(revoked))
         for acl in sorted(ours - theirs - self._seen_acls):

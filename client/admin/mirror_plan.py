@@ -187,6 +187,9 @@ async def _plan_access(
     followed = sum(rules.is_followed(acl, topics) for acl in acls)
     if definition.acls:
         plan.acls = followed
+        wide = [acl for acl in acls if acl.resource != "topic" or acl.prefixed or acl.name not in topics]
+        if names := {f"{acl.resource} {acl.name}" for acl in wide if rules.is_followed(acl, topics)}:
+            plan.warnings.append(f"some ACLs will also apply to this cluster's own topics and groups ({some(names)})")
         if followed < len(acls):
             plan.warnings.append(f"ACLs on the cluster or on other topics are not copied ({len(acls) - followed})")
     elif followed:

@@ -217,6 +217,33 @@ def test_acls_follow_on_request_and_ours_are_kept(pair: Pair) -> None:
     assert sync.notes == [f"ACLs that the source lacks are kept (User:bob read {name})"]
 
 
+def test_a_new_topic_waits_for_its_denials(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    pair.source.topic(name=pair.name)
+    pair.run(Admin(pair.there).create_acls([Acl("eve", "read", "topic", pair.name, deny=True)]))
+    pair.definition = replace(pair.definition, acls=True)
+
+    async def fail(*arguments: object) -> None:
+        raise ClientError("no answer")
+
+    monkeypatch.setattr(Admin, "create_acls", fail)
+    assert pair.round().problems == ["the ACLs do not follow, so new topics wait: no answer"]
+    assert pair.name not in {topic.name for topic in pair.run(Admin(pair.here).topics())}
+
+
+def test_the_final_round_reports_offsets_in_an_open_transaction(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    pair.begin(10)
+    pair.commit(pair.there, 3)
+    with logeion.connect(pair.source.bootstrap) as client:
+        producer = client.producer(transactional_id=pair.name)
+        with producer.transaction(), monkeypatch.context() as patch:
+            producer.send_offsets_to_transaction({pair.first: 6}, pair.name)
+            assert pair.round().problems == []
+            patch.setattr("logeion.actors.mirror.sync.GROUP_S", 0.5)
+            assert f"group {pair.name} cannot be read" in str(pair.round(final=True).problems)
+    assert pair.round(final=True).problems == []
+    assert pair.committed() == CommittedOffset(6)
+
+
 def test_settings_of_other_brokers_cause_no_change() -> None:
     ratio, ours = "min.cleanable.dirty.ratio", "logeion.value.payload.validation"
     theirs = {ratio: "1.0E-4", "message.format.version": "3.0", "remote.storage.enable": "true"}

@@ -254,7 +254,7 @@ def resume(name: str, bootstrap: str, timeout_s: float) -> None:
 
 @mirror.command()
 @_name
-@click.option("--force", is_flag=True, help="Do not ask the source. Records may be missing; open transactions abort.")
+@click.option("--force", is_flag=True, help="Also without the source. Records may be missing; open transactions abort.")
 @yes_option
 @output_option
 @connection_options
