@@ -92,4 +92,6 @@ class WorkerBusy(Message, frozen=True, kw_only=True):
     leaders: dict[str, float] = {}
 
 
-AnyProcessMessage = WorkerBusy | StartActor | StopActor | KeepActors | ListActors | ActorsListed | ActorStarted | ActorExited
+AnyProcessMessage = (
+    WorkerBusy | StartActor | StopActor | KeepActors | ListActors | ActorsListed | ActorStarted | ActorExited
+)

@@ -60,7 +60,7 @@ class LocalMirror:
         self.name: str = stored.definition.name
         self._cluster, self._run_dir = cluster, peers.run_dir
         self.target: Cluster = UserCluster(peers, m.ConsoleClient(principal=None, host=m.MIRROR), REQUEST_S, CLIENT_ID)
-        self._opened = [self.target]
+        self._opened: list[Cluster] = [self.target]
         self._copier: Copier | None = None
         self._followed = -1
         # The partitions led here that are paused or stopped, and their ends here and at the source.

@@ -204,6 +204,20 @@ CLUSTER_METRICS: dict[str, list[Row]] = {
         ),
         Row("logeion_queue_members", "group", "Workers of the queue."),
     ],
+    "Mirrors": [
+        Row("logeion_mirror_lag", "mirror,topic,partition", "Offsets that are not copied yet. Absent if unknown."),
+        Row("logeion_mirror_end_offset", "mirror,topic,partition", "The offset after the last copied record."),
+        Row(
+            "logeion_mirror_partitions",
+            "mirror,state",
+            "Partitions that are copying, starting, retrying, paused or stopped; unknown if their node is silent.",
+        ),
+        Row(
+            "logeion_mirror_problems",
+            "mirror",
+            "Failures apart from single partitions, such as a topic or a group's offsets that cannot be copied.",
+        ),
+    ],
 }
 
 METRICS: dict[str, Row] = {row.name: row for rows in (NODE_METRICS | CLUSTER_METRICS).values() for row in rows}

@@ -19,15 +19,25 @@ from playwright.sync_api import Page
 import logeion
 from logeion import Acl
 from logeion.client.positions import TopicPartition
-from logeion.testing.clusters import Cluster
 from logeion.testing.secured import SecuredBroker, secured_broker
 from tests.console.pages import click, fill, log_in, slow_move, submit, visit, watched
-from tests.harness.browser import PHONE, address, chromium, running, token
+from tests.harness.browser import PHONE, address, chromium, token
 from tests.harness.share_member import busy_queue
+from tests.mirror.pairs import Pair, paired
 
 DESK = {"width": 1100, "height": 626}
 PLACES = ["topics", "topic?name=orders", "records?topic=orders&limit=9", "groups", "group?name=billing"]
-PLACES += ["queues", "queue?name=mail", "transactions", "actors", "events", "chaos", ""]
+PLACES += [
+    "queues",
+    "queue?name=mail",
+    "transactions",
+    "mirrors",
+    "mirror?name=legacy",
+    "actors",
+    "events",
+    "chaos",
+    "",
+]
 LISTS = USERS, ACL_LIST, QUOTAS = [f"access?list={kind}" for kind in ("users", "acls", "quotas")]
 SECURED_PLACES = {
     "topic": "topic?name=orders",
@@ -80,7 +90,9 @@ def trade(bootstrap: str, done: threading.Event) -> None:
                         consumer.commit()
 
 
-def photograph(page: Page, cluster: Cluster, out: Path) -> None:
+def photograph(page: Page, pair: Pair, out: Path) -> None:
+    cluster = pair.target
+
     def shoot(name: str, place: str = "", wait_s: float = 1.5) -> None:
         page.goto(f"/#/{place}")
         page.wait_for_timeout(wait_s * 1000)
@@ -91,6 +103,7 @@ def photograph(page: Page, cluster: Cluster, out: Path) -> None:
         cluster.topic(partitions, name=name)
     with busy_queue(cluster, "mail"):
         shoot("working", "queue?name=mail")
+    pair.mirrored("legacy", 3, bytes_per_second=50_000_000)
     done = threading.Event()
     trader = threading.Thread(target=trade, args=(cluster.bootstrap, done))
     trader.start()
@@ -107,6 +120,9 @@ def photograph(page: Page, cluster: Cluster, out: Path) -> None:
         page.locator("tbody button").first.click()
         page.locator("dialog pre").first.wait_for()
         page.screenshot(path=out / "healthy-record.png")
+        pair.stop("legacy")
+        for place in ("", "mirrors", "mirror?name=legacy"):
+            shoot("stopped", place, 2)
         with slow_move(cluster, "archive"):
             shoot("moving", "nodes", 7)
             page.set_viewport_size(PHONE)
@@ -177,9 +193,9 @@ def furnish(broker: SecuredBroker) -> None:
 def main(out: Path, only: str = "") -> None:
     with tempfile.TemporaryDirectory() as folder, chromium() as browser:
         if only != "forms":
-            with running(Path(folder)) as nodes, watched(browser, address(nodes), viewport=DESK) as page:
-                page.goto(f"/#token={token(nodes)}")
-                photograph(page, nodes, out)
+            with paired(Path(folder), 3) as pair, watched(browser, address(pair.target), viewport=DESK) as page:
+                page.goto(f"/#token={token(pair.target)}")
+                photograph(page, pair, out)
         if only != "cluster":
             with secured_broker({"http.private": "true"}) as broker, watched(browser, address(broker)) as page:
                 page.goto("/")

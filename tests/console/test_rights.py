@@ -20,6 +20,7 @@ from logeion.errors import KafkaError, UnknownTopicOrPartitionError
 from logeion.schemas import parse
 from logeion.schemas.framing import prefix
 from logeion.wire import apis
+from logeion.wire.mirrors import MirrorDefinition, Secrets, Source
 from tests.console.users import PASSWORD, WITHIN_S, Users, all_routes, whole, with_users
 from tests.harness.polling import until
 from tests.harness.registry import record
@@ -69,6 +70,9 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
                 producer.send(STATUS_PREFIX + topic, b"no report")
             # Only the schema of the other topic could show this record's field.
             producer.send("ours", prefix(ids["secret"]) + parse("AVRO", record("R", "x")).encode({"x": 1}))
+        # The mirror never connects, because its TLS file cannot be loaded.
+        standby = MirrorDefinition(name="standby", source=Source("127.0.0.1:1", "SSL"))
+        users.admin.create_mirror(standby, Secrets(files={"ssl_cafile": b"secret"}))
         both = {TopicPartition(topic, 0): 0 for topic in TOPICS}
         for group, queue in zip(GROUPS, QUEUES, strict=True):
             users.admin.commit_group_offsets(group, both)
@@ -237,6 +241,17 @@ READS = {
         "",
         lambda answer: column(answer, "name"),
         lambda port, _: {name for name in TOPICS if outcome(port.first, STATUS_PREFIX + name) != DENIED},
+    ),
+    "/api/mirrors": Read(
+        "",
+        lambda answer: column(answer, "name"),
+        lambda port, _: {each.definition.name for each in port.admin.mirrors()},
+    ),
+    "/api/mirror": Read(
+        "name={}",
+        lambda answer: answer["state"],
+        lambda port, name: port.admin.describe_mirror(name).state,
+        ("standby",),
     ),
     "/api/subjects": Read("", lambda answer: column(answer, "subject"), lambda port, _: {*port.registry("/subjects")}),
     "/api/subject": Read(

@@ -11,6 +11,7 @@ import httpx
 import pytest
 
 import logeion
+from logeion.actors.node.monitor.mirror_figures import STATES
 from logeion.cli.generate import prometheus
 from tests.harness.polling import until
 from tests.harness.secured import Secrets, SecuredClient, addresses_of, secured_broker
@@ -55,7 +56,24 @@ def test_the_alerts_fire_for_what_needs_an_operator_and_for_nothing_else(tmp_pat
     series = {f'{EXPIRY}{{file="{days}"}}': f"{days * 86_400}+0x10" for days in (0, 20, 300)}
     series |= {f'{LOGINS}{{listener="often"}}': "0+5x10", f'{LOGINS}{{listener="seldom"}}': "0+1x10"}
     series["logeion_partitions_stalled"] = "1+0x10"
+    # Each mirror's state, problems, end and lag. The busy one always lags a little, but by less than five minutes.
+    for name, (state, problems, end, lag) in {
+        "busy": ("copying", 0, "0+100x10", 300),
+        "slow": ("copying", 0, "0+100x10", 700),
+        "cut": ("retrying", 0, "5+0x10", 0),
+        "partial": ("copying", 1, "5+0x10", 0),
+        "dead": ("stopped", 0, "5+0x10", 0),
+    }.items():
+        for each in STATES:
+            series[f'logeion_mirror_partitions{{mirror="{name}",state="{each}"}}'] = f"{int(each == state)}+0x10"
+        series[f'logeion_mirror_problems{{mirror="{name}"}}'] = f"{problems}+0x10"
+        series[f'logeion_mirror_end_offset{{mirror="{name}",topic="t",partition="0"}}'] = end
+        series[f'logeion_mirror_lag{{mirror="{name}",topic="t",partition="0"}}'] = f"{lag}+0x10"
     firing = [
+        'alertname="LogeionMirrorLags",mirror="slow"',
+        'alertname="LogeionMirrorFails",mirror="cut"',
+        'alertname="LogeionMirrorFails",mirror="partial"',
+        'alertname="LogeionMirrorStopped",mirror="dead",state="stopped"',
         'alertname="LogeionCertificateAlmostExpired",file="0"',
         'alertname="LogeionCertificateExpiresSoon",file="20"',
         'alertname="LogeionLoginsFail",listener="often"',

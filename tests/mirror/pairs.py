@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import logeion
 from logeion.testing.clusters import Cluster
-from logeion.wire.mirrors import COPYING, MirrorDefinition, MirrorDescription, Source
+from logeion.wire.mirrors import COPYING, DELETED, PAUSED, MirrorDefinition, MirrorDescription, Source
 from tests.harness.browser import running
 from tests.harness.polling import until
 
@@ -22,11 +22,9 @@ class Pair(NamedTuple):
     admin: Any
     there: Any
 
-    def define(self, name: str, address: str = "", **more: Any) -> MirrorDefinition:
+    def define(self, name: str, **more: Any) -> MirrorDefinition:
         """A mirror of the topics whose names begin with its own."""
-        return MirrorDefinition(
-            name=name, source=Source(address or self.source.bootstrap), topics=(f"{name}*",), **more
-        )
+        return MirrorDefinition(name=name, source=Source(self.source.bootstrap), topics=(f"{name}*",), **more)
 
     def mirrored(self, name: str, partitions: int = 1, **more: Any) -> None:
         """A topic and a mirror of this name. Each partition has one record, which is copied."""
@@ -35,6 +33,16 @@ class Pair(NamedTuple):
             self.source.produce(name, b"first", partition=number)
         self.admin.create_mirror(self.define(name, **more))
         self.shows(name, [(COPYING, 1, 0)] * partitions)
+
+    def stop(self, name: str) -> None:
+        """Stops the copy of a ``mirrored`` topic's first partition: the source deletes two of three unread records."""
+        self.admin.pause_mirror(name)
+        self.described(name, lambda mirror: mirror.partitions[0].state == PAUSED)
+        for _ in range(3):
+            self.source.produce(name, b"unread", partition=0)
+        self.there.admin.delete_records(name, 0, 3)
+        self.admin.resume_mirror(name)
+        self.described(name, lambda mirror: mirror.partitions[0].state == DELETED)
 
     def described(self, name: str, wanted: Callable[[MirrorDescription], object]) -> None:
         describe = self.admin.describe_mirror

@@ -13,6 +13,7 @@ from ..chaos.steering import NodeSteering
 from ..machine.figures import cluster_metrics, cluster_row, node_metrics
 from ..machine.machine import NodeMachine
 from ..machine.readiness import voter_lag
+from ..monitor.mirror_figures import describe_all, mirror_metrics
 from ..monitor.offset_samples import offset_metrics, queue_metrics
 from ..monitor.service import Monitor
 from ..repair.service import Repairs
@@ -68,5 +69,8 @@ class NodeView:
         return cluster_metrics(self._state.image)
 
     async def offset_metrics(self) -> list[Metric]:
-        offsets, backlogs = await asyncio.gather(self.monitor.offsets.gather(), self.monitor.offsets.backlogs())
-        return offset_metrics(self._state.image, offsets) + queue_metrics(self._state.image, backlogs)
+        offsets, backlogs, mirrors = await asyncio.gather(
+            self.monitor.offsets.gather(), self.monitor.offsets.backlogs(), describe_all(self.monitor)
+        )
+        image = self._state.image
+        return offset_metrics(image, offsets) + queue_metrics(image, backlogs) + mirror_metrics(mirrors)

@@ -91,6 +91,8 @@ class ClusterApi:
         problems["stalled"] = {"total": len(stalled), "rows": rows}
         healthy = cluster["healthy"] and not stalled and all(node["state"] != "unreachable" for node in nodes)
         cluster["has_queues"] = node_state.image.topic(QUEUES_TOPIC) is not None
+        cluster["has_mirrors"] = figures and bool(node_state.image.mirrors)
+        cluster["mirror_stops"] = len(node_state.image.mirror_stops) if cluster["has_mirrors"] else 0
         return {**cluster, **problems, "nodes": nodes, "healthy": healthy, "node": node_state.node, "at_ms": at_ms}
 
     async def _described(self, rights: Rights) -> list[Topic]:

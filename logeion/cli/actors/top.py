@@ -31,7 +31,7 @@ PAGE, MOST = 1000, 100
 @click.option("--once", is_flag=True, help="Print one picture and end.  [default without a terminal]")
 @connection_options
 def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None:
-    """Show the nodes, topics by rate, groups and queues by backlog, programs, and actors by restarts, until q."""
+    """Show the nodes, topics by rate, groups and queues by backlog, mirrors, programs, and restarts, until q."""
     from logeion.cli.actors.top_lines import Top
     from logeion.cli.kit import screen
 
@@ -44,8 +44,9 @@ def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None
             topics["rows"] += cluster.get("/api/topics", dict[str, Any], limit=PAGE, skip=skip)["rows"]
         groups = cluster.get("/api/groups", dict[str, Any], limit=MOST)
         queues = cluster.get("/api/queues", dict[str, Any], limit=MOST) if overview.get("has_queues") else None
+        mirrors = cluster.get("/api/mirrors", dict[str, Any], limit=MOST) if overview.get("has_mirrors") else None
         return shown.picture(
-            overview, topics, groups, cluster.get("/api/tree", Tree, limit=MOST), queues, jobs_of(cluster)
+            overview, topics, groups, cluster.get("/api/tree", Tree, limit=MOST), queues, jobs_of(cluster), mirrors
         )
 
     if on_terminal() and not once:

@@ -16,6 +16,7 @@ from logeion.cli.kit.common import count, size_text
 from logeion.cli.kit.screen import Picture, cell, columns
 from logeion.console.jobs import Job
 from logeion.console.steering import NodeTree, Tree
+from logeion.wire.mirrors import COPYING, PAUSED, PROMOTED
 
 Answer = dict[str, Any]
 
@@ -73,6 +74,7 @@ class Top:
         tree: Tree,
         queues: Answer | None = None,
         jobs: Sequence[Job] = (),
+        mirrors: Answer | None = None,
     ) -> Picture:
         """The next picture."""
         self._before, self._series = self._series, {}
@@ -87,6 +89,7 @@ class Top:
             self._topics(topics),
             Section(("GROUP", ">MEMBERS", ">LAG", "", ""), lagging, groups["total"]),
             *([self._queues(queues)] if queues else []),
+            *([self._mirrors(mirrors)] if mirrors else []),
             _jobs(jobs),
             _actors(tree),
         ]
@@ -153,6 +156,20 @@ class Top:
             numbers = (_number(row[key]) for key in ("members", "waiting", "locked", "delayed", "dead"))
             rows.append([cell(row["name"]), *numbers, _chart([sample for _, sample in waiting.samples]), remark])
         return Section(("QUEUE", ">WORKERS", ">WAITING", ">LOCKED", ">DELAYED", ">DEAD", "", ""), rows, queues["total"])
+
+    def _mirrors(self, mirrors: Answer) -> Section:
+        rows = []
+        for row in sorted(mirrors["rows"], key=lambda row: (not row["states"]["stopped"], not row["problem"])):
+            if row["state"] == PROMOTED:
+                continue
+            lag, states = self._noted(("mirror", row["name"]), row, "lag", mirrors["at_ms"]), row["states"]
+            remark = cell("paused" if row["state"] == PAUSED else "", "yellow")
+            if row["problem"]:
+                stopped = f"{states['stopped']} stopped; " if states["stopped"] else ""
+                remark = cell(stopped + row["problem"], "red")
+            copying, chart = cell(f"{states[COPYING]}/{row['partitions']}"), _chart([value for _, value in lag.samples])
+            rows.append([cell(row["name"]), copying, _number(row["lag"]), chart, remark])
+        return Section(("MIRROR", ">COPYING", ">LAG", "", ""), rows, len(rows))
 
 
 def _headline(overview: Answer, groups: int) -> Text:

@@ -13,6 +13,7 @@ _MANAGER, _CONTROLLER = "kafka_server_replicamanager", "kafka_controller_kafkaco
 _NODE, _FILE = "{{ $labels.instance }}", "{{ $labels.file }}"
 _DAYS_LEFT = "(logeion_certificate_expiry_timestamp_seconds - time()) / 86400"
 _FAILED_LOGINS = "kafka_server_socket_server_metrics_failed_authentication_total"
+_MIRROR = "Run: logeion mirror describe {{ $labels.mirror }}"
 
 # By severity: the alert, its condition, how long the condition must hold, and what a person is told.
 ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
@@ -60,6 +61,12 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
             f"{_NODE} leads a partition that may have lost records. The console's events name it.",
         ),
         (
+            "MirrorStopped",
+            'logeion_mirror_partitions{state="stopped"} > 0',
+            "0m",
+            "The copy of {{ $value }} partitions has stopped, and needs an operator. " + _MIRROR,
+        ),
+        (
             "DiskAlmostFull",
             "logeion_disk_free_bytes / logeion_disk_size_bytes < 0.1",
             "5m",
@@ -87,6 +94,20 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
             "and on (job, consumergroup) kafka_consumergroup_members > 0",
             "5m",
             "Group {{ $labels.consumergroup }} commits nothing in {{ $labels.topic }}-{{ $labels.partition }}.",
+        ),
+        (
+            "MirrorFails",
+            'sum without (state) (logeion_mirror_partitions{state=~"retrying|starting|unknown"}) '
+            "+ logeion_mirror_problems > 0",
+            "5m",
+            f"A mirror cannot copy some records, topics or offsets of groups. {_MIRROR}",
+        ),
+        (
+            "MirrorLags",
+            "count without (topic, partition) "
+            "(logeion_mirror_end_offset offset 5m + logeion_mirror_lag offset 5m > logeion_mirror_end_offset)",
+            "1m",
+            "The copy of {{ $value }} partitions is more than five minutes behind. " + _MIRROR,
         ),
         (
             "CertificateExpiresSoon",

@@ -33,6 +33,8 @@ const PAGES = new Map(Object.entries({
   transactions: ["./transactions.js", "transactionsPage"],
   jobs: ["./jobs.js", "jobsPage"],
   job: ["./jobs.js", "jobPage"],
+  mirrors: ["./mirrors.js", "mirrorsPage"],
+  mirror: ["./mirrors.js", "mirrorPage"],
   nodes: ["./nodes.js", "nodesPage"],
   node: ["./nodes.js", "nodePage"],
   access: ["./access.js", "accessPage"],
@@ -96,9 +98,12 @@ let overview;
 const refreshHealth = repeated(
   async () => {
     overview ??= await loadModule("./overview.js");
-    return overview.healthBadge(await overview.loadOverview());
+    return overview.loadOverview();
   },
-  (health) => show(part("health"), health),
+  (cluster) => {
+    show(part("health"), overview.healthBadge(cluster));
+    offer("mirrors", cluster.has_mirrors);
+  },
   (error) => {
     show(part("health"), error.status === 401 ? badge("Locked") : badge("No answer", "bad"));
     // A page that keeps its answer would not notice that the login has ended.

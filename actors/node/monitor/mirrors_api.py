@@ -1,0 +1,77 @@
+"""``/api/mirrors`` and ``/api/mirror``. As at the Kafka port, a user needs DESCRIBE on the cluster."""
+
+from __future__ import annotations
+
+from msgspec.structs import asdict
+
+from logeion.console.access import Need
+from logeion.console.routes import Call, HttpError, Route
+from logeion.console.time_slices import Recent, next_turn
+from logeion.wire.mirrors import MirrorDescription
+
+from ...gateway.core.rights import CLUSTER, DESCRIBE
+from .mirror_figures import STATES, counted, describe_all, lag_of, state_of
+from .queries import Listing, Named
+from .service import Monitor
+from .user_rights import UserRights
+
+# Each mirror's row in the list, and its description, by name.
+Gathered = dict[str, tuple[dict[str, object], MirrorDescription]]
+
+
+class MirrorsApi:
+    """The routes. Partitions with a problem come first, and then those with the largest lag."""
+
+    def __init__(self, monitor: Monitor, users: UserRights) -> None:
+        self._monitor, self._users = monitor, users
+        self._mirrors = Recent(self._ask)
+        self.routes: list[Route] = [
+            Route("/api/mirrors", Need.READ, self._list, for_users=True),
+            Route("/api/mirror", Need.READ, self._mirror, for_users=True),
+        ]
+
+    async def _ask(self) -> tuple[Gathered, int]:
+        at_ms, gathered = self._monitor.peers.system.now_ms(), Gathered()
+        for mirror in await describe_all(self._monitor):
+            await next_turn()
+            mirror.partitions.sort(key=lambda row: (STATES.index(state_of(row)), -(lag_of(row) or 0)))
+            await next_turn()
+            gathered[mirror.definition.name] = (_summary(mirror), mirror)
+        return gathered, at_ms
+
+    async def _list(self, call: Call) -> object:
+        query = call.query(Listing)
+        self._users.need(call, DESCRIBE, CLUSTER)
+        gathered, at_ms = await self._mirrors.get()
+        rows = [summary for name, (summary, _) in gathered.items() if query.match.lower() in name.lower()]
+        return {**query.page(rows), "at_ms": at_ms}
+
+    async def _mirror(self, call: Call) -> object:
+        query = call.query(Named)
+        self._users.need(call, DESCRIBE, CLUSTER)
+        gathered, at_ms = await self._mirrors.get()
+        if query.name not in gathered:
+            raise HttpError(404, f"there is no mirror {query.name}")
+        (summary, mirror), match = gathered[query.name], query.match.lower()
+        found = [row for row in mirror.partitions if match in row.topic.lower()]
+        rows = [asdict(row) | {"lag": lag_of(row)} for row in found[query.skip : query.skip + query.limit]]
+        details = {"problems": mirror.problems, "notes": mirror.notes}
+        return {**summary, **details, "total": len(found), "rows": rows, "at_ms": at_ms}
+
+
+def _summary(mirror: MirrorDescription) -> dict[str, object]:
+    """``lag`` is the sum of the known lags, and ``problem`` the most urgent one."""
+    definition, rows = mirror.definition, mirror.partitions
+    lags = [lag for lag in map(lag_of, rows) if lag is not None]
+    errors = (f"{row.topic}-{row.partition}: {row.error}" for row in rows if row.error)
+    return {
+        "name": definition.name,
+        "state": mirror.state,
+        "source": definition.source.bootstrap_servers,
+        "bytes_per_second": definition.bytes_per_second,
+        "topics": len(mirror.topics),
+        "partitions": len(rows),
+        "states": counted(mirror),
+        "lag": sum(lags) if lags else None,
+        "problem": next(errors, "") or next(iter(mirror.problems), ""),
+    }
