@@ -21,6 +21,8 @@ CASES = SYSTEMS | {
     "actor": "a partition's leader crashes",
     "move": "a leader moves to another worker",
     "worker": "`kill -9` of the only worker, with 100 leaders",
+    "mirror": "Logeion's mirror",
+    "mirrormaker": "MirrorMaker 2",
 }
 OVERLOADED = "overloaded"
 
@@ -91,6 +93,13 @@ FIGURES = [
     Figure("partitions", "kill -9: all s", "the same, until all work, s"),
     Figure("pauses", "p50 ms", "median pause, ms"),
     Figure("pauses", "longest ms", "longest of a round's {count} pauses, ms"),
+    *(
+        Figure("mirror", f"{load} {unit}", f"{title}: {unit}")
+        for load, title in (("small", "records of 100 bytes"), ("long", "records of 1 KB"))
+        for unit in ("MB/s", "CPU-s/GB")
+    ),
+    Figure("mirror", "short MiB", "peak memory with a backlog of {mb:,} MB, MiB"),
+    Figure("mirror", "long MiB", "peak memory with ten times that backlog, MiB"),
 ]
 
 
@@ -121,6 +130,8 @@ def disturbances(figures: Sequence[Figure], found: Results) -> Iterator[str]:
 
     if shares := of_all_rounds("JIT %", "kafka"):
         yield f"Kafka's JIT compiler took {statistics.median(shares):.0f} % of its CPU time."
+    if shares := of_all_rounds("long JIT %", "mirrormaker"):
+        yield f"MirrorMaker's JIT compiler took {statistics.median(shares):.0f} % of its CPU time."
     if cores := of_all_rounds("others' cores", *CASES):
         yield f"Other work on the machine took {number(statistics.median(cores))} cores."
 

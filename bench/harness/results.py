@@ -27,6 +27,7 @@ STEPS = {
     "failover": "python -m bench.failover",
     "partitions": "python -m bench.partitions",
     "pauses": "python -m bench.pauses",
+    "mirror": "python -m bench.mirror",
 }
 
 
