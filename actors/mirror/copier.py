@@ -268,7 +268,7 @@ class Copier:
         outcomes: list[int | str]
         try:
             outcomes = [
-                result.end if result.matched else str(error_of(result) or "another node has appended to the copy")
+                result.end if result.matched else _failure(result)
                 for result in await self._copy_records([append.request for append in appends], purpose)
             ]
         except errors.LogeionError as error:
@@ -301,6 +301,13 @@ async def _fetch(
         for data in topic.partitions
         if (copy := asked.pop((topic.topic or names.get(topic.topic_id, ""), data.partition_index), None))
     ]
+
+
+def _failure(result: apis.PartitionCopied) -> str:
+    error = error_of(result)
+    if isinstance(error, errors.CorruptMessageError | errors.InvalidRecordError):
+        return f"a batch of the source is refused ({error}); check the log of the source's leader"
+    return str(error or "another node has appended to the copy")
 
 
 def _records(data: apis.PartitionData) -> memoryview:

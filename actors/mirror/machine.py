@@ -96,6 +96,7 @@ class Copy:
         self._start = self._padded_to = self._trim_to = 0
         self._last: Fingerprint | None = None  # of the last batch with records
         self._empty = True  # the log here has no record
+        self._begun_at = 0  # the source's start that a new copy has followed
         self._compared = False
         # The source's compaction had not touched what the copy still needs at this time.
         self._current_ms = created_ms
@@ -121,6 +122,11 @@ class Copy:
         """Where the next fetch from the source begins."""
         offset = self.position if self._compared or self._last is None else self._last.header.last_offset
         return max(offset, self._source_start)
+
+    @property
+    def _is_new(self) -> bool:
+        """Whether the log here has never had a record. Retention may also have left it empty."""
+        return self._empty and (self._start == 0 or self.position == self._begun_at)
 
     def found_end(self, log: PartitionCopied) -> None:
         """The answer in the step END."""
@@ -166,7 +172,7 @@ class Copy:
         self.source_end = end
         if end < self.position:
             self.stop(mirrors.TRUNCATED, f"the source's log ends at offset {end}, but the copy at {self.position}")
-        elif start > self.position and not self._empty:
+        elif start > self.position and not self._is_new:
             self.stop(mirrors.DELETED, f"the source deleted offsets {self.position} to {start - 1} before their copy")
         else:
             self._source_start, self.step = start, Step.FETCH
@@ -261,6 +267,8 @@ class Copy:
             return None
         append = PartitionCopy(self.assigned.topic_id, self.assigned.partition, self.position)
         if self._trim_to > self._start:
+            if self._is_new:
+                self._begun_at = self._trim_to
             self._start = append.pad_to = append.trim_to = self._trim_to
         if batches:
             at, header = batches[-1]

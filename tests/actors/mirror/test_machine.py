@@ -147,7 +147,16 @@ def test_a_deleted_beginning_is_trimmed_also_after_a_crash(start, written):
     assert pair.run() == (mirrors.COPYING, start, 120)
 
 
-def test_a_copy_without_records_follows_the_start():
+@interrupted
+def test_a_copy_whose_records_have_expired_does_not_skip_unread_ones(interrupt):
+    pair = Pair(batch(5, 9), start=5)
+    pair.run()
+    pair.source, pair.target = Log(batch(20, 29), start=20), Log(start=10)
+    interrupt(pair)
+    assert pair.run() == (mirrors.DELETED, 10, 10)
+
+
+def test_a_new_copy_follows_the_start():
     pair = Pair(start=50)
     assert pair.run() == (mirrors.COPYING, 50, 50)
     pair.source = Log(batch(70, 79), start=75)
