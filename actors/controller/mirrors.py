@@ -66,8 +66,9 @@ def _created(image: MetadataImage, change: Create, now_ms: int) -> MirrorChanged
     known = image.mirrors.get(name)
     if known is not None and known.mirror_id != change.mirror_id:
         raise errors.DuplicateResourceError(f"mirror {name!r} already exists: delete it, or choose another name")
+    created_ms = 0 if copies_of(image, name) else now_ms
     return known or MirrorChanged(
-        mirror_id=change.mirror_id, definition=change.definition, created_ms=now_ms, secrets=change.secrets
+        mirror_id=change.mirror_id, definition=change.definition, created_ms=created_ms, secrets=change.secrets
     )
 
 

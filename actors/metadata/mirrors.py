@@ -15,7 +15,8 @@ from .entry import MetadataEntry
 class MirrorChanged(MetadataEntry, frozen=True, kw_only=True):
     """The whole state of one mirror; it replaces the state before. A promoted mirror has no secrets.
 
-    ``mirror_id`` tells a mirror from an earlier one of the same name.
+    ``mirror_id`` tells a mirror from an earlier one of the same name. No record was copied before ``created_ms``, so
+    it is 0 for a mirror that took over the topics of a deleted one.
     """
 
     mirror_id: str

@@ -148,6 +148,7 @@ def test_a_deleted_mirrors_topics_stay_marked_until_a_new_one_of_its_name_is_pro
     assert "stay read-only" in refusal(world, promotion())
     world.configure("t", "retention.ms", "5")
     assert not refusal(world, create(mirror_id="second"))
+    assert world.image.mirrors["east"].created_ms == 0
     assert from_snapshot(world).mirrors == world.image.mirrors
     assert not refusal(world, promotion({"t": 2}, "second"))
     assert MARK not in world.image.configs_of("topic", "t")
