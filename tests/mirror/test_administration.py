@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import signal
 import socket
+import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,14 +16,23 @@ import pytest
 
 import logeion
 from logeion import Acl
+from logeion.actors.controller.storage import DIRECTORY
+from logeion.client.admin.controller import Controller
 from logeion.client.admin.mirror_source import source_cluster, stored
 from logeion.client.admin.mirrors import MIRRORS
+from logeion.log.checks.dump import dump
 from logeion.wire import apis, errors
-from logeion.wire.mirrors import MirrorDefinition, Secrets, Source
+from logeion.wire.mirrors import Describe, MirrorDefinition, Result, Secrets, Source
 from tests.harness import secured
 from tests.harness.broker import Broker
-from tests.harness.wire_client import ask
+from tests.harness.command import run_logeion
+from tests.harness.polling import until
+from tests.harness.served import served
+from tests.harness.tools import require_commit
+from tests.harness.wire_client import WireClient, ask
+from tests.mirror.harness import assert_same, read
 
+LAST_RELEASE = "c6cf3d73"
 PASSWORD = "the-sources-password"
 SECRETS = Secrets({"sasl_plain_password": PASSWORD})
 
@@ -75,13 +87,25 @@ def test_changes_outlive_the_controller(broker: Broker, admin: logeion.Admin, ea
             call("east")
 
 
+def test_a_mirror_is_described_while_its_process_hangs(broker: Broker, admin: logeion.Admin) -> None:
+    admin.describe_mirror("east")
+    pid = broker.process_of("mirror/1")
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        answer = ask(broker.bootstrap, MIRRORS, 0, apis.MirrorsRequest(0, msgspec.msgpack.encode(Describe("east"))))
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    [mirror] = msgspec.msgpack.decode(answer.result, type=Result).mirrors
+    assert mirror.state == "running" and "the progress is unknown" in mirror.problems[0]
+
+
 def test_reading_needs_describe_and_each_change_needs_alter(
     broker: Broker, admin: logeion.Admin, east: MirrorDefinition
 ) -> None:
     with logeion.Admin(**as_bob(broker)) as bob:
-        for read in (bob.mirrors, lambda: bob.describe_mirror("east")):
+        for reading in (bob.mirrors, lambda: bob.describe_mirror("east")):
             with pytest.raises(errors.ClusterAuthorizationFailedError, match="DESCRIBE"):
-                read()
+                reading()
         admin.create_acls([Acl("bob", "describe", "cluster")])
         changes = (bob.alter_mirror, bob.pause_mirror, bob.resume_mirror, bob.promote_mirror, bob.delete_mirror)
         for change in (*changes, lambda _: bob.create_mirror(east, SECRETS)):
@@ -90,6 +114,79 @@ def test_reading_needs_describe_and_each_change_needs_alter(
         assert [mirror.state for mirror in bob.mirrors()] == ["running"]
         admin.create_acls([Acl("bob", "alter", "cluster")])
         bob.delete_mirror("east")
+
+
+def test_a_command_whose_answer_is_lost_succeeds(
+    admin: logeion.Admin, east: MirrorDefinition, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call_once, answers = Controller.call_once, []
+
+    async def every_second(*arguments: Any) -> Any:
+        answers.append(await call_once(*arguments))
+        if len(answers) % 2:
+            raise errors.NetworkError
+        return answers[-1]
+
+    monkeypatch.setattr(Controller, "call_once", every_second)
+    admin.delete_mirror("east")
+    admin.create_mirror(east, SECRETS)
+    assert "promoted before" in admin.promote_mirror("east", force=True).notes[0]
+    assert admin.describe_mirror("east").state == "promoted"
+
+
+@pytest.mark.second_tier
+def test_only_the_metadata_log_has_the_password(broker: Broker, admin: logeion.Admin, tmp_path: Path) -> None:
+    until(lambda: "127.0.0.1" in str(admin.describe_mirror("east").problems), 60, "the mirror fails to connect")
+    shown = [msgspec.json.encode([admin.mirrors(), admin.describe_mirror("east")]), broker.log.read_bytes()]
+    for command in (("debug", "bundle"), ("backup", "create")):
+        done = run_logeion(*command, str(tmp_path / command[0]), "-b", broker.bootstrap)
+        assert done.returncode == 0, done.stderr
+    with zipfile.ZipFile(tmp_path / "debug") as bundle:
+        assert b"mirror east is created" in bundle.read("node-1/events.json")
+        shown += map(bundle.read, bundle.namelist())
+    shown += (path.read_bytes() for path in (tmp_path / "backup").rglob("*") if path.is_file())
+    [directory] = broker.folder.rglob(DIRECTORY)
+    shown.append(msgspec.json.encode(list(dump(directory, records=True))))
+    assert not [text for text in shown if PASSWORD.encode() in text]
+    assert any(PASSWORD.encode() in path.read_bytes() for path in directory.glob("*.log"))
+    assert not directory.stat().st_mode & 0o007
+
+
+@pytest.mark.second_tier
+def test_the_data_of_the_last_release_goes_to_format_5(broker: Broker, tmp_path: Path) -> None:
+    require_commit(LAST_RELEASE)
+    definition = MirrorDefinition(name="west", source=Source(broker.bootstrap), topics=("theirs",))
+
+    def fill(bootstrap: str, topic: str) -> None:
+        with WireClient(bootstrap) as wire:
+            wire.create(topic, 1)
+            wire.produce(topic, 0)
+
+    def restart(sources: dict[int, Path]) -> None:
+        cluster.stop(1)
+        cluster.sources = sources
+        cluster.start(1)
+
+    with served(tmp_path, "a", commit=LAST_RELEASE) as cluster:
+        target, earlier = cluster.bootstrap, cluster.sources
+        fill(broker.bootstrap, "theirs")
+        fill(target, "ours")
+        ours = read(target, "ours")
+        # Until the level is finalised, nothing is written that the last release cannot read.
+        for sources in ({}, earlier, {}):
+            restart(sources)
+            with logeion.Admin(bootstrap_servers=target) as admin:
+                with pytest.raises(errors.UnsupportedVersionError, match=r"mirror\.version=1"):
+                    admin.create_mirror(definition)
+                assert read(target, "ours") == ours
+        cluster.ask("cluster", "features", "--set", "mirror.version=1")
+        with logeion.Admin(bootstrap_servers=target) as admin:
+            admin.create_mirror(definition)
+            restart({})
+            assert_same(broker.bootstrap, target, ["theirs"])
+            assert admin.promote_mirror("west").topics == ["theirs"]
+        assert ours[0] and read(target, "ours") == ours
+        assert not cluster.folder_of(1, DIRECTORY).stat().st_mode & 0o007
 
 
 def test_a_bad_command_is_refused_without_being_quoted(broker: Broker) -> None:
