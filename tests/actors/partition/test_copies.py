@@ -11,6 +11,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.lanes.lane import Lane, RefusedError
 from logeion.actors.partition import leader as leader_module
+from logeion.log.checks.verify import verify
 from logeion.log.disk.files import Files
 from logeion.wire import errors
 from logeion.wire.copies import ASK, COPIED_PRODUCER
@@ -132,3 +133,17 @@ async def test_a_leader_that_starts_without_the_mark_aborts_open_transactions(tm
     async with serving(tmp_path, epoch=3) as (leader, _, _):
         await until(lambda: leader.log.last_stable_offset == 2)
         assert leader.log.aborts.last_offset == 1
+
+
+@running
+async def test_two_producers_of_a_promoted_source_may_get_one_id(tmp_path: Path) -> None:
+    copied = 7 | COPIED_PRODUCER
+    commit = at(1, build_marker(copied, 9, commit=True, coordinator_epoch=40, timestamp=1_000))
+    async with serving(tmp_path, logeion_mirror="east") as (_, lane, _):
+        await copy(lane, 0, source(0, **OPEN | {"producer_id": copied, "producer_epoch": 9}), commit, source(2, **OPEN))
+    for snapshot in (tmp_path / "t-0").glob("*.snapshot"):
+        snapshot.unlink()
+    async with serving(tmp_path, epoch=2) as (leader, _, _):
+        await until(lambda: leader.log.last_stable_offset == 4)
+        assert [abort.first_offset for abort in leader.log.aborts.ending_from(0)] == [2]
+    assert not verify(tmp_path / "t-0").problems
