@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Callable
 from pathlib import Path
 
 from tests.harness import peers
@@ -35,12 +36,13 @@ class KafkaSource(contextlib.ExitStack):
         self._peer = self.enter_context(peers.kafka_broker(folder, KAFKA_SETTINGS, jvm=peers.QUICK_JVM))
         self.bootstrap, self.log = self._peer.bootstrap, self._peer.log
 
-    def restart(self, number: int) -> str:
-        """Returns how restart ``number`` was done."""
+    def restart(self, number: int, meanwhile: Callable[[], object] = tuple) -> str:
+        """Returns how restart ``number`` was done. ``meanwhile`` runs while the broker is down."""
         old, port = self._peer, int(self.bootstrap.rpartition(":")[2])
         if killed := number % 2 == 0:
             old.process.kill()
         self.close()
+        meanwhile()
         self._peer = self.enter_context(peers.running(old.name, old.version, old.process.args, port, old.log))
         return "kill -9" if killed else "SIGTERM"
 
