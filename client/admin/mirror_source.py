@@ -38,7 +38,7 @@ def stored(settings: Mapping[str, Any]) -> tuple[Source, Secrets]:
     security: Security = options["security"]
     prefixes = tuple(prefix for prefix, part in (("ssl_", security.tls), ("sasl_", security.login)) if part)
     used = {name: value for name, value in given.items() if name.startswith(prefixes) and value not in (None, "")}
-    public = used | {"bootstrap_servers": bootstrap, "security_protocol": security.protocol}
+    public: dict[str, Any] = used | {"bootstrap_servers": bootstrap, "security_protocol": security.protocol}
     return Source(**{name: public[name] for name in Source.__struct_fields__ if name in public}), Secrets(
         {name: used[name] for name in get_args(SecretText) if name in used},
         {name: _content(name, Path(expanded(used[name]))) for name in get_args(TlsFile) if name in used},

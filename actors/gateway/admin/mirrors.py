@@ -109,7 +109,8 @@ async def _ask(
     """The answer of this node's mirror process, which may be starting. Raises ``KafkaError``."""
     while deadline.left > AGAIN_S and mirror_named(cluster.image, question.name).state != PROMOTED:
         try:
-            lane = await cluster.system.dial(socket_path(cluster.data_dir / "run", m.MIRROR))
+            async with asyncio.timeout(deadline.left):
+                lane = await cluster.system.dial(socket_path(cluster.data_dir / "run", m.MIRROR))
         except (OSError, LaneError):
             await asyncio.sleep(AGAIN_S)
             continue
@@ -119,4 +120,4 @@ async def _ask(
             raise as_kafka(error, MIRROR) from error
         finally:
             lane.close()
-    raise errors.RequestTimedOutError(f"mirror/{cluster.node} does not run: see `logeion actors`")
+    raise errors.RequestTimedOutError(f"mirror/{cluster.node} does not answer: see `logeion actors`")
