@@ -5,6 +5,7 @@ For a new kind of stored thing, add a class to ``PARTS``.
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections import Counter
 from pathlib import Path
@@ -16,8 +17,11 @@ import pytest
 import logeion
 from logeion import Topic, TopicPartition, streams
 from logeion.client.acls import Acl
-from logeion.errors import SaslAuthenticationFailedError, TopicAuthorizationFailedError
+from logeion.errors import PolicyViolationError, SaslAuthenticationFailedError, TopicAuthorizationFailedError
+from logeion.launcher import Launcher, await_end
+from tests.harness.in_process import run
 from tests.harness.polling import until
+from tests.hosts.network import ROUTER
 
 WAIT_S = 120.0
 COMPACT_SOON = {"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
@@ -213,6 +217,84 @@ class Processor(Part):
             assert {key: view.get(key) for key in self.KEYS} == dict.fromkeys(self.KEYS, len(self.steps))
 
 
+class Mirrors(Part):
+    """After the upgrade, two mirrors copy one topic each from a source that asks for a password.
+
+    ``moved`` is promoted before the replacement. ``standby`` copies until the restore makes its topic writable.
+    """
+
+    NAMES = ("moved", "standby")
+    PASSWORD = "password-at-the-source"
+
+    def create(self, client):
+        users, self.login = self.profile.with_name("source.users"), self.profile.with_name("source.properties")
+        users.touch(0o600)
+        users.write_text(f"mirror={self.PASSWORD}\n")
+        settings = {"LISTENERS__PROTOCOL": "SASL_PLAINTEXT", "SASL__USERS_FILE": str(users)}
+        self.node = Launcher(self.profile.parent.with_name("source"))
+        environment = os.environ | {f"LOGEION_{name}": value for name, value in settings.items()}
+        self.node.launch(self.node.up("--bind", ROUTER), env=environment)
+        assert self.node.await_ready(WAIT_S), self.node.tail()
+        self.login.touch(0o600)
+        self.login.write_text(
+            f"bootstrap.servers={self.node.listeners()[0]}\nsecurity.protocol=SASL_PLAINTEXT\n"
+            f"sasl.mechanism=SCRAM-SHA-512\nsasl.username=mirror\nsasl.password={self.PASSWORD}\n"
+        )
+        self.source = logeion.connect(profile=self.login)
+        self.sent, self.states, self.at_source = {name: [] for name in self.NAMES}, {}, set(self.NAMES)
+        for name in self.NAMES:
+            self.source.admin.create_topic(name)
+            send(self.source, name, [(None, b"deleted")])
+            self.source.admin.delete_records(name, 0, 1)
+
+    def add(self, client, step):
+        if step == "power_cut":
+            for name in self.NAMES:
+                run("mirror", "create", name, name, "--from", self.login, "--profile", self.profile)
+                self.states[name] = "running"
+        elif step == "replacement":
+            client.admin.promote_mirror("moved")
+            self.states["moved"] = "promoted"
+            self.at_source.remove("moved")
+        for name in self.NAMES:
+            self.write(self.source if name in self.at_source else client, name, step)
+        if step == "back_up":
+            self.check(client)
+            self.states, self.at_source = {}, set()
+            self.source.close()
+            await_end(self.node.process, WAIT_S, self.node.terminate())
+
+    def write(self, client, name, step):
+        """An aborted and a committed record. The group of the same name stands before the latter."""
+        with client.producer(transactional_id=name) as producer:
+            for value, end in ((b"aborted", producer.abort_transaction), (step.encode(), producer.commit_transaction)):
+                producer.begin_transaction()
+                offset = producer.send(name, value).result(WAIT_S).offset
+                end()
+        client.admin.commit_group_offsets(name, {TopicPartition(name, 0): offset})
+        self.sent[name].append((offset, step))
+
+    def check(self, client):
+        assert {mirror.definition.name: mirror.state for mirror in client.admin.mirrors()} == self.states
+        for name in self.NAMES if self.steps != ["upgrade"] else ():
+            if name in self.at_source:
+                until(
+                    lambda name=name: self.differences(client, name) is None, WAIT_S, f"{name} is copied", pause_s=0.2
+                )
+                with pytest.raises(PolicyViolationError):
+                    send(client, name, [(None, b"refused")])
+            assert self.differences(client, name) is None
+        if self.steps[-1] == "go_on":
+            assert self.PASSWORD not in (self.node.folder.with_name("saved") / "manifest.json").read_text()
+
+    def differences(self, client, name):
+        """The group's offsets or the records, if they are wrong."""
+        if (offsets := client.admin.group_offsets(name)) != {TopicPartition(name, 0): self.sent[name][-1][0]}:
+            return offsets
+        found = [(row["_offset"], row["value"]) for row in rows(client, name)]
+        return None if found == self.sent[name] else found
+
+
 class Users(Part):
     """Each step has a user, who may read one topic and has a quota."""
 
@@ -242,4 +324,4 @@ class Users(Part):
 
 
 # The plain records come last, so that a power cut finds them in the journal.
-PARTS = (Users, Compacted, Transactions, Groups, Queue, Schemas, Processor, Records)
+PARTS = (Users, Compacted, Transactions, Groups, Queue, Schemas, Processor, Mirrors, Records)
