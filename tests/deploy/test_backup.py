@@ -409,6 +409,7 @@ def test_an_unfinished_topic_takes_no_records_of_clients(case: Case, monkeypatch
     assert "is unfinished" in said and "ends at offset 50, not 1" in said
     with pytest.raises(PolicyViolationError, match="restore"):
         case.producer.send(case.copy, b"x").result()
+    case.admin.alter_topic(case.copy, set_values={"retention.ms": "86400000"})
     assert "an earlier restore" in case.restore("--skip", "existing", code=1)
 
 

@@ -57,7 +57,8 @@ async def existing(cluster: Cluster, topics: list[SavedTopic]) -> set[str]:
     admin = Admin(cluster)
     names = {topic.name for topic in await admin.topics()}.intersection(topic.name for topic in topics)
     for name in sorted(names):
-        if all(FILLING.get(config.name, config.value) == config.value for config in await admin.topic_configs(name)):
+        settings = {config.name: config.value for config in await admin.topic_configs(name)}
+        if settings.get(MARK) == RESTORE or all(FILLING.get(key, value) == value for key, value in settings.items()):
             raise CliError(f"an earlier restore has left {name} unfinished", again(f"topic delete {name}"))
     return names
 
@@ -172,9 +173,9 @@ class Restore:
         except BaseException:
             note(f"{name} is unfinished: run `{again(f'topic delete {name}')}`, and restore again with --skip existing")
             raise
+        _report(topic, refills, here)
         if self._keeps_offsets:
             await until_unmarked(self._cluster, RESTORE, [name])
-        _report(topic, refills, here)
 
     async def _fill(self, topic: SavedTopic, limit: int) -> list[Refill]:
         marks: dict[int, set[int]] = defaultdict(set)
