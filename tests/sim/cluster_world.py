@@ -188,7 +188,7 @@ class ClusterWorld(PopulatedWorld):
 
     kind = "cluster"
     # The product's constants that have other values while the world lives.
-    constants: tuple[tuple[object, str, float], ...] = (*TIMES, *SIZES)
+    constants: tuple[tuple[object, str, object], ...] = (*TIMES, *SIZES)
 
     def __init__(self, seed: int, settings: Settings | None = None) -> None:
         super().__init__(seed, settings or drawn(seed))
@@ -216,13 +216,20 @@ class ClusterWorld(PopulatedWorld):
 
     def live(self) -> None:
         """From the first process to the last judgement."""
+        with self.patched():
+            self._live()
+
+    @classmethod
+    @contextlib.contextmanager
+    def patched(cls) -> Iterator[None]:
+        """The product has the world's ``constants``, and logs nothing."""
         disabled = logging.root.manager.disable
         logging.disable(logging.CRITICAL)
         try:
             with contextlib.ExitStack() as stack:
-                for module, name, value in self.constants:
+                for module, name, value in cls.constants:
                     stack.enter_context(mock.patch.object(module, name, value))
-                self._live()
+                yield
         finally:
             logging.disable(disabled)
 
@@ -527,6 +534,7 @@ def trace(start: int, seeds: int, worlds: type[ClusterWorld]) -> int:
         print(f"seed {seed}: {world.settings}")
         print("\n".join(world.engine.trace))
         print(f"steps {world.engine.steps}, acks {world.judge.acks}, digest {world.digest()[:16]}")
+        world.close()
     return status
 
 

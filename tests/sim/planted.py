@@ -26,6 +26,7 @@ from tests.sim import test_scenarios_gateways as gateways
 from tests.sim import test_scenarios_hangs as silent
 from tests.sim import test_scenarios_isr as isr
 from tests.sim import test_scenarios_logs as logs
+from tests.sim import test_scenarios_mirrors as moves
 from tests.sim import test_scenarios_queues as jobs
 from tests.sim import test_scenarios_raft as raft
 from tests.sim import test_scenarios_settings as files
@@ -33,7 +34,8 @@ from tests.sim import test_scenarios_transactions as txn
 from tests.sim import test_unclean as unclean
 from tests.sim import test_voters as quorum
 from tests.sim.cluster_world import ClusterWorld, Crashed
-from tests.sim.plants import cluster, groups, hangs, queues, settings, transactions, voters
+from tests.sim.mirror_world import MirrorWorld
+from tests.sim.plants import cluster, groups, hangs, mirrors, queues, settings, transactions, voters
 from tests.sim.transaction_world import TransactionWorld
 from tests.sim.world.engine import Stuck, Violated
 from tests.sim.world.process import Process
@@ -49,6 +51,7 @@ RAFT = raft_world.run_seed
 TRANSACTIONS = partial(live, kind=TransactionWorld)
 QUEUES = partial(live, kind=queue_world.QueueWorld)
 QUEUES_ON_TWO = partial(QUEUES, first=3, step=len(queue_world.SHAPES))
+MIRRORS = partial(live, kind=MirrorWorld)
 MOVING = partial(live, first=3, step=cluster_world.MOVING)
 BAD_DISK = partial(live, first=6, step=cluster_world.BAD_DISK)
 UNCLEAN = partial(live, first=cluster_world.CLASS, step=cluster_world.UNCLEAN)
@@ -296,6 +299,38 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     ],
     jobs.test_read_committed_skips_an_aborted_transaction: [
         Plant(queues.aborted_delivered, "T1: a reader", QUEUES),
+    ],
+    moves.test_a_copy_refuses_clients_until_its_promotion_and_then_takes_a_producer_with_an_id_of_the_source: [
+        Plant(mirrors.source_producer_ids_kept, "I2: an ack .* where a batch of producer 0", MIRRORS),
+        Plant(mirrors.source_leader_epochs_kept, "M3: .* has the leader epoch", MIRRORS),
+        Plant(mirrors.copy_is_writable, "M2: a client has written", MIRRORS),
+        Plant(mirrors.source_safety_followed, NOT_DURABLE, MIRRORS),
+    ],
+    moves.test_a_source_that_was_truncated_and_has_grown_again_stops_the_copy: [
+        Plant(mirrors.source_truncation_unseen, "M1: .* another record at 11", MIRRORS),
+    ],
+    moves.test_a_shorter_source_stops_the_copy_but_a_new_leaders_old_watermark_does_not: [
+        Plant(mirrors.lagging_source_counts_as_truncated, "M4: .* without cause", MIRRORS),
+        Plant(mirrors.shorter_source_awaited, "M4: neither whole nor stopped", MIRRORS),
+    ],
+    moves.test_a_recreated_topic_stops_the_copy_though_it_begins_where_the_copy_ends: [
+        Plant(mirrors.source_recreation_unseen, "M1: .* another record at 10", MIRRORS),
+    ],
+    moves.test_deleted_records_stay_in_the_copy_and_unread_ones_stop_it: [
+        Plant(mirrors.source_deletions_followed, "M1: .* deletes copied records", MIRRORS),
+        Plant(mirrors.unread_records_skipped, "M1: .* lacks the record at 13", MIRRORS),
+    ],
+    moves.test_a_tombstone_that_has_expired_unread_stops_the_copy: [
+        Plant(mirrors.expired_tombstones_unseen, "M1: .* lacks the tombstone", MIRRORS),
+    ],
+    moves.test_a_groups_offset_and_the_promotion_wait_for_a_slow_copy: [
+        Plant(mirrors.committed_epochs_kept, "M3: .* the source's leader epoch", MIRRORS),
+        Plant(mirrors.offsets_beyond_the_copy, "M3: .* beyond the copy", MIRRORS),
+        Plant(mirrors.promoted_while_behind, "M5: .* ends at", MIRRORS),
+    ],
+    moves.test_an_open_transaction_needs_force_which_lists_and_aborts_it: [
+        Plant(mirrors.promoted_within_a_transaction, "M5: .* a transaction is open", MIRRORS),
+        Plant(mirrors.copied_transactions_left_open, "M6: .* hangs", MIRRORS),
     ],
 }
 PLANTS = {plant.patch.__name__: (plant, scenario) for scenario, plants in SCENARIOS.items() for plant in plants}

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from tests.sim.world.world import World
 
 COMMAND = m.Hello(actor="command", kind="command", node=0, pid=0)
+# The fixed actors that have incarnations.
+NUMBERED = ("gateway/", "mirror/")
 
 
 def names(number: int, gateways: int) -> list[str]:
@@ -53,8 +55,9 @@ class Host:
         self.broken_since = -1.0
         self.processes: dict[str, Process] = {}
         self.incarnations: dict[str, int] = {}
-        # How many gateways were ever started here.
-        self.gateways = 0
+        # How many gateways and mirror processes were ever started here.
+        self._numbered = 0
+        self._needs_mirror = False
         self._restarts: dict[str, int] = {}
         self._pid = number * 100_000
 
@@ -110,17 +113,18 @@ class Host:
         self.world.engine.after(self.world.engine.random.uniform(0.002, 0.015), self._fix, fixed, tree)
 
     def _fix(self, fixed: str, tree: int) -> None:
-        if self.up and tree == self.tree and fixed not in self.processes:
-            if fixed.startswith("gateway/"):
-                self.gateways += 1
-                self.incarnations[fixed] = self.gateways
+        is_needed = self._needs_mirror or not fixed.startswith("mirror/")
+        if self.up and tree == self.tree and fixed not in self.processes and is_needed:
+            if fixed.startswith(NUMBERED):
+                self._numbered += 1
+                self.incarnations[fixed] = self._numbered
             self.processes[fixed] = self.world.make_fixed(self, fixed)
 
     def stop_tree(self, *, power: bool = False) -> None:
         """Everything dies at once: ``kill -9`` of the whole tree, or the power."""
         if not self.up:
             return
-        self.up = False
+        self.up = self._needs_mirror = False
         processes, self.processes = self.processes, {}
         self.incarnations.clear()
         for process in processes.values():
@@ -138,7 +142,7 @@ class Host:
             process.resident.ended(status)
             return
         incarnation = self.incarnations.pop(actor, 0)
-        if actor in ("node", "controller") or actor.startswith("gateway/"):
+        if actor in ("node", "controller") or actor.startswith(NUMBERED):
             # Who ends at once again and again is started later and later.
             patience = 0.1 if status == EXIT_STORAGE else 0.0
             self.world.engine.after(patience, self._after_fork, actor, self.tree)
@@ -156,6 +160,12 @@ class Host:
                 engine.after(engine.random.uniform(0.002, 0.015), self._fork, message, tree)
             case m.StopActor(actor=actor, incarnation=incarnation, force=force):
                 engine.after(self.world.network.local_delay(), self._stop, actor, incarnation, force)
+            case m.KeepActors(kinds=kinds) if self._needs_mirror != ("mirror" in kinds):
+                self._needs_mirror, actor = "mirror" in kinds, f"mirror/{self.number}"
+                if self._needs_mirror:
+                    self._after_fork(actor, tree)
+                else:
+                    engine.after(0.001, self._stop, actor, self.incarnations.get(actor), False)
             case m.ListActors():
                 # In its turn: whoever is to be started before is in it.
                 self._list_actors(message.number)

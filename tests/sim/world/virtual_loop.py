@@ -65,6 +65,8 @@ class Handle:
 class VirtualLoop(asyncio.AbstractEventLoop):
     """What of a loop a process needs that has no sockets: callbacks, timers, futures and tasks."""
 
+    future_class, task_class = asyncio.Future, asyncio.Task
+
     def __init__(self, process: AsyncProcess) -> None:
         self.process = process
         self._ready: deque[Handle] = deque()
@@ -136,11 +138,11 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     # Futures
 
     def create_future(self) -> asyncio.Future[Any]:
-        return asyncio.Future(loop=self)
+        return self.future_class(loop=self)
 
     def create_task(self, coroutine: Any, *, name: Any = None, context: Any = None) -> asyncio.Task[Any]:
         made: Coroutine[Any, Any, Any] = coroutine
-        task = asyncio.Task(made, loop=self, name=name)
+        task = self.task_class(made, loop=self, name=name)
         # It is thrown away with its process, wherever it is.
         task._log_destroy_pending = False  # type: ignore[attr-defined]
         self._tasks[task] = made
@@ -162,11 +164,13 @@ class VirtualLoop(asyncio.AbstractEventLoop):
 class AsyncProcess(Process):
     """A process with such a loop. At most one of its sockets listens for lanes."""
 
+    loop_class = VirtualLoop
+
     def __init__(
         self, world: World, name: str, *, on: Host | None = None, host: int = -1, hello: Hello | None = None
     ) -> None:
         super().__init__(world, name, on=on, host=host, hello=hello)
-        self.loop = VirtualLoop(self)
+        self.loop = self.loop_class(self)
         self.listener: SimListener | None = None
         # For how long a lane that was closed here still hands on what had come.
         self.late_s = 0.0

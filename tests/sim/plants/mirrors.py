@@ -1,0 +1,144 @@
+"""The patches of ``planted`` that break mirrors."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from logeion.actors.mirror import promotion
+from logeion.actors.mirror.machine import Copy, Fingerprint
+from logeion.actors.mirror.sync import Sync
+from logeion.actors.partition import copies, leader
+from logeion.client.admin import mirror_rules
+from logeion.wire.batch import read_header
+from logeion.wire.copies import MARK
+
+# The leader
+
+
+def source_producer_ids_kept(patch: pytest.MonkeyPatch) -> None:
+    """A copied batch keeps its producer id, so a new producer here is taken for that of the source."""
+    patch.setattr("logeion.log.batches.copies.COPIED_PRODUCER", 0)
+
+
+def source_leader_epochs_kept(patch: pytest.MonkeyPatch) -> None:
+    """Copied batches keep the leader epoch of the source."""
+    honest = copies.adopted
+
+    def adopted(records: memoryview, *, epoch: int, **named: Any) -> bytearray:
+        return honest(records, epoch=read_header(records).leader_epoch if records else epoch, **named)
+
+    patch.setattr(copies, "adopted", adopted)
+
+
+def copy_is_writable(patch: pytest.MonkeyPatch) -> None:
+    """A marked topic takes the batches of clients."""
+
+    def write(log: Any, writer: Any, topic: str, mail: list[Any], now_ms: int) -> Any:
+        if any(isinstance(item.batch, copies.Copy) for item in mail):
+            return copies.write_marked(log, writer, topic, mail, now_ms)
+        return writer.write(mail, now_ms)
+
+    patch.setattr(leader, "write_marked", write)
+
+
+def copied_transactions_left_open(patch: pytest.MonkeyPatch) -> None:
+    """No leader aborts what a forced promotion has cut off."""
+    patch.setattr(leader, "aborts", lambda log: [])
+
+
+# The copier
+
+
+def source_truncation_unseen(patch: pytest.MonkeyPatch) -> None:
+    """The last batch here is not compared with the source's."""
+    patch.setattr(Fingerprint, "matches", lambda self, other: True)
+
+
+def shorter_source_awaited(patch: pytest.MonkeyPatch) -> None:
+    """A source that ends before the copy is asked again and again."""
+    honest = Copy.bounded
+    patch.setattr(Copy, "bounded", lambda self, start, end: honest(self, start, max(end, self.position)))
+
+
+def lagging_source_counts_as_truncated(patch: pytest.MonkeyPatch) -> None:
+    """The high watermark in a fetch is believed, also from a new leader."""
+    honest = Copy.fetched
+
+    def fetched(self: Copy, records: memoryview, start: int, end: int, *times: int) -> Any:
+        return self.bounded(start, end) if end < self.position else honest(self, records, start, end, *times)
+
+    patch.setattr(Copy, "fetched", fetched)
+
+
+def source_recreation_unseen(patch: pytest.MonkeyPatch) -> None:
+    """The id of the source's topic is not checked."""
+    patch.setattr(Copy, "check_topic", lambda self, source_id: None)
+
+
+def unread_records_skipped(patch: pytest.MonkeyPatch) -> None:
+    """The copy goes on at the source's new start, as a consumer does that resets its offset."""
+    honest = Copy.bounded
+
+    def bounded(self: Copy, start: int, end: int) -> None:
+        with mock.patch.object(self, "_empty", True):
+            honest(self, start, end)
+
+    patch.setattr(Copy, "bounded", bounded)
+
+
+def source_deletions_followed(patch: pytest.MonkeyPatch) -> None:
+    """What the source deletes is deleted here too."""
+    patch.setattr(Copy, "_beginning", lambda self, source_start: source_start)
+
+
+def expired_tombstones_unseen(patch: pytest.MonkeyPatch) -> None:
+    """Each gap counts as harmless, however long the copy was behind."""
+    patch.setattr(Copy, "_may_lack_deletions", lambda *_: False)
+
+
+# Groups and settings
+
+
+def committed_epochs_kept(patch: pytest.MonkeyPatch) -> None:
+    """A group's offsets are committed with the source's leader epochs."""
+    honest = Sync._commit
+
+    async def commit(self: Sync, group: str, theirs: Any, *arguments: Any) -> None:
+        epochs = {where: committed.leader_epoch for where, committed in theirs.items()}
+        with mock.patch.object(self._groups, "commit", partial(self._groups.commit, epochs=epochs)):
+            await honest(self, group, theirs, *arguments)
+
+    patch.setattr(Sync, "_commit", commit)
+
+
+def offsets_beyond_the_copy(patch: pytest.MonkeyPatch) -> None:
+    """A group's offset follows before its records."""
+    honest = mirror_rules.followed_offsets
+
+    def followed(source: Any, here: Any, ends: Any, **named: Any) -> Any:
+        return honest(source, here, dict.fromkeys(ends, 2**62), **named)
+
+    patch.setattr(mirror_rules, "followed_offsets", followed)
+
+
+def source_safety_followed(patch: pytest.MonkeyPatch) -> None:
+    """The source's settings for safety replace ours."""
+    patch.setattr(mirror_rules, "OURS", (MARK,))
+
+
+# The promotion
+
+
+def promoted_while_behind(patch: pytest.MonkeyPatch) -> None:
+    """The promotion waits for a quiet source, but not for the copy."""
+    patch.setattr(promotion, "_behind", lambda rows, ends: [])
+    promoted_within_a_transaction(patch)
+
+
+def promoted_within_a_transaction(patch: pytest.MonkeyPatch) -> None:
+    """The promotion does not compare last stable offsets with the source's ends."""
+    patch.setattr(promotion.Orderly, "_check_stable", mock.AsyncMock())

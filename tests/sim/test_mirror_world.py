@@ -1,0 +1,41 @@
+"""Mirrors on the simulated cluster; ``make sim`` runs many more seeds."""
+
+from __future__ import annotations
+
+import multiprocessing
+
+import pytest
+
+from tests.sim.cluster_world import run_chunk, tell
+from tests.sim.mirror_world import MirrorWorld
+
+SEEDS = 70
+FAULTS = {
+    *("truncation", "recreation", "deletion", "expiry", "restart_source", "elect_at_source", "trim_source"),
+    *("kill_mirror", "stall_mirror", "pause_mirror", "actor_dies", "host_is_replaced"),
+}
+REACHED = {
+    *("marker copied", "padded", "trimmed", "trimmed inside a batch", "offset followed", "offset capped"),
+    *("stopped: truncated", "stopped: records deleted", "write refused", "producer id of the source"),
+    *("promotion refused", "promoted in order", "promoted by force", "aborted by the promotion"),
+    *("read", "read after compaction here"),
+}
+
+
+@pytest.mark.second_tier
+def test_no_seed_breaks_a_rule_of_mirrors() -> None:
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        report = pool.apply(run_chunk, ((0, SEEDS, 1), MirrorWorld))
+    assert report.failed == []
+    # Seeds in which nothing happens prove nothing.
+    assert report.gateways["copied"] > 5 * SEEDS
+    assert REACHED - set(report.gateways) == set()
+    assert FAULTS - set(report.faults) == set()
+
+
+@pytest.mark.parametrize("seed", [1, pytest.param(0, marks=pytest.mark.second_tier)])
+def test_one_seed_keeps_the_rules_and_is_one_history(seed: int) -> None:
+    first, second = MirrorWorld(seed), MirrorWorld(seed)
+    tell(first)
+    tell(second)
+    assert first.digest() == second.digest()

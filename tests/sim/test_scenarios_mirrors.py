@@ -1,0 +1,133 @@
+"""Scenarios of mirrors, under the judge of ``mirror_world``. Each ends with a promotion, a producer and a reader."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from typing import Any
+
+from logeion.wire import mirrors
+from tests.sim.mirror_judge import MIRROR
+from tests.sim.mirror_source import ABORT, COMMIT, IDEMPOTENT, TRANSACTIONAL
+from tests.sim.mirror_world import MirrorWorld, Plan
+from tests.sim.test_scenarios_transactions import TransactionStage
+
+
+class MirrorStage(TransactionStage, MirrorWorld):
+    """One partition whose source begins at offset 10. Its first two batches, up to offset 12, are copied."""
+
+    def __init__(self, plan: Plan, nodes: int) -> None:
+        self.plan = plan
+        super().__init__(partitions=1, nodes=nodes, replicas=nodes, min_isr=max(nodes - 1, 1))
+        self.log = self.source.grow(10)
+        self.log.write(b"a", IDEMPOTENT)
+        self.log.write(b"b", IDEMPOTENT)
+        self.operator.do(self.operator.create())
+        assert self.state() == mirrors.COPYING
+
+    def state(self) -> str:
+        """The partition's, once it is whole or has stopped."""
+        return str(self.operator.do(self.operator.catch_up())[0])
+
+    def promote(self, *, force: bool = False) -> Any:
+        return self.operator.do(self.operator.promote(force=force))
+
+    @contextmanager
+    def unwatched(self) -> Iterator[None]:
+        """The mirror sees only the result of what happens meanwhile, and has forgotten all but its log."""
+        self.source.stop()
+        yield
+        for process in self.mirror_processes():
+            process.kill()
+        self.source.start()
+
+
+@contextmanager
+def mirrored(nodes: int = 1, **plan: Any) -> Iterator[MirrorStage]:
+    with MirrorStage.patched(), closing(MirrorStage(Plan(**plan), nodes)) as stage:
+        yield stage
+        stage.finish()
+
+
+def test_a_copy_refuses_clients_until_its_promotion_and_then_takes_a_producer_with_an_id_of_the_source() -> None:
+    with mirrored() as stage:
+        stage.application.do(stage.application.intrude(0))
+    assert {"write refused", "producer id of the source", "promoted in order"} <= set(stage.gateway_judge.counts)
+
+
+def test_a_source_that_was_truncated_and_has_grown_again_stops_the_copy() -> None:
+    with mirrored(trap="truncation") as stage:
+        with stage.unwatched():
+            stage.log.truncate(1)
+            stage.log.write(b"b", IDEMPOTENT)
+            stage.log.write(b"c")
+        assert stage.state() == mirrors.TRUNCATED
+
+
+def test_a_shorter_source_stops_the_copy_but_a_new_leaders_old_watermark_does_not() -> None:
+    with mirrored(trap="truncation") as stage:
+        stage.log.elect(lag_s=2.0)
+        stage.wait(lambda: not stage.log.lags)
+        assert stage.state() == mirrors.COPYING
+        stage.log.truncate(1)
+        assert stage.state() == mirrors.TRUNCATED
+
+
+def test_a_recreated_topic_stops_the_copy_though_it_begins_where_the_copy_ends() -> None:
+    with mirrored(trap="recreation", fetches_by_id=False) as stage:
+        with stage.unwatched():
+            stage.source.recreate()
+            stage.log.write(b"x" * 12)
+            stage.log.write(b"y")
+            stage.log.trim(12)
+        assert stage.state() == mirrors.RECREATED
+
+
+def test_deleted_records_stay_in_the_copy_and_unread_ones_stop_it() -> None:
+    with mirrored(trap="deletion") as stage:
+        stage.log.trim(12)
+        stage.log.write()
+        assert stage.state() == mirrors.COPYING
+        with stage.unwatched():
+            stage.log.write()
+            stage.log.write()
+            stage.log.trim(14)
+        assert stage.state() == mirrors.DELETED
+
+
+def test_a_tombstone_that_has_expired_unread_stops_the_copy() -> None:
+    with mirrored(trap="expiry", compacted=True) as stage:
+        with stage.unwatched():
+            stage.log.write(b"a", tombstones=True)
+            stage.log.write(b"c")
+            stage.log.compact()
+            stage.pause(0.3)
+            stage.log.compact()
+        assert stage.state() == mirrors.COMPACTED
+
+
+def test_a_groups_offset_and_the_promotion_wait_for_a_slow_copy() -> None:
+    with mirrored() as stage:
+        operator, ledger = stage.operator, stage.mirror.ledgers[0]
+        operator.do(operator.admin.alter_mirror(MIRROR, bytes_per_second=1))
+        stage.pause(0.2)
+        for _ in range(25):
+            stage.log.write()
+        stage.log.commit(37)
+        stage.wait(lambda: ledger.position >= 0)
+        assert stage.promote() is None
+        operator.do(operator.admin.alter_mirror(MIRROR, bytes_per_second=0))
+    assert ledger.position == 37
+
+
+def test_an_open_transaction_needs_force_which_lists_and_aborts_it() -> None:
+    with mirrored() as stage:
+        producer = TRANSACTIONAL[0]
+        for outcome in (COMMIT, ABORT):
+            stage.log.write(b"c", producer)
+            stage.log.end_transaction(producer, outcome)
+        stage.log.write(b"d", producer)
+        assert stage.state() == mirrors.COPYING
+        assert stage.promote() is None
+        stage.source.stop()
+        assert [(found.producer_id, found.first_offset) for found in stage.promote(force=True).aborted] == [(1, 16)]
