@@ -177,6 +177,12 @@ stream-kills: KILLS = 200
 stream-kills: compile ## KILLS=200 of a stream processor's instances and of brokers, beside an undisturbed run: SEED=0
 	$(PY) -m tests.soak.stream_kills --kills $(KILLS) --seed $(SEED)
 
+.PHONY: mirror-kills
+mirror-kills: KILLS = 100
+mirror-kills: tools compile ## KILLS=100 of actors and nodes that mirror a loaded Apache Kafka, and then a Logeion, judged: SEED=0
+	$(PY) -m tests.soak.mirror_kills --source kafka --kills $(KILLS) --seed $(SEED)
+	$(PY) -m tests.soak.mirror_kills --source logeion --kills $(KILLS) --seed $(SEED)
+
 .PHONY: tools
 tools: install ## fetch foreign clients and brokers into .tools/ and compile the Java programs, for tests and benchmarks
 	$(PY) -m tests.harness.peers fetch

@@ -36,6 +36,9 @@ class Seen(NamedTuple):
     timestamp: tuple[int, int]
     headers: list[tuple[str, bytes | None]] | None
 
+    def __str__(self) -> str:
+        return f"{self._replace(value=self.value and self.value[:40])!r}, {len(self.value or b'')} bytes"
+
 
 # The records of one partition, by offset.
 Records = dict[int, Seen]
@@ -116,7 +119,8 @@ def await_copy(source: str, target: str, topics: Collection[str]) -> None:
 
 def read(bootstrap: str, topic: str, isolation: str = COMMITTED) -> dict[int, Records]:
     """The records of each partition, from its start to its end."""
-    found: dict[int, Records] = {where.partition: {} for where in offsets(bootstrap, [topic])}
+    starts = offsets(bootstrap, [topic], EARLIEST)
+    found: dict[int, Records] = {where.partition: {} for where in starts}
     unfinished = set(found)
     settings = {"bootstrap.servers": bootstrap, "group.id": "unused", "enable.auto.commit": False, "check.crcs": True}
     settings |= {"isolation.level": isolation, "enable.partition.eof": True, "auto.offset.reset": "error"}
@@ -139,7 +143,7 @@ def read(bootstrap: str, topic: str, isolation: str = COMMITTED) -> dict[int, Re
         return f"the end of {topic} at {bootstrap}, {isolation}; the last offsets read are {last}"
 
     with contextlib.closing(consumer):
-        consumer.assign([confluent_kafka.TopicPartition(topic, number, EARLIEST) for number in found])
+        consumer.assign([confluent_kafka.TopicPartition(*where, start) for where, start in starts.items()])
         until(finished, WITHIN_S, stuck)
     return found
 
@@ -210,7 +214,7 @@ def explained(target: str, name: str, *logs: Path) -> Iterator[None]:
             error.add_note(f"--- mirror describe {name}\n{done.stdout}{done.stderr}")
         for log in logs:
             lines = log.read_text(errors="replace").splitlines()
-            earlier = [line for line in lines[:-25] if re.search(r"mirror|error", line, re.IGNORECASE)]
+            earlier = [line for line in lines[:-25] if re.search(r"ERROR|CRITICAL|WARNING mirror/|mirror .*stop", line)]
             shown = [line[:400] for line in (*earlier[-40:], "...", *lines[-25:])]
             error.add_note("\n".join([f"--- {log}", *tracebacks(log)[:5], *shown]))
         raise

@@ -16,6 +16,8 @@ KAFKA_SETTINGS = peers.KAFKA_FOR_TESTS | {
     "group.initial.rebalance.delay.ms": "0",
     "log.cleaner.backoff.ms": "500",
     "log.cleaner.dedupe.buffer.size": str(8 << 20),
+    # Kafka stores a log's start once a minute, so a kill would bring deleted records back.
+    "log.flush.start.offset.checkpoint.interval.ms": "50",
     # A killed broker can register again only when its old session has ended.
     "broker.session.timeout.ms": "4000",
     "broker.heartbeat.interval.ms": "300",

@@ -35,6 +35,8 @@ class Writers:
         self.bootstrap, self.chance = bootstrap, random.Random(seed)
         self.topics = list(TOPICS)
         self.counts: Counter[str] = Counter()
+        # Set this for some large batches, which keep the copier busy for a moment.
+        self.burst = threading.Event()
         self._numbers = itertools.count()
         self._stop = threading.Event()
         self._threads = ThreadPoolExecutor(3)
@@ -76,6 +78,10 @@ class Writers:
         while not self._stop.wait(PAUSE_S):
             producer = self.chance.choice(producers)
             self._send(producer, self.chance.choice([topic for topic in self.topics if topic not in IN_TRANSACTIONS]))
+            if self.burst.is_set():
+                self.burst.clear()
+                for number in range(100):
+                    producer.produce("plain", self.chance.randbytes(15_000), b"large %d" % number)
             producer.poll(0)
         assert not any(producer.flush(WITHIN_S) for producer in producers), "the source takes no records"
 

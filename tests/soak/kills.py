@@ -38,18 +38,23 @@ def kill(cluster: Cluster, victim: Victim, node: int, chance: random.Random) -> 
     return True
 
 
-def main(run: Callable[[Path, Sequence[str], int], dict[str, Any]], victims: Mapping[str, Victim]) -> None:
-    """``run(folder, victims, seed)`` returns the figures, and under "valid" the verdict."""
+def main(run: Callable[..., dict[str, Any]], victims: Mapping[str, Victim], **choices: Sequence[str]) -> None:
+    """``run(folder, victims, seed)`` returns the figures, and under "valid" the verdict.
+
+    Each of ``choices`` is a further option of the command, and an argument of ``run``.
+    """
     parser = argparse.ArgumentParser(description=sys.modules[run.__module__].__doc__)
     parser.add_argument("--kills", type=int, default=500)
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--keep", action="store_true", help="keep the folder of a run without anomalies, too")
+    for name, values in choices.items():
+        parser.add_argument(f"--{name}", choices=values, default=values[0])
     wanted = parser.parse_args()
     shares = [victim for victim, (share, _, _) in victims.items() for _ in range(share)]
     chosen = list(itertools.islice(itertools.cycle(shares), wanted.kills))
     random.Random(wanted.seed).shuffle(chosen)
     with run_folder(Path(tempfile.mkdtemp(prefix="logeion-soak-")) if wanted.keep else None) as folder:
-        result = run(folder, chosen, wanted.seed)
+        result = run(folder, chosen, wanted.seed, **{name: getattr(wanted, name) for name in choices})
         print(json.dumps(result, indent=1))
         if not result["valid"]:
             sys.exit(1)
