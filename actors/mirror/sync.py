@@ -91,7 +91,10 @@ class Sync:
         async with self._one_round:
             self._problems, self._notes = [], {}
             topics = await self._source_topics()
-            acls = await self._deny_first(topics) if self._definition.acls else None
+            acls = None
+            if self._definition.acls:
+                with self._trying("the ACLs do not follow, so new topics wait"):
+                    acls = await self._deny_first(topics)
             copies = await self._follow_topics(topics, may_add=acls is not None or not self._definition.acls)
             if acls is not None:
                 with self._trying("the ACLs do not follow"):
@@ -264,17 +267,15 @@ class Sync:
 
     # ACLs
 
-    async def _deny_first(self, topics: Mapping[str, TopicState]) -> set[Acl] | None:
-        """Returns the source's ACLs, or None after an error. An ACL with * would open a new topic before its denial."""
-        with self._trying("the ACLs do not follow, so new topics wait"):
-            theirs = set(await Admin(self._source).acls())
-            denials = {acl for acl in theirs if acl.deny and rules.is_followed(acl, topics)}
-            new = denials.difference(await self._admin.acls(deny=True))
-            self._check_active()
-            self._seen_acls |= denials
-            await self._admin.create_acls(sorted(new))
-            return theirs
-        return None
+    async def _deny_first(self, topics: Mapping[str, TopicState]) -> set[Acl]:
+        """Returns the source's ACLs. Without this step, an ACL with * would open a new topic before its denial."""
+        theirs = set(await Admin(self._source).acls())
+        denials = {acl for acl in theirs if acl.deny and rules.is_followed(acl, topics)}
+        new = denials.difference(await self._admin.acls(deny=True))
+        self._check_active()
+        self._seen_acls |= denials
+        await self._admin.create_acls(sorted(new))
+        return theirs
 
     async def _follow_acls(self, theirs: set[Acl], copies: Mapping[str, TopicState]) -> None:
         ours = set(await self._admin.acls())

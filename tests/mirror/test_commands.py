@@ -10,6 +10,7 @@ import pytest
 
 import logeion
 from logeion.testing import Broker, broker
+from tests.harness.command import run_logeion
 from tests.harness.in_process import records, run
 from tests.harness.polling import until
 from tests.harness.registry import Rest, settled
@@ -96,7 +97,10 @@ def test_a_mirror_is_changed_deleted_taken_up_again_and_forced(old: Broker, new:
     described = json.loads(mirror(new, "describe", "life", "-o", "json"))
     assert (described["state"], described["definition"]["bytes_per_second"]) == ("running", 0)
     assert "still read-only: 1 topic" in mirror(new, "delete", "life")
-    mirror(new, "describe", "life", code=3)
+    assert "try:" not in mirror(new, "describe", "life", code=3)
+    refusal = run_logeion("produce", topic, "-b", new.bootstrap, given="x\n").stderr
+    assert "promote" in refusal
+    assert "cluster nodes" not in refusal, refusal
 
     with logeion.connect(old.bootstrap) as client:
         producer = client.producer(transactional_id="open")

@@ -9,6 +9,7 @@ import click
 from logeion.cli.kit import profiles
 from logeion.cli.kit.common import (
     NOT_AUTHORISED,
+    NOT_FOUND,
     CliError,
     as_cli_error,
     confirm,
@@ -127,14 +128,27 @@ async def _plan(definition: MirrorDefinition, secrets: Secrets, target: Cluster)
     except LogeionError as error:
         failure = as_cli_error(error)
         if failure.message.startswith("the source "):
-            # The usual hints name commands for this cluster.
-            denied = failure.exit_code == NOT_AUTHORISED
-            failure.hint = (
-                "check the login in --from, and its ACLs at the source" if denied else getattr(error, "hint", "")
-            )
+            failure.hint = _source_hint(error, failure.exit_code, definition.source)
         raise failure from error
     finally:
         await source.close()
+
+
+def _source_hint(error: Exception, exit_code: int, source: Source) -> str:
+    """The usual hints name commands and options for this cluster."""
+    from logeion.errors import SaslAuthenticationFailedError, SecurityDisabledError
+
+    user = f"the user {source.sasl_plain_username}" if source.sasl_plain_username else "the mirror's user"
+    if isinstance(error, SaslAuthenticationFailedError):
+        return f"check the password of {user} in the profile of --from"
+    if isinstance(error, SecurityDisabledError):
+        return "leave out --acls"
+    if exit_code == NOT_AUTHORISED:
+        return f"grant this to {user} at the source"
+    if exit_code == NOT_FOUND:
+        return "check the name; a pattern also covers topics that come later"
+    hint: str = getattr(error, "hint", "")
+    return "check the address in --from, and that the source runs" if "`logeion up`" in hint else hint
 
 
 def _print_plan(name: str, plan: Plan, *, dry_run: bool) -> None:

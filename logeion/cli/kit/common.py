@@ -290,7 +290,8 @@ def as_cli_error(error: Exception) -> CliError:
             if isinstance(error.__cause__, OSError):
                 code = TIMEOUT if isinstance(error.__cause__, TimeoutError) else NO_CONNECTION
     elif isinstance(error, KafkaError):
-        hint = hint_for(error.name, error.hint)
+        if error.name not in _OF_MIRRORS or "mirror" not in str(error).split():
+            hint = hint_for(error.name, error.hint)
         if error.name in _NOT_FOUND:
             code = NOT_FOUND
         elif error.name == "REQUEST_TIMED_OUT":
@@ -307,6 +308,8 @@ _OF_REGISTRY = {
     404: (NOT_FOUND, ""),
     409: (UNHEALTHY, ""),
 }
+# Mirrors reuse these codes. The usual hints do not fit them, and their messages say what to do.
+_OF_MIRRORS = {"DUPLICATE_RESOURCE", "INVALID_REQUEST", "POLICY_VIOLATION", "RESOURCE_NOT_FOUND"}
 _NOT_FOUND = {
     "UNKNOWN_TOPIC_OR_PARTITION",
     "UNKNOWN_TOPIC_ID",
