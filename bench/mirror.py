@@ -1,7 +1,8 @@
 """Copies backlogs from Apache Kafka to Logeion, with a mirror and with MirrorMaker 2.
 
 Both copy the same backlogs to the same node, in turn. A backlog is written while the mirror is paused, and while
-MirrorMaker's process is stopped, so its JVM stays warm. For a short run: `--rounds 1 --mb 10 --warm-seconds 1`.
+MirrorMaker's process is stopped, so its JVM stays warm. A run needs about 25 GB of disk. For a short one:
+`--rounds 1 --mb 10 --warm-seconds 1`.
 """
 
 from __future__ import annotations
@@ -163,7 +164,7 @@ def broken_promises(rounds: Rounds) -> Iterator[str]:
 def main() -> str | None:
     parser = parser_for(__doc__)
     parser.add_argument("--mb", type=int, default=100, help="megabytes of the short backlogs (default %(default)s)")
-    parser.add_argument("--warm-seconds", type=float, default=60.0, help="for the JVMs (default %(default)s)")
+    parser.add_argument("--warm-seconds", type=float, default=120.0, help="for the JVMs (default %(default)s)")
     parser.set_defaults(kafka=peers.kafka_version())
     options, origin = parser.parse_args(), results.begin()
     peers.fetch_kafka()
@@ -188,8 +189,8 @@ def main() -> str | None:
             tool.pause()
         warm_at = time.monotonic() + options.warm_seconds
         while time.monotonic() < warm_at:
-            for name in ("small", "short"):
-                measure(source, target, tools, LOADS[name], options.mb)
+            measure(source, target, tools, LOADS["small"], options.mb)
+        measure(source, target, tools, LOADS["short"], options.mb)
         rounds: Rounds = {name: [{} for _ in range(options.rounds)] for name in tools}
         for number in range(options.rounds):
             for kind, load in LOADS.items():
