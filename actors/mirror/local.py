@@ -39,11 +39,13 @@ STOPS_MAX = 1_000
 class PinnedMetadata(Metadata):
     """Refuses another cluster at the source's address, whose topics and offsets would be mixed into the copy."""
 
-    def __init__(self, cluster_id: str) -> None:
+    def __init__(self, pinned: str, own: str) -> None:
         super().__init__()
-        self._pinned = cluster_id
+        self._pinned, self._own = pinned, own
 
     def apply(self, response: MetadataResponse, *, everything: bool) -> None:
+        if response.cluster_id == self._own:
+            raise ConfigError("the source's address leads to this cluster itself: correct the address")
         if self._pinned and response.cluster_id and response.cluster_id != self._pinned:
             raise ConfigError(
                 f"the source's address leads to cluster {response.cluster_id}, but this mirror copies {self._pinned}: "
@@ -86,7 +88,7 @@ class LocalMirror:
             request_timeout_s=REQUEST_S,
             deadline_s=REQUEST_S,
         )
-        source.metadata = PinnedMetadata(definition.source_cluster_id)
+        source.metadata = PinnedMetadata(definition.source_cluster_id, self._cluster.image.cluster_id)
         self._opened.append(source)
         return source
 
@@ -218,7 +220,13 @@ class LocalMirror:
         cluster = self._cluster
         while shares.syncing_node(cluster.image) != cluster.node:
             await asyncio.sleep(STOPS_S)
-        task = asyncio.create_task(self.sync.run())
+        sync = self.sync
+        try:
+            await self.source.start()
+        except LogeionError as error:
+            # The first round would tell this only after all its retries.
+            sync.problems = [f"at the source: {error}"]
+        task = asyncio.create_task(sync.run())
         self._syncs = True
         try:
             while not task.done() and shares.syncing_node(cluster.image) == cluster.node:

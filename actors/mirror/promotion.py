@@ -7,6 +7,7 @@ A forced one pauses the mirror, and reports what it can learn.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
@@ -23,6 +24,8 @@ from .. import messages as m
 from ..gateway.core.requests import Deadline, ask_applied
 from .ends import Place, ask_leaders, ends_of
 from .service import Mirrors
+
+log: logging.Logger = logging.getLogger(__name__)
 
 # The source's ends must stand still for this long.
 QUIET_S = 2.0
@@ -52,7 +55,7 @@ class Orderly:
         except _NotReady as error:
             reason = str(error)
         except TimeoutError:
-            reason = f"a cluster did not answer in time; see `logeion mirror describe {name}`, or {FORCE}"
+            reason = f"the check took too long; allow more time with --timeout, or if the source is lost, {FORCE}"
         except (LogeionError, OSError) as error:
             reason = f"the check failed: {error}; if the source is lost, {FORCE}"
         raise PolicyViolationError(f"mirror {name} is not promoted: {reason}")
@@ -84,6 +87,9 @@ class Orderly:
         if problems:
             raise _NotReady(f"{_some(problems, '; ')}; correct that, or {FORCE}")
         await self._check_still(ends)
+        # That round creates a topic anew if an operator has just deleted it here.
+        if await self._ends(mirror.target, places) != ends:
+            raise _NotReady("a copy has changed during the check; try again")
         rows = [
             PartitionStatus(topic=topic, partition=number, state=mirrors.PROMOTED, end=end, source_end=end)
             for (topic, number), end in sorted(ends.items())
@@ -159,6 +165,7 @@ async def forced(service: Mirrors, name: str, deadline: Deadline) -> m.Promotion
         problems.append(f"the newest topics, settings and offsets of groups may be missing: {cause}")
     # Each node has ended its copier when it answers.
     paused = await service.describe(name)
+    problems += paused.problems
     places = [_place(row) for row in paused.partitions]
     source_ends = await ends_of(source, places, deadline.left / 3) if source else {}
     ends = await ends_of(mirror.target, places, deadline.left / 3)
@@ -166,9 +173,12 @@ async def forced(service: Mirrors, name: str, deadline: Deadline) -> m.Promotion
     rows = []
     for place, row in zip(places, paused.partitions, strict=True):
         known = last.get(place, row)
-        state = row.state if row.state in mirrors.STOPS else mirrors.PROMOTED
+        # The pause may have come before a stop was stored.
+        final = next(
+            (each for each in (row, known) if each.state in mirrors.STOPS), replace(row, state=mirrors.PROMOTED)
+        )
         end, source_end = ends.get(place, known.end), source_ends.get(place, known.source_end)
-        rows.append(replace(row, state=state, end=end, source_end=source_end))
+        rows.append(replace(final, end=end, source_end=source_end))
     findings = {
         "records are missing": [f"{row.lag} offsets of {_name(_place(row))}" for row in rows if row.lag],
         "the source did not tell its end, so its newest records may be missing": [
@@ -180,6 +190,9 @@ async def forced(service: Mirrors, name: str, deadline: Deadline) -> m.Promotion
         "no leader here answered, so transactions may be aborted that are not listed": list(map(_name, unasked)),
     }
     problems[:0] = (f"{finding}: {_some(found)}" for finding, found in findings.items() if found)
+    # The report is not stored, and the answer with it may be lost.
+    for finding in (*problems, *aborted):
+        log.warning("forced promotion of mirror %s: %s", name, finding)
     report = PromotionReport(topics=paused.topics, partitions=rows, aborted=aborted, problems=problems, notes=notes)
     return m.PromotionPrepared(report=report, mirror_id=before.mirror_id)
 

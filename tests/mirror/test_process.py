@@ -68,7 +68,9 @@ def test_mirrors_that_cannot_work_say_why_and_hold_up_no_other(pair):
     pair.admin.create_mirror(pair.define("stranger", source_cluster_id="another"))
     broken = MirrorDefinition(name="broken", source=Source(pair.source.bootstrap, "SSL"))
     pair.admin.create_mirror(broken, Secrets(files={"ssl_cafile": b"no certificate"}))
+    pair.admin.create_mirror(MirrorDefinition(name="loop", source=Source(pair.target.bootstrap)))
     pair.mirrored("sound")
+    pair.described("loop", lambda mirror: "this cluster itself" in str(mirror.problems))
     pair.described("broken", lambda mirror: "ssl_cafile" in str(mirror.problems))
     pair.described("stranger", lambda mirror: "this mirror copies another" in str(mirror.problems))
     assert not pair.admin.describe_mirror("stranger").topics

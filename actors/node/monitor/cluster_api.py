@@ -20,6 +20,7 @@ from ...gateway.core.rights import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS, EVERYTHI
 from ...metadata.image import Key, PartitionChanged, Topic
 from ...rules.queues_topic import QUEUES_TOPIC
 from ..machine.figures import cluster_row
+from .mirror_figures import stops_in
 from .queries import Limit, Listing, Named, Number, Query, Text, topic_named
 from .service import Monitor
 from .user_rights import UserRights, sees_event
@@ -92,7 +93,7 @@ class ClusterApi:
         healthy = cluster["healthy"] and not stalled and all(node["state"] != "unreachable" for node in nodes)
         cluster["has_queues"] = node_state.image.topic(QUEUES_TOPIC) is not None
         cluster["has_mirrors"] = figures and bool(node_state.image.mirrors)
-        cluster["mirror_stops"] = len(node_state.image.mirror_stops) if cluster["has_mirrors"] else 0
+        cluster["mirror_stops"] = stops_in(node_state.image) if figures else 0
         return {**cluster, **problems, "nodes": nodes, "healthy": healthy, "node": node_state.node, "at_ms": at_ms}
 
     async def _described(self, rights: Rights) -> list[Topic]:

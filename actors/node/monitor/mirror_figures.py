@@ -8,9 +8,11 @@ from collections import Counter
 from logeion.console.metrics import by_label, labelled
 from logeion.console.view import Metric
 from logeion.wire import mirrors
+from logeion.wire.copies import MARK
 from logeion.wire.mirrors import MirrorDescription, PartitionStatus
 
 from ... import messages as m
+from ...metadata.image import MetadataImage
 from ...metadata.mirrors import MirrorChanged
 from .service import Monitor
 
@@ -35,6 +37,12 @@ async def describe_all(monitor: Monitor) -> list[MirrorDescription]:
         return MirrorDescription(definition=mirror.definition, state=mirror.state, problems=problems)
 
     return await asyncio.gather(*(describe(*named) for named in sorted(state.image.mirrors.items())))
+
+
+def stops_in(image: MetadataImage) -> int:
+    """The number of stopped partitions. A stored stop outlives its mirror, and then does not count."""
+    topics = filter(None, (image.topic_by_id(topic_id) for topic_id, _ in image.mirror_stops))
+    return sum(image.configs_of("topic", topic.name).get(MARK, "") in image.mirrors for topic in topics)
 
 
 def state_of(row: PartitionStatus) -> str:
