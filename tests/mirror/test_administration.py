@@ -130,7 +130,8 @@ def test_a_command_whose_answer_is_lost_succeeds(
     monkeypatch.setattr(Controller, "call_once", every_second)
     admin.delete_mirror("east")
     admin.create_mirror(east, SECRETS)
-    assert "promoted before" in admin.promote_mirror("east", force=True).notes[0]
+    assert "promoted before" in admin.promote_mirror("east", force=True).problems[0]
+    assert "promoted before" in admin.promote_mirror("east").notes[0]
     assert admin.describe_mirror("east").state == "promoted"
 
 

@@ -94,7 +94,11 @@ async def _describe(cluster: ClusterView, name: str, deadline: Deadline) -> Mirr
 async def _promote(cluster: ClusterView, command: mirrors.Promote, deadline: Deadline) -> PromotionReport:
     name = command.name
     if mirror_named(cluster.image, name).state == PROMOTED:
-        return PromotionReport(notes=[f"mirror {name} was promoted before; the report of that promotion is not kept"])
+        # This may be the retry of a client that never got the report.
+        done = f"mirror {name} was promoted before"
+        if command.force:
+            return PromotionReport(problems=[f"{done}; if by force, the nodes' logs say what may be missing"])
+        return PromotionReport(notes=[done])
     timeout_ms = int(deadline.left * PROCESS_SHARE * 1000)
     question = m.PreparePromotion(name=name, force=command.force, applied=cluster.applied, timeout_ms=timeout_ms)
     prepared = await _ask(cluster, question, m.PromotionPrepared, deadline)
