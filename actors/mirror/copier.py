@@ -25,7 +25,6 @@ FETCH, LIST_OFFSETS = 1, 2
 EARLIEST, LATEST = -2, -1
 # The bytes of one fetch, and of the fetches from all brokers together. A larger batch still comes whole.
 FETCH_BYTES, ALL_FETCHES_BYTES = 4 << 20, 32 << 20
-TAIL_BYTES = 64 << 10
 FETCH_WAIT_MS = 500
 # After an answer of fewer bytes the next fetch waits, so that single records do not cost two requests each.
 SMALL_BYTES, LINGER_S = 64 << 10, 0.01
@@ -113,7 +112,7 @@ class Copier:
 
     async def _read_tails(self, copies: list[Copy]) -> None:
         def row(copy: Copy) -> apis.FetchPartition:
-            return apis.FetchPartition(copy.assigned.partition, -1, copy.tail_offset, partition_max_bytes=TAIL_BYTES)
+            return apis.FetchPartition(copy.assigned.partition, -1, copy.tail_offset, partition_max_bytes=FETCH_BYTES)
 
         rows = [(copy, copy.assigned.topic_id, row(copy)) for copy in copies]
         for copy, data in await _fetch(self._target, self._node, self._own_purpose, rows, FETCH_BYTES):
