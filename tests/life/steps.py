@@ -17,7 +17,7 @@ from tests.harness.polling import until
 from tests.harness.served import check_out
 from tests.harness.tools import ROOT
 from tests.hosts import sandbox
-from tests.hosts.host import Rack
+from tests.hosts.host import ENVIRONMENT, Rack
 from tests.life.parts import PARTS, WAIT_S
 
 EARLIER = "c6cf3d73"
@@ -38,7 +38,8 @@ class Life:
             release.symlink_to(earlier)
             # A busy machine must not get a node fenced: the parts count on answers without a retry.
             timeouts = [f"{name}={value}" for name, value in PATIENT.items()]
-            host.service = ["env", f"PYTHONPATH={release}", *timeouts, *PROGRAM, "serve", *self.config(node)]
+            path = f"PYTHONPATH={release}:{ENVIRONMENT['PYTHONPATH']}"
+            host.service = ["env", path, *timeouts, *PROGRAM, "serve", *self.config(node)]
             host.boot()
 
     def config(self, node: int) -> tuple[str, str]:
