@@ -77,6 +77,8 @@ class Mirroring(Workload):
         until(has_history, WITHIN_S, "transactions and a compaction at the source", pause_s=1.0)
         for where, end in offsets(self.there, ["trimmed"], isolation=COMMITTED).items():
             self.starts[where] = self.theirs.delete_records(*where, self.chance.randrange(1, end))
+        # The group is ahead of the copy until the load ends, so an offset that is not capped always shows.
+        self.theirs.commit_group_offsets(GROUP, dict.fromkeys(offsets(self.there, TOPICS), 10**9))
         h.mirror(self.here, "create", NAME, "--from", self.there)
         self.say(f"created the mirror; the source starts at {brief(self.starts)}")
 
@@ -114,7 +116,8 @@ class Mirroring(Workload):
 
     def trim_source(self) -> None:
         """Deletes what is copied."""
-        copied = offsets(self.here, ["trimmed"], isolation=COMMITTED)
+        there, here = (offsets(side, ["trimmed"], isolation=COMMITTED) for side in (self.there, self.here))
+        copied = {where: min(there[where], here[where]) for where in there}
         for isolation in ISOLATIONS:
             self.originals("trimmed", isolation)
         for where, end in copied.items():
@@ -123,7 +126,6 @@ class Mirroring(Workload):
 
     def await_copy(self) -> None:
         self.writers.check()
-        self.theirs.commit_group_offsets(GROUP, offsets(self.there, self.topics))
         self.check_offsets()
         h.await_copy(self.there, self.here, self.topics)
         self.check_offsets()
@@ -147,6 +149,7 @@ class Mirroring(Workload):
         self.cluster.wait_healthy(WITHIN_S)
         self.await_copy()
         wanted, group = ends(), partial(self.ours.group_offsets, GROUP)
+        self.theirs.commit_group_offsets(GROUP, wanted)
         until(lambda: group() == wanted, WITHIN_S, lambda: f"the group at {brief(wanted)}, not {brief(group())}")
         # A promotion is refused if any partition has stopped.
         self.say(h.mirror(self.here, "promote", NAME, "--yes").strip())
