@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from unittest import mock
 
 from logeion.certificates import files_of
-from tests.harness.peers import Peer, kafka_broker, wait_ready
+from tests.harness.peers import KAFKA_JVM, Peer, kafka_broker, wait_ready
 from tests.harness.ports import free_ports
 from tests.harness.secured import AUDIENCE, ISSUER, MECHANISMS, PASSWORDS, RULES, Secrets
 
@@ -37,7 +37,9 @@ def sasl_settings(listener: str) -> dict[str, str]:
 
 
 @contextlib.contextmanager
-def secured_kafka(files: Secrets, more: Mapping[str, str]) -> Iterator[tuple[Peer, dict[str, str]]]:
+def secured_kafka(
+    files: Secrets, more: Mapping[str, str], jvm: list[str] = KAFKA_JVM
+) -> Iterator[tuple[Peer, dict[str, str]]]:
     """The broker, and the address of each listener. It has no SCRAM users yet."""
     ports = dict(zip(PROTOCOLS, free_ports(len(PROTOCOLS)), strict=True))
     addresses = {name: f"127.0.0.1:{port}" for name, port in ports.items()}
@@ -68,7 +70,7 @@ def secured_kafka(files: Secrets, more: Mapping[str, str]) -> Iterator[tuple[Pee
     with (
         mock.patch.dict(os.environ, JDK_JAVA_OPTIONS=f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={jwks}"),
         kafka_broker(
-            files.folder / "kafka", settings, ready=lambda peer, _: wait_ready(peer, ports["PLAINTEXT"])
+            files.folder / "kafka", settings, ready=lambda peer, _: wait_ready(peer, ports["PLAINTEXT"]), jvm=jvm
         ) as peer,
     ):
         yield peer, addresses
