@@ -14,7 +14,7 @@ from typing import NamedTuple, cast
 
 from logeion.client.admin.copies import copy_records, error_of
 from logeion.client.errors import refusal
-from logeion.client.net.cluster import Cluster
+from logeion.client.net.cluster import METADATA, Cluster
 from logeion.wire import apis, errors
 from logeion.wire.fields import ZERO_UUID
 from logeion.wire.mirrors import PartitionStatus
@@ -292,6 +292,8 @@ async def _fetch(
     answer = cast(apis.FetchResponse, await cluster.call(FETCH, request, node=node, purpose=purpose, by_id=by_id))
     if answer.error_code:
         raise refusal(answer.error_code, f"fetch from broker {node}")
+    if by_name := {topic.topic for topic in answer.responses if topic.topic and any(map(_records, topic.partitions))}:
+        await _check_ids(cluster, node, purpose, [topic for topic in topics if topic.topic in by_name])
     names = {topic.topic_id: topic.topic for topic in topics}
     asked = {(copy.assigned.topic, row.partition): copy for copy, _, row in rows}
     return [
@@ -300,6 +302,17 @@ async def _fetch(
         for data in topic.partitions
         if (copy := asked.pop((topic.topic or names.get(topic.topic_id, ""), data.partition_index), None))
     ]
+
+
+async def _check_ids(cluster: Cluster, node: int, purpose: str, topics: list[apis.FetchTopic]) -> None:
+    """An older broker fetches by name, so its answer may be from a recreated topic. Raises LogeionError."""
+    if ids := {topic.topic: topic.topic_id for topic in topics if topic.topic_id != ZERO_UUID}:
+        named = [apis.MetadataRequestTopic(name=name) for name in ids]
+        request = apis.MetadataRequest(topics=named, allow_auto_topic_creation=False)
+        answer = cast(apis.MetadataResponse, await cluster.call(METADATA, request, node=node, purpose=purpose))
+        for topic in answer.topics:
+            if topic.error_code or topic.topic_id not in (ZERO_UUID, ids.get(topic.name or "")):
+                raise refusal(topic.error_code or errors.UnknownTopicIdError.code, f"read {topic.name}")
 
 
 def _failure(result: apis.PartitionCopied) -> str:
