@@ -97,7 +97,7 @@ class Operator(Person):
 
     async def promote(self, *, force: bool = False) -> mirrors.PromotionReport | None:
         """None if it is refused."""
-        changes = self.source.changes
+        changes, asked_at, ends = self.source.changes, self.now, [log.history.end for log in self.source.logs]
         self.world.note(f"the operator promotes, {force=}")
         try:
             report = await self.admin.promote_mirror(MIRROR, force=force)
@@ -109,7 +109,9 @@ class Operator(Person):
         if force:
             self.judge.report = report
             self.world.count("promoted by force")
-        elif changes == self.source.changes:
+            return report
+        self.judge.promoted(asked_at, ends)
+        if changes == self.source.changes:
             self.judge.promoted_in_order()
         return report
 

@@ -96,7 +96,11 @@ class MirrorFaults(StepFaults):
         if trap == "truncation":
             log.truncate(chance.choice((1, 2, 5)))
         elif trap == "recreation":
+            end = log.history.end
             self.source.recreate()
+            # Only the topic's id then shows that the next batch does not continue the copy.
+            for _ in range(end + 1 if end < 100 and chance.random() < 0.5 else 0):
+                log.write()
         elif trap == "deletion":
             self.load.burst(log, 2)
             log.trim(log.history.end - chance.choice((0, 1)))
@@ -122,10 +126,15 @@ class MirrorFaults(StepFaults):
         """Its requests to this cluster arrive late, perhaps after those of its successor."""
         if process := self._mirror():
             self.world.note(f"the requests of {process.name} are late")
-            for port in process.ports:
-                if port.other.hello.kind == "gateway":
-                    port.delay(self.chance.uniform(0.2, 0.8))
+            self._delay(process, self.chance.uniform(0.2, 0.8))
+            # A Gateway would drop a request whose connection ends right behind it.
+            self.engine.after(0.2, self._delay, process, 0.8)
             self.engine.after(0.2, process.kill)
+
+    def _delay(self, mirror: Process, seconds: float) -> None:
+        for port in mirror.ports:
+            if port.other.hello.kind == "gateway":
+                port.delay(seconds)
 
     def pause_mirror(self) -> None:
         if (operator := self.world.operator).done and not self.world.mirror.is_promoted:

@@ -6,7 +6,8 @@ M2  No client writes before the promotion. Afterwards each batch of a new produc
     behind it.
 M3  No batch and no committed offset has a leader epoch of the source. No group's offset is beyond the copy.
 M4  A partition stops only for the reason that its state names. Any other one catches up once the faults end.
-M5  Without force, a promotion has all records and the group's offsets, and finds no transaction open.
+M5  Without force, a promotion finds a quiet source and no open transaction. All records and the group's offsets are
+    here by then, and the deleted beginning is trimmed.
 M6  After a promotion no transaction stays open, and a read_committed reader gets exactly the committed records.
     A forced promotion lists the transactions that it aborts.
 M7  The source is only read.
@@ -16,6 +17,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from logeion.actors.coordinator.records import OffsetValue
@@ -29,6 +31,7 @@ from tests.sim.mirror_source import ABORT, FIRST_EPOCH, Entry, History, outcomes
 from tests.sim.transaction_judge import _FLAGS_AT, CONTROL, TRANSACTIONAL, records_of
 from tests.sim.world.engine import Violated
 from tests.sim.world.logview import Batch
+from tests.sim.world.world import TOPIC
 
 if TYPE_CHECKING:
     from tests.sim.mirror_world import MirrorWorld
@@ -37,6 +40,8 @@ if TYPE_CHECKING:
 MIRROR = "move"
 # The key of each record that a client writes here.
 OWN_KEY = b"here"
+# For so long a promotion watches the source in these worlds.
+QUIET_S = 0.2
 
 
 def entry_of(batch: Batch) -> Entry:
@@ -64,6 +69,10 @@ class Ledger:
         return self.copied[-1].next if self.copied else 0
 
 
+def _origin(entry: Entry) -> tuple[int, bool, bool]:
+    return entry.producer | COPIED_PRODUCER, entry.transactional, entry.control
+
+
 def _by_offset(entries: list[Entry]) -> dict[int, tuple[Entry, Record]]:
     return {record.offset: (entry, record) for entry in entries for record in entry.records}
 
@@ -77,7 +86,7 @@ def difference(copied: list[Entry], history: History) -> str:
     for offset, (entry, record) in _by_offset(history.entries).items():
         if offset in here:
             ours, copy = here.pop(offset)
-            if (copy, ours.transactional, ours.control) != (record, entry.transactional, entry.control):
+            if (copy, _origin(ours)) != (record, _origin(entry)):
                 return f"has another record at {offset} than the source"
         elif offset >= end or offset < min(first, history.start):
             continue
@@ -188,12 +197,23 @@ class MirrorJudge:
             raise Violated(f"M4: partition {stop.partition} stops at {ledger.end} without cause: {stop.reason}")
         self.world.count(f"stopped: {stop.state}")
 
+    def promoted(self, asked_at: float, ends: list[int]) -> None:
+        """A promotion without force has succeeded. When it was asked for, the source had these ends."""
+        for index, end in enumerate(ends):
+            if self.ledgers[index].end < end:
+                raise Violated(f"M5: partition {index} is promoted, but ends at {self.ledgers[index].end} of {end}")
+        times = [asked_at, *(at for at in self.source.written_at if at > asked_at), self.world.engine.time]
+        if max(later - earlier for earlier, later in pairwise(times)) < 0.9 * QUIET_S:
+            raise Violated("M5: the mirror is promoted, but its source has not stood still")
+
     def promoted_in_order(self) -> None:
-        """A promotion without force has succeeded, and the source has not changed since it was asked for."""
+        """Moreover, the source has not changed since then."""
         for index, log in enumerate(self.source.logs):
             ledger, what = self.ledgers[index], f"M5: partition {index} is promoted without force, but"
             if shortfall := self.shortfall(index):
                 raise Violated(f"{what} {shortfall}")
+            if len(log.histories) == 1 and (start := self.world.partitions(TOPIC)[index].trimmed) < log.first_start:
+                raise Violated(f"{what} starts at {start}, and the source has always at {log.first_start} or later")
             if log.stable < log.high_watermark:
                 raise Violated(f"{what} a transaction is open from {log.stable}")
             if 0 <= min(log.position, ledger.end) != ledger.position:
@@ -211,6 +231,7 @@ class MirrorJudge:
                 base = _by_offset(ledger.copied)[first.offset][0].base
                 if (index, base) not in listed:
                     raise Violated(f"M6: the transaction at {base} of partition {index} is not in {self.report}")
+                self.world.count("abort listed")
 
     def read(self, index: int, start: int, kept: list[Record]) -> None:
         """A read_committed reader has got these records after the promotion, and after the last write."""

@@ -95,6 +95,7 @@ class SourceLog:
     def __init__(self, source: Source, start: int) -> None:
         self.source, self.engine = source, source.engine
         self.name = f"the source's {TOPIC}-{len(source.logs)}"
+        self.first_start = start
         self.histories = [History(start)]
         self.entries: list[Entry] = []
         self.leader, self.epoch = self.engine.random.choice(BROKERS), FIRST_EPOCH
@@ -143,6 +144,7 @@ class SourceLog:
     def _append(self, entry: Entry) -> None:
         self.history.entries.append(entry)
         self.entries.append(entry._replace(epoch=self.epoch))
+        self.source.written_at.append(self.engine.time)
         what = "a marker" if entry.control else "records"
         self.source.changed(f"{self.name} gets {what} of {entry.producer} from {entry.base} to {entry.next}")
 
@@ -212,6 +214,7 @@ class Source:
         self.topic_id = f"{next(self.numbers):032x}"
         self.retention_ms = world.plan.delete_retention_ms
         self.changes = 0
+        self.written_at: list[float] = []
         self.logs: list[SourceLog] = []
         self.brokers = {number: Broker(self, number) for number in BROKERS}
 

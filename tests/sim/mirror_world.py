@@ -29,7 +29,7 @@ from logeion.wire.errors import LogeionError
 from tests.sim.cluster_world import CALM_S, ClusterWorld, main
 from tests.sim.mirror_clients import Application, Operator
 from tests.sim.mirror_faults import MirrorFaults, SourceLoad
-from tests.sim.mirror_judge import MirrorJudge
+from tests.sim.mirror_judge import QUIET_S, MirrorJudge
 from tests.sim.mirror_source import Source
 from tests.sim.transaction_world import Faulty, TransactionWorld
 from tests.sim.transaction_world import drawn as cluster_of
@@ -76,7 +76,7 @@ def planned(seed: int) -> Plan:
         # Compaction can hide a truncation, which is a documented limit.
         compacted=trap == "expiry" or (trap != "truncation" and chance.random() < 0.4),
         group=chance.random() < 0.3,
-        fetches_by_id=chance.random() < 0.7,
+        fetches_by_id=chance.random() < 0.5,
         adopts=chance.random() < 0.15,
         bytes_per_s=chance.choice((0, 0, 0, 4000)),
         ending=chance.choice(("calm", "calm", "hasty", "forced")),
@@ -150,7 +150,7 @@ class MirrorWorld(TransactionWorld):
         (copier, "METADATA_S", 2.0),
         (sync, "ROUND_S", 0.5),
         (sync, "ROUND_MAX_S", 1.0),
-        (promotion, "QUIET_S", 0.2),
+        (promotion, "QUIET_S", QUIET_S),
         (compaction, "CHECK_S", 0.4),
     )
 
@@ -172,7 +172,7 @@ class MirrorWorld(TransactionWorld):
         return super().make_fixed(host, fixed)
 
     def a_gateway(self, number: int) -> Any:
-        return self.source.brokers.get(number) or super().a_gateway(number)
+        return super().a_gateway(number) if number in self.hosts else self.source.brokers.get(number)
 
     def create_topic(self, name: str) -> None:
         if self.plan.adopts:

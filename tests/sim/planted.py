@@ -304,6 +304,7 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
         Plant(mirrors.source_producer_ids_kept, "I2: an ack .* where a batch of producer 0", MIRRORS),
         Plant(mirrors.source_leader_epochs_kept, "M3: .* has the leader epoch", MIRRORS),
         Plant(mirrors.copy_is_writable, "M2: a client has written", MIRRORS),
+        Plant(mirrors.deleted_beginning_kept, "M5: .* starts at 0", MIRRORS),
         Plant(mirrors.source_safety_followed, NOT_DURABLE, MIRRORS),
     ],
     moves.test_a_source_that_was_truncated_and_has_grown_again_stops_the_copy: [
@@ -316,6 +317,9 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     moves.test_a_recreated_topic_stops_the_copy_though_it_begins_where_the_copy_ends: [
         Plant(mirrors.source_recreation_unseen, "M1: .* another record at 10", MIRRORS),
     ],
+    moves.test_a_topic_that_is_recreated_between_two_fetches_by_name_stops_the_copy: [
+        Plant(mirrors.fetch_by_name_believed, "M1: with offset 12", MIRRORS),
+    ],
     moves.test_deleted_records_stay_in_the_copy_and_unread_ones_stop_it: [
         Plant(mirrors.source_deletions_followed, "M1: .* deletes copied records", MIRRORS),
         Plant(mirrors.unread_records_skipped, "M1: .* lacks the record at 13", MIRRORS),
@@ -327,6 +331,9 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
         Plant(mirrors.committed_epochs_kept, "M3: .* the source's leader epoch", MIRRORS),
         Plant(mirrors.offsets_beyond_the_copy, "M3: .* beyond the copy", MIRRORS),
         Plant(mirrors.promoted_while_behind, "M5: .* ends at", MIRRORS),
+    ],
+    moves.test_the_promotion_is_refused_while_the_source_gets_records: [
+        Plant(mirrors.promoted_while_ends_move, "M5: .* has not stood still", MIRRORS),
     ],
     moves.test_an_open_transaction_needs_force_which_lists_and_aborts_it: [
         Plant(mirrors.promoted_within_a_transaction, "M5: .* a transaction is open", MIRRORS),

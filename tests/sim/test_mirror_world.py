@@ -18,7 +18,7 @@ REACHED = {
     *("marker copied", "padded", "trimmed", "trimmed inside a batch", "offset followed", "offset capped"),
     *("stopped: truncated", "stopped: records deleted", "write refused", "producer id of the source"),
     *("promotion refused", "promoted in order", "promoted by force", "aborted by the promotion"),
-    *("read", "read after compaction here"),
+    *("abort listed", "read", "read after compaction here"),
 }
 
 

@@ -16,9 +16,9 @@ from tests.sim.test_scenarios_transactions import TransactionStage
 class MirrorStage(TransactionStage, MirrorWorld):
     """One partition whose source begins at offset 10. Its first two batches, up to offset 12, are copied."""
 
-    def __init__(self, plan: Plan, nodes: int) -> None:
+    def __init__(self, plan: Plan) -> None:
         self.plan = plan
-        super().__init__(partitions=1, nodes=nodes, replicas=nodes, min_isr=max(nodes - 1, 1))
+        super().__init__(partitions=1)
         self.log = self.source.grow(10)
         self.log.write(b"a", IDEMPOTENT)
         self.log.write(b"b", IDEMPOTENT)
@@ -43,8 +43,8 @@ class MirrorStage(TransactionStage, MirrorWorld):
 
 
 @contextmanager
-def mirrored(nodes: int = 1, **plan: Any) -> Iterator[MirrorStage]:
-    with MirrorStage.patched(), closing(MirrorStage(Plan(**plan), nodes)) as stage:
+def mirrored(**plan: Any) -> Iterator[MirrorStage]:
+    with MirrorStage.patched(), closing(MirrorStage(Plan(**plan))) as stage:
         yield stage
         stage.finish()
 
@@ -83,6 +83,19 @@ def test_a_recreated_topic_stops_the_copy_though_it_begins_where_the_copy_ends()
         assert stage.state() == mirrors.RECREATED
 
 
+def test_a_topic_that_is_recreated_between_two_fetches_by_name_stops_the_copy() -> None:
+    with mirrored(trap="recreation", fetches_by_id=False) as stage:
+        # The answer to the fetch that waits at the source is the last one from the old topic.
+        (process,) = stage.mirror_processes()
+        process.freeze()
+        stage.pause(0.6)
+        stage.source.recreate()
+        for _ in range(14):
+            stage.log.write()
+        process.thaw()
+        assert stage.state() == mirrors.RECREATED
+
+
 def test_deleted_records_stay_in_the_copy_and_unread_ones_stop_it() -> None:
     with mirrored(trap="deletion") as stage:
         stage.log.trim(12)
@@ -118,6 +131,16 @@ def test_a_groups_offset_and_the_promotion_wait_for_a_slow_copy() -> None:
         assert stage.promote() is None
         operator.do(operator.admin.alter_mirror(MIRROR, bytes_per_second=0))
     assert ledger.position == 37
+
+
+def test_the_promotion_is_refused_while_the_source_gets_records() -> None:
+    with mirrored() as stage:
+        operator = stage.operator
+        promotion = operator.begin(operator.promote())
+        while not promotion.done():
+            stage.log.write()
+            stage.pause(0.05)
+        assert promotion.result() is None
 
 
 def test_an_open_transaction_needs_force_which_lists_and_aborts_it() -> None:

@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from logeion.actors.mirror import promotion
+from logeion.actors.mirror import copier, promotion
 from logeion.actors.mirror.machine import Copy, Fingerprint
 from logeion.actors.mirror.sync import Sync
 from logeion.actors.partition import copies, leader
@@ -77,22 +77,27 @@ def lagging_source_counts_as_truncated(patch: pytest.MonkeyPatch) -> None:
 def source_recreation_unseen(patch: pytest.MonkeyPatch) -> None:
     """The id of the source's topic is not checked."""
     patch.setattr(Copy, "check_topic", lambda self, source_id: None)
+    fetch_by_name_believed(patch)
+
+
+def fetch_by_name_believed(patch: pytest.MonkeyPatch) -> None:
+    """The topic's id is checked now and then, but not after each fetch by name."""
+    patch.setattr(copier, "_check_ids", mock.AsyncMock())
 
 
 def unread_records_skipped(patch: pytest.MonkeyPatch) -> None:
     """The copy goes on at the source's new start, as a consumer does that resets its offset."""
-    honest = Copy.bounded
-
-    def bounded(self: Copy, start: int, end: int) -> None:
-        with mock.patch.object(self, "_empty", True):
-            honest(self, start, end)
-
-    patch.setattr(Copy, "bounded", bounded)
+    patch.setattr(Copy, "_is_new", True)
 
 
 def source_deletions_followed(patch: pytest.MonkeyPatch) -> None:
     """What the source deletes is deleted here too."""
     patch.setattr(Copy, "_beginning", lambda self, source_start: source_start)
+
+
+def deleted_beginning_kept(patch: pytest.MonkeyPatch) -> None:
+    """The padding before the source's start is never trimmed."""
+    patch.setattr(Copy, "_beginning", lambda self, source_start: 0)
 
 
 def expired_tombstones_unseen(patch: pytest.MonkeyPatch) -> None:
@@ -134,9 +139,28 @@ def source_safety_followed(patch: pytest.MonkeyPatch) -> None:
 
 
 def promoted_while_behind(patch: pytest.MonkeyPatch) -> None:
-    """The promotion waits for a quiet source, but not for the copy."""
-    patch.setattr(promotion, "_behind", lambda rows, ends: [])
-    promoted_within_a_transaction(patch)
+    """The promotion takes the copy's ends for those of the source."""
+    honest = promotion.Orderly._ends
+
+    async def ends(self: promotion.Orderly, cluster: Any, places: Any, **named: Any) -> Any:
+        return await honest(self, self._mirror.target, places, **named)
+
+    patch.setattr(promotion.Orderly, "_ends", ends)
+
+
+def promoted_while_ends_move(patch: pytest.MonkeyPatch) -> None:
+    """The promotion waits only for the ends that the source had at first."""
+    honest, read, first = promotion._behind, promotion.Orderly._ends, {}
+
+    async def first_ends(self: promotion.Orderly, cluster: Any, places: Any, *, stable: bool = False) -> Any:
+        ends = await read(self, cluster, places, stable=stable)
+        return ends if stable else first.setdefault(self, ends)
+
+    def behind(rows: Any, ends: Any) -> list[str]:
+        return honest([row for row in rows if row.end < ends.get((row.topic, row.partition), 0)], ends)
+
+    patch.setattr(promotion, "_behind", behind)
+    patch.setattr(promotion.Orderly, "_ends", first_ends)
 
 
 def promoted_within_a_transaction(patch: pytest.MonkeyPatch) -> None:
