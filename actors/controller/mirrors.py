@@ -12,7 +12,19 @@ from msgspec.structs import replace
 
 from logeion.wire import errors
 from logeion.wire.copies import MARK, RESTORE
-from logeion.wire.mirrors import PAUSED, PROMOTED, RUNNING, TRUNCATED, Alter, Create, Delete, Pause, Resume, Secrets
+from logeion.wire.mirrors import (
+    COMPACTED,
+    PAUSED,
+    PROMOTED,
+    RUNNING,
+    TRUNCATED,
+    Alter,
+    Create,
+    Delete,
+    Pause,
+    Resume,
+    Secrets,
+)
 
 from ..messages import ChangeMirror, CommitPromotion, StopCopies
 from ..metadata.image import ConfigChanged, MetadataImage, MetadataRecord
@@ -43,8 +55,8 @@ def alter(image: MetadataImage, request: ChangeMirror) -> list[MetadataRecord]:
             after = replace(_unpromoted(image, change.name), state=PAUSED)
         case Resume():
             after = replace(_unpromoted(image, change.name), state=RUNNING)
-            # The copier finds each other cause again, but the source may no longer show that it was truncated.
-            lifted = _lifted(image, change.name, keep=TRUNCATED)
+            # The copier finds each other cause again, but new records or a longer delete.retention.ms hide these.
+            lifted = _lifted(image, change.name, keep=(TRUNCATED, COMPACTED))
         case Delete():
             mirror_named(image, change.name)
             return [MirrorDeleted(name=change.name)]
@@ -118,12 +130,12 @@ def stop(image: MetadataImage, request: StopCopies) -> list[MetadataRecord]:
     return records
 
 
-def _lifted(image: MetadataImage, name: str, keep: str = "") -> list[MetadataRecord]:
+def _lifted(image: MetadataImage, name: str, keep: tuple[str, ...] = ()) -> list[MetadataRecord]:
     copies = {topic.topic_id for topic in copies_of(image, name)}
     return [
         MirrorStop(topic_id=topic_id, partition=partition)
         for (topic_id, partition), stopped in image.mirror_stops.items()
-        if topic_id in copies and stopped.state != keep
+        if topic_id in copies and stopped.state not in keep
     ]
 
 

@@ -61,7 +61,7 @@ class Mirrors(AdminBase):
         await self._command(mirrors.Pause(name))
 
     async def resume_mirror(self, name: str) -> None:
-        """Copies again. Stopped partitions are checked again, unless their source was truncated."""
+        """Copies again. Stopped partitions are checked again, unless their source was truncated or compacted."""
         await self._command(mirrors.Resume(name))
 
     async def promote_mirror(self, name: str, *, force: bool = False) -> PromotionReport:

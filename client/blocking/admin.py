@@ -308,7 +308,7 @@ class Admin:
         self._run(self._core.pause_mirror(name))
 
     def resume_mirror(self, name: str) -> None:
-        """Copies again. Stopped partitions are checked again, unless their source was truncated."""
+        """Copies again. Stopped partitions are checked again, unless their source was truncated or compacted."""
         self._run(self._core.resume_mirror(name))
 
     def promote_mirror(self, name: str, *, force: bool = False) -> PromotionReport:

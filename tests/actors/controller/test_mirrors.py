@@ -154,11 +154,12 @@ def test_a_deleted_mirrors_topics_stay_marked_until_a_new_one_of_its_name_is_pro
     assert MARK not in world.image.configs_of("topic", "t")
 
 
-def test_a_truncation_outlives_resume_delete_and_snapshots_but_not_its_topic(world: World) -> None:
-    stop(world, "truncated", "unreadable")
+@pytest.mark.parametrize("loss", ["truncated", "compacted"])
+def test_a_loss_outlives_resume_delete_and_snapshots_but_not_its_topic(world: World, loss: str) -> None:
+    stop(world, loss, "unreadable")
     stop(world, "unreadable")
     assert not refusal(world, Resume("east")) and not refusal(world, Delete("east"))
-    assert [stopped.state for stopped in from_snapshot(world).mirror_stops.values()] == ["truncated"]
+    assert [stopped.state for stopped in from_snapshot(world).mirror_stops.values()] == [loss]
     world.ask(m.DeleteTopics(names=["t"]))
     assert not world.image.mirror_stops
 
