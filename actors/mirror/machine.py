@@ -97,6 +97,7 @@ class Copy:
         self._last: Fingerprint | None = None  # of the last batch with records
         self._empty = True  # the log here has no record
         self._begun_at = 0  # the source's start that a new copy has followed
+        self._inherited = True  # the log here is as an earlier run has left it
         self._compared = False
         # The source's compaction had not touched what the copy still needs at this time.
         self._current_ms = created_ms
@@ -261,6 +262,7 @@ class Copy:
         waits = self._empty and not batches and start != self.source_end
         if not waits:
             self._trim_to = max(min(self._trim_to, start), self._beginning(start))
+            self._inherited = False
         if not batches and (waits or self._trim_to <= self._start):
             if self.end == self.position:
                 self._failures = 0
@@ -281,12 +283,14 @@ class Copy:
     def _beginning(self, source_start: int) -> int:
         """Where the log here should start. Only padding and the deleted part of the first batch are trimmed.
 
-        A crash may have come between the first append and its trim. The log then has padding and that one batch.
+        A crash may have come between the first append and its trim. The log then has only that one batch, behind
+        its padding unless it begins at offset 0.
         """
         if self._empty:
             return source_start
         last = self._last
-        untrimmed = last is not None and self._start < self._padded_to == last.header.base_offset
+        alone = last is not None and self._padded_to == last.header.base_offset
+        untrimmed = alone and (self._start < self._padded_to or (self._inherited and self._start == 0))
         return source_start if untrimmed and source_start < self.position else min(source_start, self._padded_to)
 
     def appended(self, end: int) -> None:

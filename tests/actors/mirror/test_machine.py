@@ -148,6 +148,22 @@ def test_a_deleted_beginning_is_trimmed_also_after_a_crash(start, written):
 
 
 @interrupted
+def test_a_lost_trim_in_a_batch_at_offset_0_is_repeated(interrupt):
+    pair = Pair(batch(0, 9), batch(10, 19), start=3)
+    pair.write(pair.next_append())
+    pair.copy.target_failed("down", 0)
+    interrupt(pair)
+    assert pair.run() == (mirrors.COPYING, 3, 20)
+
+
+def test_a_running_copy_does_not_follow_a_deletion_in_its_only_batch():
+    pair = Pair(batch(0, 9))
+    pair.run()
+    pair.source.start = 3
+    assert pair.run() == (mirrors.COPYING, 0, 10)
+
+
+@interrupted
 def test_a_copy_whose_records_have_expired_does_not_skip_unread_ones(interrupt):
     pair = Pair(batch(5, 9), start=5)
     pair.run()
@@ -170,10 +186,10 @@ def test_a_new_copy_follows_the_start():
     ("start", "state", "end"), [(5, "copying", 20), (10, "copying", 20), (11, mirrors.DELETED, 10)]
 )
 def test_only_the_deletion_of_unread_records_matters(interrupt, start, state, end):
-    pair = Pair(batch(0, 9))
+    pair = Pair(batch(0, 3), batch(4, 9))
     pair.run()
     interrupt(pair)
-    pair.source = Log(batch(0, 9), batch(10, 19), start=start)
+    pair.source = Log(batch(4, 9), batch(10, 19), start=start)
     assert pair.run() == (state, 0, end)
 
 
