@@ -10,12 +10,13 @@ import pyarrow
 import pytest
 
 import logeion
+from logeion.actors.controller.features import UNSAFE_DOWNGRADE, UPGRADE
 from logeion.client.admin.copies import can_copy, until_marked, until_unmarked
 from logeion.client.net.cluster import Cluster
 from logeion.log.batches.copies import STEP_BATCHES
 from logeion.wire import apis, errors
 from logeion.wire.batch import iter_headers
-from logeion.wire.copies import ASK, MARK, RESTORE
+from logeion.wire.copies import ASK, MARK, MIRROR_VERSION, RESTORE
 from logeion.wire.markers import build_marker
 from logeion.wire.records import Record, build_batch
 from tests.harness.broker import Broker, running_broker
@@ -62,6 +63,23 @@ def test_a_deleted_beginning_is_padded_and_trimmed_inside_a_batch(broker: Broker
     assert copy(broker.bootstrap, topic_id, FAR + 9, trim_to=FAR + 1).start == FAR + 1
     assert offsets(broker.bootstrap, "trimmed") == [FAR + 1]
     assert copy(broker.bootstrap, "f" * 32, ASK).error_code == errors.UnknownTopicOrPartitionError.code
+
+
+def test_nothing_is_copied_below_the_feature_level(broker: Broker, admin: logeion.Admin) -> None:
+    def finalise(level: int, upgrade: int) -> None:
+        update = apis.FeatureUpdate(feature=MIRROR_VERSION, max_version_level=level, upgrade_type=upgrade)
+        request = apis.UpdateFeaturesRequest(timeout_ms=60_000, feature_updates=[update])
+        assert not ask(broker.bootstrap, 57, 2, request).error_code
+
+    topic_id = marked_topic(admin, "early")
+    finalise(0, UNSAFE_DOWNGRADE)
+    try:
+        refused = copy(broker.bootstrap, topic_id, 0, source(0))
+    finally:
+        finalise(1, UPGRADE)
+    assert refused.error_code == errors.UnsupportedVersionError.code
+    assert f"finalise {MIRROR_VERSION}=1" in refused.error_message
+    assert copy(broker.bootstrap, topic_id, 0, source(0)).matched
 
 
 def test_a_request_may_have_many_batches_and_a_large_one(broker: Broker, admin: logeion.Admin) -> None:
