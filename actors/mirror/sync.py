@@ -198,6 +198,9 @@ class Sync:
             await self._admin.grow_topic(topic.name, topic.partitions)
         changes, unset = rules.setting_changes(topic, here, defaults)
         if changes or unset:
+            # The source's new retention would delete the records that only the copy still has.
+            if any(name == topic.name for name, _ in self._stopped()):
+                raise ClientError(f"a partition has stopped, so the topic keeps its {some([*changes, *unset])}")
             await self._admin.alter_topic(topic.name, set_values=changes, unset=unset)
             log.info("mirror %s: changed %s of %s", self._name, ", ".join([*changes, *unset]), topic.name)
 
@@ -228,17 +231,15 @@ class Sync:
         groups = {group.group: group for group in await Admin(self._source).groups()}
         calls, offsets = self._source_groups, {}
         calls.coordinators = {name: node for name, node in calls.coordinators.items() if name in groups}
+        # Kafka tells of a first commit in an open transaction only if the request names its partition.
+        asked = reads.partitions_of(copies.values()) if final else None
 
         async def read(group: GroupListing) -> None:
             if group.kind.lower() == "share":
                 self._note("the progress of queues is not copied", group.group)
                 return
             with self._trying(f"the offsets of the group {group.group} cannot be read at the source"):
-                committed = await calls.committed(group.group, deadline_s=GROUP_S)
-                # Kafka tells of a first commit in an open transaction only if the request names its partition.
-                names = sorted({where.topic for where in committed} or copies) if final else []
-                if asked := reads.partitions_of(copies[name] for name in names if name in copies):
-                    committed = await calls.committed(group.group, asked, stable=True, deadline_s=GROUP_S)
+                committed = await calls.committed(group.group, asked, stable=final, deadline_s=GROUP_S)
                 if followed := {where: offset for where, offset in committed.items() if where.topic in copies}:
                     offsets[group.group] = followed
                     if final and _has_members(group):
@@ -281,7 +282,9 @@ class Sync:
         ours = set(await self._admin.acls())
         wanted = {acl for acl in theirs if rules.is_followed(acl, copies)}
         self._seen_acls |= wanted
-        new, revoked = sorted(wanted - ours), sorted((self._seen_acls & ours) - theirs)
+        # A copy outlives its source's topic. Without its denials, an ACL with * would open it.
+        kept = {acl for acl in self._seen_acls & ours if acl.deny and not rules.is_followed(acl, copies)}
+        new, revoked = sorted(wanted - ours), sorted((self._seen_acls & ours) - theirs - kept)
         self._check_active()
         # Denials go last, so that they outlive the permissions which they limit.
         await self._admin.delete_acls(acl for acl in revoked if not acl.deny)
@@ -292,7 +295,7 @@ class Sync:
         for acl in sorted(ours - theirs - self._seen_acls):
             if rules.is_followed(acl, copies):
                 self._note("ACLs that the source lacks are kept", f"{acl.principal} {acl.operation} {acl.name}")
-        self._seen_acls &= theirs
+        self._seen_acls &= theirs | kept
 
 
 def _has_members(group: GroupListing) -> bool:

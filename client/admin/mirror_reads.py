@@ -21,6 +21,18 @@ START, END = -2, -1
 TOPICS_AT_ONCE = 100
 # The answer to a trial creation has all defaults. This topic is never created.
 TRIAL_TOPIC = "logeion-mirror-trial-of-defaults"
+# Logeion describes these settings only where they are set. The values are their defaults.
+UNLISTED = {
+    name: default
+    for part in ("key", "value")
+    for name, default in (
+        (f"confluent.{part}.schema.validation", "false"),
+        (f"confluent.{part}.subject.name.strategy", "io.confluent.kafka.serializers.subject.TopicNameStrategy"),
+        (f"redpanda.{part}.schema.id.validation", "false"),
+        (f"redpanda.{part}.subject.name.strategy", "TopicNameStrategy"),
+        (f"logeion.{part}.payload.validation", "false"),
+    )
+}
 
 
 async def selected_topics(cluster: Cluster, definition: MirrorDefinition) -> list[TopicInfo]:
@@ -48,6 +60,8 @@ async def topic_states(
                 )
                 continue
             values = {config.name: config.value for config in result.configs if config.value is not None}
+            if "logeion.flush" in values:  # only Logeion has this setting
+                values = UNLISTED | values
             own = frozenset(config.name for config in result.configs if SOURCES.get(config.config_source) == "topic")
             states[topic.name] = TopicState(
                 topic.name, topic.topic_id, len(topic.partitions), values, own.intersection(values)
@@ -114,6 +128,6 @@ async def default_settings(cluster: Cluster) -> dict[str, str]:
         (result,) = await create_topics(cluster, [apis.CreatableTopic(TRIAL_TOPIC, 1, 1)], validate_only=True)
         if code := result.error_code or result.topic_config_error_code:
             raise refusal(code, "this cluster's defaults for new topics", result.error_message)
-        return {config.name: config.value or "" for config in result.configs or ()}
+        return UNLISTED | {config.name: config.value or "" for config in result.configs or ()}
 
     return await cluster.retrying(ask, what="the defaults for new topics")

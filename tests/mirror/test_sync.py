@@ -24,6 +24,7 @@ from logeion.client.consumer.group_offsets import CommittedOffset, GroupOffsets
 from logeion.client.errors import ClientError
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
+from logeion.log.config import VALIDATION_CONFIGS
 from logeion.testing import Broker, broker
 from logeion.wire.apis import PartitionCopy
 from logeion.wire.copies import MARK, RESTORE, SOURCE_ID
@@ -102,6 +103,23 @@ def test_topics_partitions_and_settings_follow_but_not_those_for_safety(pair: Pa
     assert pair.own_settings() == always | {"segment.ms": "5000", "min.insync.replicas": "2"}
     topics = {topic.name: len(topic.partitions) for topic in pair.run(Admin(pair.here).topics())}
     assert (topics[name], topics.keys() & {other, mirror_reads.TRIAL_TOPIC}) == (3, set())
+
+
+def test_schema_validation_is_turned_on_and_off_with_the_source(pair: Pair) -> None:
+    key = "confluent.value.schema.validation"
+    pair.source.topic(name=pair.name, configs={key: "true"})
+    assert (pair.round().problems, pair.own_settings().get(key)) == ([], "true")
+    pair.run(Admin(pair.there).alter_topic(pair.name, unset=[key]))
+    assert (pair.round().problems, pair.own_settings().get(key)) == ([], None)
+    assert {name: row.default for name, row in VALIDATION_CONFIGS.items()} == mirror_reads.UNLISTED
+
+
+def test_a_stopped_topic_does_not_get_the_retention_of_the_source(pair: Pair) -> None:
+    pair.begin(10)
+    pair.run(Admin(pair.there).alter_topic(pair.name, set_values={"retention.ms": "1"}))
+    sync = pair.round(stopped=lambda: [(pair.name, 0)])
+    assert pair.own_settings()["retention.ms"] == "-1"
+    assert "retention.ms" in sync.problems[0]
 
 
 def test_a_deleted_topic_stays_and_gets_nothing_from_its_successor(pair: Pair) -> None:
@@ -217,6 +235,18 @@ def test_acls_follow_on_request_and_ours_are_kept(pair: Pair) -> None:
     assert sync.notes == [f"ACLs that the source lacks are kept (User:bob read {name})"]
 
 
+def test_a_copy_that_outlives_its_source_keeps_its_denials(pair: Pair) -> None:
+    source, gone = Admin(pair.there), pair.source.topic(name=f"{pair.name}-gone")
+    kept, lifted = (Acl("eve", "read", "topic", name, deny=True) for name in (gone, pair.source.topic(name=pair.name)))
+    pair.run(source.create_acls([kept, lifted]))
+    pair.definition = replace(pair.definition, acls=True)
+    sync = pair.round()
+    pair.run(source.delete_topic(gone))
+    pair.run(source.delete_acls([kept, lifted]))
+    pair.run(sync.once())
+    assert {kept, lifted}.intersection(pair.run(Admin(pair.here).acls())) == {kept}
+
+
 def test_a_new_topic_waits_for_its_denials(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     pair.source.topic(name=pair.name)
     pair.run(Admin(pair.there).create_acls([Acl("eve", "read", "topic", pair.name, deny=True)]))
@@ -242,6 +272,18 @@ def test_the_final_round_reports_offsets_in_an_open_transaction(pair: Pair, monk
             assert f"group {pair.name} cannot be read" in str(pair.round(final=True).problems)
     assert pair.round(final=True).problems == []
     assert pair.committed() == CommittedOffset(6)
+
+
+def test_the_final_round_reports_a_first_offset_in_a_further_topic(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    further = TopicPartition(pair.source.topic(name=f"{pair.name}-further"), 0)
+    pair.begin(10)
+    pair.commit(pair.there, 3)
+    monkeypatch.setattr("logeion.actors.mirror.sync.GROUP_S", 0.5)
+    with logeion.connect(pair.source.bootstrap) as client:
+        producer = client.producer(transactional_id=pair.name)
+        with producer.transaction():
+            producer.send_offsets_to_transaction({further: 0}, pair.name)
+            assert f"group {pair.name} cannot be read" in str(pair.round(final=True).problems)
 
 
 def test_settings_of_other_brokers_cause_no_change() -> None:
