@@ -80,6 +80,7 @@ def test_the_loggers_keep_their_names_which_the_metadata_log_stores() -> None:
         "controller",
         "coordinator",
         "gateway",
+        "mirror",
         "node",
         "partition",
         "queues",

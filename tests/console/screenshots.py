@@ -22,8 +22,8 @@ from logeion.client.positions import TopicPartition
 from logeion.testing.secured import SecuredBroker, secured_broker
 from tests.console.pages import click, fill, log_in, slow_move, submit, visit, watched
 from tests.harness.browser import PHONE, address, chromium, token
+from tests.harness.mirror_pairs import Pair, paired
 from tests.harness.share_member import busy_queue
-from tests.mirror.pairs import Pair, paired
 
 DESK = {"width": 1100, "height": 626}
 PLACES = ["topics", "topic?name=orders", "records?topic=orders&limit=9", "groups", "group?name=billing"]

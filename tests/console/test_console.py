@@ -22,6 +22,7 @@ from tests.console import dashboards
 from tests.console.pages import MARKUP, click, fill, row, slow_move, submit, watched
 from tests.harness.browser import PHONE, address, chromium, running, token
 from tests.harness.group_offsets import commit
+from tests.harness.mirror_pairs import with_source
 from tests.harness.polling import until
 from tests.harness.share_member import busy_queue
 from tests.harness.tools import ROOT, require_tool
@@ -359,9 +360,11 @@ def test_prometheus_has_data_for_every_panel_and_rule(nodes: Cluster, tmp_path: 
     in_rules = re.findall(r"\b(?:kafka|logeion|process)_\w+", prometheus.rules())
     # These nodes have no certificate. tests/console/test_security_metrics.py has a node with some.
     in_rules = [name for name in in_rules if "certificate" not in name]
-    with dashboards.scraping(nodes, tmp_path) as evaluate:
+    with with_source(tmp_path, nodes) as pair, dashboards.scraping(nodes, tmp_path) as evaluate:
+        pair.mirrored("standby")
         dashboards.use(nodes, evaluate)
         assert dashboards.without_data(evaluate, [*panels, *in_rules]) == []
+        pair.admin.delete_mirror("standby")
     subprocess.run(
         [require_tool("promtool", "apt-get install prometheus"), "check", "config", "prometheus.yml"],
         cwd=tmp_path,

@@ -58,11 +58,16 @@ class Pair(NamedTuple):
 
 @contextmanager
 def paired(folder: Path, nodes: int = 1) -> Iterator[Pair]:
-    for side in ("source", "target"):
-        (folder / side).mkdir()
+    (folder / "target").mkdir()
+    with running(folder / "target", nodes) as target, with_source(folder, target) as pair:
+        yield pair
+
+
+@contextmanager
+def with_source(folder: Path, target: Cluster) -> Iterator[Pair]:
+    (folder / "source").mkdir()
     with (
         running(folder / "source", 1) as source,
-        running(folder / "target", nodes) as target,
         logeion.connect(target.bootstrap) as here,
         logeion.connect(source.bootstrap) as there,
     ):
