@@ -39,6 +39,7 @@ from logeion.wire.records import Record, build_batch
 from tests.harness.in_process import records, run, values
 from tests.harness.polling import until
 from tests.harness.restores import renumber
+from tests.harness.secured import profile
 from tests.mirror.harness import offsets as offsets_of
 from tests.mirror.harness import read
 
@@ -455,16 +456,6 @@ def test_memory_does_not_grow_with_the_topic(case: Case) -> None:
         assert tracemalloc.get_traced_memory()[1] < 15_000_000
     finally:
         tracemalloc.stop()
-
-
-def profile(broker: SecuredBroker, settings: dict[str, str]) -> tuple[str, Path]:
-    path = broker.folder / f"{settings['sasl_plain_username']}.properties"
-    path.write_text(
-        "bootstrap.servers={bootstrap_servers}\nsecurity.protocol=SASL_SSL\nssl.ca.location={ssl_cafile}\n"
-        "sasl.mechanism={sasl_mechanism}\nsasl.username={sasl_plain_username}\n"
-        "sasl.password={sasl_plain_password}\n".format(**settings)
-    )
-    return "--profile", path
 
 
 @pytest.mark.second_tier

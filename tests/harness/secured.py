@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
 
 from logeion.certificates import LOOPBACK, Authority, files_of
+from logeion.testing.secured import SecuredBroker
 from logeion.wire import sasl, scram
 from logeion.wire.apis import SaslAuthenticateRequest, SaslHandshakeRequest
 from tests.harness.broker import Broker, running_broker
@@ -133,3 +134,14 @@ def secured_broker(files: Secrets, more: str = "", *flags: str) -> Iterator[Brok
     settings.write_text(files.settings() + more)
     with running_broker(files.folder / "broker", "--config", str(settings), *flags) as broker:
         yield broker
+
+
+def profile(broker: SecuredBroker, settings: dict[str, str]) -> tuple[str, Path]:
+    """The flag that makes a command log in with these settings."""
+    path = broker.folder / f"{settings['sasl_plain_username']}.properties"
+    path.write_text(
+        "bootstrap.servers={bootstrap_servers}\nsecurity.protocol=SASL_SSL\nssl.ca.location={ssl_cafile}\n"
+        "sasl.mechanism={sasl_mechanism}\nsasl.username={sasl_plain_username}\n"
+        "sasl.password={sasl_plain_password}\n".format(**settings)
+    )
+    return "--profile", path

@@ -14,9 +14,9 @@ from logeion import Acl, Topic, streams
 from logeion.cli.backups import archive
 from logeion.testing import broker
 from logeion.testing.secured import secured_broker
-from tests.deploy.test_backup import profile
 from tests.harness.in_process import run
 from tests.harness.polling import until
+from tests.harness.secured import profile
 from tests.mirror.harness import await_copy
 from tests.streams.programs import Counter
 from tests.streams.scene import WAIT_S, Scene
