@@ -38,20 +38,30 @@ class Source(msgspec.Struct, frozen=True, omit_defaults=True):
     """How the source is reached, without secrets. The fields are the client's settings of the same names."""
 
     bootstrap_servers: str
+    """The source's addresses, separated by commas."""
     security_protocol: Literal["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"] = "PLAINTEXT"
+    """Whether the mirror uses TLS, and whether it logs in by SASL."""
     sasl_mechanism: Literal["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"] | None = None
+    """How the mirror logs in."""
     sasl_plain_username: str | None = None
+    """The mirror's user at the source."""
     ssl_check_hostname: bool = True
+    """Whether a broker's certificate must name its host."""
     ssl_verify: bool = True
+    """Whether the brokers' certificates are checked."""
     ssl_min_version: Literal["TLSv1.2", "TLSv1.3"] = "TLSv1.2"
+    """The oldest TLS version that the mirror accepts."""
     ssl_ciphers: str | None = None
+    """The ciphers for TLS 1.2, as an OpenSSL list."""
 
 
 class Secrets(msgspec.Struct, frozen=True, omit_defaults=True):
     """The passwords for the source, and the contents of its TLS files. No response has them."""
 
     texts: dict[SecretText, str] = {}
+    """Passwords and PEM text, by the name of the client's setting."""
     files: dict[TlsFile, bytes] = {}
+    """The content of each TLS file, by the name of the client's setting."""
 
     def __repr__(self) -> str:
         return "Secrets(…)"

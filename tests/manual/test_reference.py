@@ -25,6 +25,8 @@ from logeion.actors.settings.resources import TABLES
 from logeion.cli.main import cli
 from logeion.client import Cluster, Consumer, Producer, settings
 from logeion.testing import secured_broker
+from logeion.wire.mirrors import MirrorDefinition, Source
+from tests.harness.broker import running_broker
 from tests.harness.browser import address, token
 from tests.harness.polling import until
 from tests.harness.tools import ROOT
@@ -153,7 +155,7 @@ def test_every_entry_has_a_description() -> None:
 
 
 @pytest.mark.second_tier
-def test_a_node_serves_exactly_these_metrics_with_these_types_and_labels() -> None:
+def test_a_node_serves_exactly_these_metrics_with_these_types_and_labels(tmp_path: Path) -> None:
     stated = {
         (title.split()[-1], name, kind, frozenset(re.findall(r"\w+", "".join(labels))))
         for title, text in sections(PAGES["metrics.md"]).items()
@@ -170,7 +172,10 @@ def test_a_node_serves_exactly_these_metrics_with_these_types_and_labels() -> No
                 served.update((path, name, family.type, frozenset(sample.labels) - {"le"}) for sample in family.samples)
         return served >= stated
 
-    with secured_broker() as node, logeion.connect(**node.admin) as client:
+    with secured_broker() as node, logeion.connect(**node.admin) as client, running_broker(tmp_path) as source:
+        with logeion.connect(source.bootstrap) as there:
+            there.admin.create_topic("copied")
+        client.admin.create_mirror(MirrorDefinition(name="old", source=Source(source.bootstrap)))
         topic = node.topic()
         node.produce(topic, b"first")
         client.admin.commit_group_offsets("readers", {logeion.TopicPartition(topic, 0): 0})
