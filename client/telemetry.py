@@ -1,0 +1,125 @@
+"""What clients and processors tell about themselves: metrics, which are always kept, and spans, if a tracer is set.
+
+This module knows nothing of OpenTelemetry. ``logeion.otel`` sets ``tracer``, and reads ``METRICS``.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import weakref
+from collections.abc import Callable, Mapping, Sequence
+from typing import Protocol
+
+Headers = Sequence[tuple[str, bytes | None]]
+Labels = tuple[str, ...]
+Samples = Mapping[Labels, float]
+
+# The names of labels, from OpenTelemetry's conventions for messaging. An empty label is left out of an export.
+GROUP = "messaging.consumer.group.name"
+TOPIC = "messaging.destination.name"
+PARTITION = "messaging.destination.partition.id"
+ERROR = "error.type"
+
+
+class Span(Protocol):
+    """An operation that has begun. No method raises."""
+
+    def enter(self) -> None:
+        """Makes this the current span of the calling thread or task."""
+
+    def stored(self, partition: int, offset: int) -> None:
+        """Notes the place of a record that was sent."""
+
+    def end(self, error: BaseException | str | None = None) -> None:
+        """Undoes ``enter``, and ends the span unless it has ended. Of an exception only the type is kept."""
+
+
+class Tracer(Protocol):
+    """Begins spans. No method raises."""
+
+    def send(self, topic: str, headers: Headers) -> tuple[Span, Headers]:
+        """The span of sending a record, and the record's headers with the context of that span."""
+
+    def process(self, group: str, topic: str, partition: int, offset: int, headers: Headers, attempt: int = 0) -> Span:
+        """The span of handling a record, in the trace that its headers name. ``attempt`` counts from 1; 0: unknown."""
+
+    def process_batch(self, group: str, records: Sequence[tuple[str, Headers]]) -> Span:
+        """The span of handling several records, given as (topic, headers). It has links to their traces."""
+
+
+tracer: Tracer | None = None
+METRICS: list[Counter | Gauge] = []
+
+
+class Counter:
+    """Totals since the start of this process, by labels. Any thread may add and read."""
+
+    def __init__(self, name: str, unit: str, description: str, *labels: str) -> None:
+        self.name, self.unit, self.description, self.labels = name, unit, description, labels
+        self.reset()
+        METRICS.append(self)
+
+    def reset(self) -> None:
+        """Forgets all totals."""
+        self._totals: dict[Labels, float] = {}
+        self._lock = threading.RLock()  # reentrant, because a signal handler may end a job
+
+    def add(self, amount: float, *labels: str) -> None:
+        """Adds to one total. Call it once for a batch where that is possible."""
+        with self._lock:
+            self._totals[labels] = self._totals.get(labels, 0) + amount
+
+    def read(self) -> Samples:
+        """The totals now."""
+        return self._totals.copy()
+
+
+class Gauge:
+    """Values that their sources compute when somebody reads them."""
+
+    def __init__(self, name: str, unit: str, description: str, *labels: str) -> None:
+        self.name, self.unit, self.description, self.labels = name, unit, description, labels
+        self.reset()
+        METRICS.append(self)
+
+    def reset(self) -> None:
+        """Forgets all sources."""
+        self._sources: dict[object, weakref.WeakMethod[Callable[[], Samples]]] = {}
+
+    def watch(self, source: Callable[[], Samples]) -> None:
+        """Adds a bound method as a source, for as long as its object lives. Any thread may call that method."""
+        key = object()
+        self._sources[key] = weakref.WeakMethod(source, lambda _: self._sources.pop(key, None))
+
+    def read(self) -> Samples:
+        """The values now. Of several with the same labels, the highest counts."""
+        found: dict[Labels, float] = {}
+        for reference in self._sources.copy().values():
+            if (source := reference()) is not None:
+                for labels, value in source().items():
+                    found[labels] = max(value, found.get(labels, value))
+        return found
+
+
+SENT = Counter("messaging.client.sent.messages", "{message}", "Records acknowledged, or failed.", TOPIC, ERROR)
+CONSUMED = Counter("messaging.client.consumed.messages", "{message}", "Records and jobs received.", GROUP, TOPIC)
+FAILED = Counter("logeion.client.failed", "{message}", "Failures to decode or handle a record.", GROUP, TOPIC, ERROR)
+READ_ERRORS = Counter("logeion.client.read.errors", "{error}", "Errors that reading has raised.", GROUP, ERROR)
+JOBS = Counter("logeion.client.jobs", "{job}", "Jobs that the program has ended.", GROUP, TOPIC, "logeion.outcome")
+HANDLER_TIME = Counter("logeion.client.handler.time", "s", "Time in jobs and in processors' handlers.", GROUP)
+LAG = Gauge("logeion.client.lag", "{message}", "Offsets left to read, as of the last fetch.", GROUP, TOPIC, PARTITION)
+
+
+def error_type(error: BaseException | str | None) -> str:
+    """The label ``ERROR``. An exception's message may hold a record's data, so it is left out."""
+    return type(error).__qualname__ if isinstance(error, BaseException) else error or ""
+
+
+def _in_child() -> None:
+    for metric in METRICS:
+        metric.reset()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_in_child)
