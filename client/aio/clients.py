@@ -59,6 +59,7 @@ class Producer(CoreProducer):
 
     _own_cluster: Cluster | None
     _open_clients: OpenClients | None
+    _traced = True
 
     def __init__(
         self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[StandaloneProducerSettings]

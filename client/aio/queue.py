@@ -9,8 +9,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from typing import Any, Generic, TypeVar
 
 from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
+from logeion.wire.errors import LogeionError
 
-from .. import clock, crashes
+from .. import clock, crashes, telemetry
 from ..consumer.closing import Closing
 from ..errors import ClosedError, LockLostError
 from ..forks import closed_here
@@ -54,7 +55,7 @@ class Queue(Generic[K, V]):
         self._cluster, self._group, self._open_clients = cluster, group, left
         self._topics: dict[str, Topic[K, V]] = {topic.name: topic for topic in typed(topics)}
         self._worker = Worker(cluster, group, list(self._topics), settings)
-        self._home = Home(cluster, self._worker, asyncio.get_running_loop(), run)
+        self._home = Home(cluster, self._worker, asyncio.get_running_loop(), run, group)
         self._readers = Readers(cluster)
         self._reads = {name: self._readers.of(topic) for name, topic in self._topics.items()}
         # The jobs whose schemas are being fetched keep their locks: each release would count as a failed delivery.
@@ -169,7 +170,12 @@ class Queue(Generic[K, V]):
         if not self._warned and machine.running >= machine.max_jobs:
             timer = clock.call_later(FULL_S, self._warn_if_full)
         try:
-            return await self._worker.take(until)
+            if (lock := await self._worker.take(until)) is not None:
+                telemetry.CONSUMED.add(1, self._group, lock.source.topic)
+            return lock
+        except LogeionError as error:
+            telemetry.READ_ERRORS.add(1, self._group, telemetry.error_type(error))
+            raise
         finally:
             if timer is not None:
                 timer.cancel()
@@ -190,6 +196,7 @@ class Queue(Generic[K, V]):
         try:
             return Job(self._home, lock, self._reads[topic.name](lock.source.tp, raw))
         except DecodeError as error:
+            telemetry.FAILED.add(1, self._group, topic.name, telemetry.error_type(error))
             if topic.policy == "raise":
                 raise
             if topic.policy == "dead-letter":

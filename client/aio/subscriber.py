@@ -5,19 +5,21 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Generic, TypeVar, Unpack
 
 from logeion.wire.errors import ConfigError, LogeionError
 from logeion.wire.records import Record as RawRecord
 
-from .. import clock, crashes
+from .. import clock, crashes, telemetry
 from ..consumer.classic_member import METADATA_AGE_S
 from ..consumer.closing import Closing
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
 from ..consumer.group_offsets import GroupOffsets
 from ..consumer.joining import member_of
 from ..consumer.member import Callback, Member
+from ..consumer.spans import HandedSpans, TracedLoop
+from ..errors import ClosedError
 from ..forks import closed_here
 from ..net.cluster import Cluster
 from ..positions import Position, Start, TopicPartition, by_topic
@@ -102,6 +104,8 @@ class Subscriber(Generic[K, V]):
         self._started = False
         self._growth: asyncio.Task[None] | None = None
         self.closing: Closing = Closing("consumer")
+        self._spans = HandedSpans(self._group)
+        telemetry.LAG.watch(self._lag)
         self.member: Member | None = None
         if self._group is not None:
             self.member = member_of(
@@ -147,7 +151,11 @@ class Subscriber(Generic[K, V]):
                     if added:
                         await self._consumer.assign(topic, Start("start"), partitions=added)
 
-    async def __aiter__(self) -> AsyncIterator[Record[K, V]]:
+    def __aiter__(self) -> AsyncIterator[Record[K, V]]:
+        records = self._records()
+        return records if telemetry.tracer is None else TracedLoop(records, self._spans, self._spans.begin)
+
+    async def _records(self) -> AsyncGenerator[Record[K, V], None]:
         self.usable()
         crashes.reading(self._group, asyncio.current_task())
         with self.closing:
@@ -156,22 +164,33 @@ class Subscriber(Generic[K, V]):
                     yield record
                 await self.fill()
 
-    async def batches(self, *, max_records: int | None = None, max_wait: float = 0.2) -> AsyncIterator[Batch[K, V]]:
+    def batches(self, *, max_records: int | None = None, max_wait: float = 0.2) -> AsyncIterator[Batch[K, V]]:
         """Iterates over batches of up to ``max_records`` records (default: ``max_poll_records``).
 
         A batch holds the records that arrive within ``max_wait`` seconds of its first one.
         """
+        batches = self._batches(max_records, max_wait)
+        return batches if telemetry.tracer is None else TracedLoop(batches, self._spans, self._spans.begin_batch)
+
+    async def _batches(self, max_records: int | None, max_wait: float) -> AsyncGenerator[Batch[K, V], None]:
         self.usable()
         crashes.reading(self._group, asyncio.current_task())
         with self.closing:
             while True:
-                yield await self.batch(max_records, max_wait)
+                yield await self.next_batch(max_records, max_wait)
 
     async def batch(self, max_records: int | None = None, max_wait: float = 0.2) -> Batch[K, V]:
         """The next batch, of at least one record.
 
         No record is lost to an error or a cancellation: records gathered by then are in the next batch.
         """
+        self._spans.end()
+        batch = await self.next_batch(max_records, max_wait)
+        self._spans.begin_batch(batch)
+        return batch
+
+    async def next_batch(self, max_records: int | None, max_wait: float) -> Batch[K, V]:
+        """Internal: ``batch`` without a span."""
         most = self.max_records if max_records is None else max_records
         self.finish()
         gathered: list[Taken[K, V]] = []
@@ -357,6 +376,7 @@ class Subscriber(Generic[K, V]):
                 self._lacking = lacking
                 return None
             except DecodeError as error:
+                telemetry.FAILED.add(1, self._group or "", topic.name, telemetry.error_type(error))
                 if topic.policy == "raise":
                     raise
                 if topic.policy == "dead-letter":
@@ -383,7 +403,12 @@ class Subscriber(Generic[K, V]):
         Raises fetch errors, RegistryError and ClosedError.
         """
         async with self.closing.while_open():
-            await self._fill(timeout_s, idle)
+            try:
+                await self._fill(timeout_s, idle)
+            except LogeionError as error:
+                if not isinstance(error, ClosedError):
+                    telemetry.READ_ERRORS.add(1, self._group or "", telemetry.error_type(error))
+                raise
 
     async def _fill(self, timeout_s: float | None, idle: bool) -> None:
         self._cluster.check_here()
@@ -416,6 +441,16 @@ class Subscriber(Generic[K, V]):
         for position, records in await self._consumer.getchunks(timeout_s=timeout_s, idle=idle):
             self._readers.forget_unknown()
             self._chunks.append((position, deque(records)))
+            telemetry.CONSUMED.add(len(records), self._group or "", position.tp.topic)
+
+    def _lag(self) -> telemetry.Samples:
+        waiting = {position: len(records) for position, records in self._chunks.copy()}
+        lags: dict[telemetry.Labels, float] = {}
+        for at in self._consumer.positions:
+            if at.high_watermark >= 0 and not at.gone:
+                labels = (self._group or "", at.tp.topic, str(at.tp.partition))
+                lags[labels] = max(at.high_watermark - at.next_record, 0) + waiting.get(at, 0)
+        return lags
 
     async def _bury(self, error: DecodeError) -> None:
         topic = self._topics[error.where.topic]
@@ -553,6 +588,7 @@ class Subscriber(Generic[K, V]):
         if self._cluster.elsewhere:
             closed_here()
             return
+        self._spans.end()
         self._consumer.stop()
         await self.closing.close(self._close)
 

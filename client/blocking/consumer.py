@@ -9,9 +9,10 @@ from typing import Any, Generic, TypeVar, Unpack, overload
 
 from logeion.wire.errors import LogeionError
 
-from .. import clock, crashes, instance
+from .. import clock, crashes, instance, telemetry
 from ..aio.subscriber import Subscriber, typed
 from ..consumer.member import Callback
+from ..consumer.spans import HandedSpans
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
 from ..settings import StandaloneConsumerSettings, checked
@@ -133,6 +134,7 @@ class Consumer(Generic[K, V]):
         self._background = background
         self._own_cluster = None
         self._watched_group = settings.get("group_id") if instance.name() else None
+        self._spans = HandedSpans(settings.get("group_id"))
         self._started = False
         self._closed = False  # set once closing is complete
 
@@ -145,6 +147,7 @@ class Consumer(Generic[K, V]):
         self.close()
 
     def _start(self) -> None:
+        self._spans.end()
         crashes.reading(self._watched_group)
         self._open()
 
@@ -160,7 +163,8 @@ class Consumer(Generic[K, V]):
         with self._core.closing:
             self._start()
             while True:
-                yield from self._core.fetched()
+                records = self._core.fetched()
+                yield from records if telemetry.tracer is None else self._spans.around(records, self._spans.begin)
                 self._background.run(self._core.fill())
 
     def batches(self, *, max_records: int | None = None, max_wait: float = 0.2) -> Iterator[Batch[K, V]]:
@@ -172,7 +176,8 @@ class Consumer(Generic[K, V]):
         with self._core.closing:
             self._start()
             while True:
-                yield Batch(self._background.run(self._core.batch(max_records, max_wait)), self)
+                batch = Batch(self._background.run(self._core.next_batch(max_records, max_wait)), self)
+                yield from self._spans.around([batch], self._spans.begin_batch)
 
     def poll(self, timeout: float | None = 0.0) -> Record[K, V] | None:
         """The next record, or None if none arrives within ``timeout`` seconds or before the consumer is closed.
@@ -191,6 +196,8 @@ class Consumer(Generic[K, V]):
             record = self._core.take()
             if (until is not None and clock.now() >= until) or self._core.closing.begun:
                 break
+        if record is not None:
+            self._spans.begin(record)
         return record
 
     async def _fill(self, until: float | None) -> None:
@@ -244,6 +251,7 @@ class Consumer(Generic[K, V]):
         Takes seconds at most, even if no broker answers. Another thread or a signal handler may call ``close``: a loop
         that reads from the consumer then ends.
         """
+        self._spans.end()
         if self._closed:
             return
         closed(self)

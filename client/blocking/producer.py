@@ -10,18 +10,20 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import CancelledError
+from functools import partial
 from typing import Any, TypeVar, Unpack, overload
 
 import msgspec
 
 from logeion.wire.errors import LogeionError
 
+from .. import telemetry
 from ..aio.subscriber import source_of
 from ..errors import BufferFullError, ClientError, ClosedError, TransactionStateError
 from ..forks import closed_here, of_the_parent, watch
 from ..net.cluster import Cluster
 from ..producer.batches import OutgoingBatch
-from ..producer.deliveries import Delivery, RecordMetadata
+from ..producer.deliveries import Delivery, RecordMetadata, end_span
 from ..producer.producer import Headers, unsent
 from ..producer.producer import Producer as Core
 from ..producer.record_bytes import GivenHeaders, checked_headers, checked_timestamp, size_bound
@@ -307,35 +309,43 @@ class Producer:
                 name, data, key_data = self._core.encoded(topic, value, key)
         headers = checked_headers(headers) if headers else ()
         stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
-        if name not in self._topics:
-            if self._closed:
-                raise ClosedError("the producer was closed")
-            self.background.run(self._core.prepare(name))
-            self._topics.add(name)
-        if partition is not None:
-            partition = operator.index(partition)
-            if self._core.lacks(name, partition) and threading.current_thread() is not self.background.thread:
-                self.background.run(self._core.look_up(name, partition))
-        if headers:
-            size = size_bound(key_data, data, headers)
-        else:
-            size = 24 + (len(key_data) if key_data else 0) + (len(data) if data else 0)
-        future = SendFuture(self)
-        with self._lock:
-            if self._closed:
-                raise ClosedError("the producer was closed")
-            if self._staged_bytes and self._staged_bytes + size > self._stage_limit:
-                self._wait_for_room(size)
-            if transaction is not None:
-                transaction.check_sending(number)
-                if number == self._ending:
-                    raise TransactionStateError("the transaction is ending", "finish each send before the commit")
-            self._stage.append((future, name, data, key_data, headers, partition, stamp, size))
-            self._staged_bytes += size
-            self._staged += 1
-            if not self._scheduled:
-                self._scheduled = True
-                self.background.loop.call_soon_threadsafe(self._soon)
+        future, span = SendFuture(self), None
+        if telemetry.tracer is not None:  # here, because only the caller's thread knows its current span
+            span, headers = telemetry.tracer.send(name, headers)
+            future.attach(partial(end_span, span, future))  # the loop does not have the future yet
+        try:
+            if name not in self._topics:
+                if self._closed:
+                    raise ClosedError("the producer was closed")
+                self.background.run(self._core.prepare(name))
+                self._topics.add(name)
+            if partition is not None:
+                partition = operator.index(partition)
+                if self._core.lacks(name, partition) and threading.current_thread() is not self.background.thread:
+                    self.background.run(self._core.look_up(name, partition))
+            if headers:
+                size = size_bound(key_data, data, headers)
+            else:
+                size = 24 + (len(key_data) if key_data else 0) + (len(data) if data else 0)
+            with self._lock:
+                if self._closed:
+                    raise ClosedError("the producer was closed")
+                if self._staged_bytes and self._staged_bytes + size > self._stage_limit:
+                    self._wait_for_room(size)
+                if transaction is not None:
+                    transaction.check_sending(number)
+                    if number == self._ending:
+                        raise TransactionStateError("the transaction is ending", "finish each send before the commit")
+                self._stage.append((future, name, data, key_data, headers, partition, stamp, size))
+                self._staged_bytes += size
+                self._staged += 1
+                if not self._scheduled:
+                    self._scheduled = True
+                    self.background.loop.call_soon_threadsafe(self._soon)
+        except BaseException as error:
+            if span is not None:
+                span.end(error)
+            raise
         return future
 
     def _wait_for_room(self, size: int) -> None:
@@ -493,6 +503,7 @@ class Producer:
                 SystemExit,
                 KeyboardInterrupt,
             ) as error:  # from the program's own partitioner: it fails this record only
+                telemetry.SENT.add(1, topic, telemetry.error_type(error))
                 future.refused(error)
                 if self._transaction is not None:
                     self._core.transactions.fail(error)

@@ -116,6 +116,7 @@ class Accumulator:
         self.request_bytes_max = request_bytes_max
         self.used: int = 0
         self.records: int = 0
+        self.on_done: Callable[[OutgoingBatch], None] | None = None  # gets each batch while it still has its entries
         self.producer_id: int = -1
         self.producer_epoch: int = -1
         self._identity = 0  # the number of producer ids so far
@@ -485,6 +486,8 @@ class Accumulator:
             self._complete(batch)
 
     def _complete(self, batch: OutgoingBatch) -> None:
+        if self.on_done is not None:
+            self.on_done(batch)
         batch.done = True
         self.records -= len(batch.entries)
         batch.entries = []

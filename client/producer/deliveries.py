@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Generator
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from logeion.wire.errors import LogeionError
 
+from ..telemetry import SENT, Span, error_type
 from .batches import OutgoingBatch
 
 log: logging.Logger = logging.getLogger("logeion.client")
@@ -84,6 +85,33 @@ class Delivery:
             batch.when_done(lambda _: None if arrived.done() else arrived.set_result(None), index)
             yield from arrived.__await__()
         return self.result()
+
+
+class Outcome(Protocol):
+    """A record that is acknowledged or has failed."""
+
+    def exception(self) -> BaseException | None: ...
+
+    def result(self) -> RecordMetadata: ...
+
+
+def end_span(span: Span, outcome: Outcome) -> None:
+    """Ends the span of sending a record."""
+    if (error := outcome.exception()) is None:
+        place = outcome.result()
+        span.stored(place.partition, place.offset)
+    span.end(error)
+
+
+def traced(delivery: Delivery, span: Span) -> Delivery:
+    """The delivery, which ends ``span`` once it is done."""
+    delivery.add_done_callback(lambda done: end_span(span, done))
+    return delivery
+
+
+def count_sent(batch: OutgoingBatch) -> None:
+    """Adds a batch that is acknowledged or has failed to the metrics."""
+    SENT.add(len(batch.entries), batch.topic, error_type(batch.error))
 
 
 def as_bytes(data: Any) -> bytes | None:

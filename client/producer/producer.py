@@ -12,7 +12,7 @@ from typing import Any, TypeVar, overload
 from logeion.wire.compression import CODECS
 from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError
 
-from .. import clock
+from .. import clock, telemetry
 from ..errors import BufferFullError, ClosedError, TransactionStateError
 from ..instance import own_id
 from ..net.cluster import Cluster
@@ -22,7 +22,7 @@ from ..topics import Topic
 from .accumulator import Accumulator, OutgoingBatch
 from .deliveries import Delivery as Delivery
 from .deliveries import RecordMetadata as RecordMetadata
-from .deliveries import as_bytes
+from .deliveries import as_bytes, count_sent, traced
 from .placement import Placement
 from .record_bytes import GivenHeaders, checked_headers, checked_timestamp, size_bound
 from .record_bytes import Headers as Headers
@@ -47,6 +47,8 @@ class Producer:
     record, and they keep the order within a partition. A record that is not acknowledged within ``delivery_timeout_ms``
     fails. The broker may still have written that record if a request was under way (``request_timeout_ms``).
     """
+
+    _traced = False  # Logeion's own records and copies keep their headers as they are
 
     def __init__(
         self,
@@ -120,6 +122,7 @@ class Producer:
             self._sender = TransactionSender(cluster, batches, self._placement, requests, request_timeout_s=timeout_s)
         self._loop = asyncio.get_running_loop()
         self._clock = clock.now
+        self._accumulator.on_done = count_sent
         self._append = self._accumulator.append
         self._lines: Lines = {}
         self._closed = False
@@ -215,35 +218,44 @@ class Producer:
         """
         state = self.transaction_state
         number = 0 if state is None else state.number
-        with Turn(self._lines, topic.name if isinstance(topic, Topic) else topic) as turn:
-            try:
-                topic, value, key = self.encoded(topic, value, key)
-            except UnregisteredError:
-                await self.prepare(topic)
-                topic, value, key = self.encoded(topic, value, key)
-            headers = checked_headers(headers) if headers else ()
-            stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
-            if self.lacks(topic, partition):
-                await self.look_up(topic, partition)
-            until = clock.now() + self.max_block_s
-            if not turn.is_first:
-                await turn.wait()
-            while True:
-                if state is not None:
-                    state.check_sending(number)  # a record that has waited must not join a later transaction
+        span = None
+        try:
+            with Turn(self._lines, topic.name if isinstance(topic, Topic) else topic) as turn:
                 try:
-                    batch, index = self.place(topic, value, key, headers, partition, stamp)
-                    break
-                except BufferFullError as full:
-                    if clock.now() >= until:
-                        raise
-                    turn.woken = 1
+                    topic, value, key = self.encoded(topic, value, key)
+                except UnregisteredError:
+                    await self.prepare(topic)
+                    topic, value, key = self.encoded(topic, value, key)
+                headers = checked_headers(headers) if headers else ()
+                stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
+                if telemetry.tracer is not None and self._traced:
+                    span, headers = telemetry.tracer.send(topic, headers)
+                if self.lacks(topic, partition):
+                    await self.look_up(topic, partition)
+                until = clock.now() + self.max_block_s
+                if not turn.is_first:
+                    await turn.wait()
+                while True:
+                    if state is not None:
+                        state.check_sending(number)  # a record that has waited must not join a later transaction
                     try:
-                        async with clock.timeout_at(until):
-                            await self.room(size_bound(key, value, headers))
-                    except TimeoutError:
-                        raise full from None
-        return await Delivery(batch, index, stamp)
+                        batch, index = self.place(topic, value, key, headers, partition, stamp)
+                        break
+                    except BufferFullError as full:
+                        if clock.now() >= until:
+                            raise
+                        turn.woken = 1
+                        try:
+                            async with clock.timeout_at(until):
+                                await self.room(size_bound(key, value, headers))
+                        except TimeoutError:
+                            raise full from None
+        except BaseException as error:
+            if span is not None:
+                span.end(error)
+            raise
+        delivery = Delivery(batch, index, stamp)
+        return await (delivery if span is None else traced(delivery, span))
 
     def encoded(self, topic: Any, value: Any, key: Any) -> tuple[str, bytes | None, bytes | None]:
         """Internal: (topic name, value, key) as they are sent. Raises what the serializers or the topic's codec
@@ -303,8 +315,16 @@ class Producer:
         topic, value, key = self.encoded(topic, value, key)
         headers = checked_headers(headers) if headers else ()
         stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
-        batch, index = self.place(topic, value, key, headers, partition, stamp)
-        return Delivery(batch, index, stamp)
+        if telemetry.tracer is None or not self._traced:
+            batch, index = self.place(topic, value, key, headers, partition, stamp)
+            return Delivery(batch, index, stamp)
+        span, headers = telemetry.tracer.send(topic, headers)
+        try:
+            batch, index = self.place(topic, value, key, headers, partition, stamp)
+        except BaseException as error:
+            span.end(error)
+            raise
+        return traced(Delivery(batch, index, stamp), span)
 
     def place(
         self,

@@ -8,6 +8,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 
 from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
 
+from .. import clock, telemetry
 from ..errors import ClientError
 from ..forks import not_picklable, of_the_parent
 from ..net.cluster import Cluster
@@ -30,6 +31,7 @@ class Home(NamedTuple):
     worker: Worker
     loop: asyncio.AbstractEventLoop
     run: Run | None
+    group: str
 
 
 class Receipt:
@@ -90,6 +92,11 @@ class Job(Generic[K, V]):
         """The headers as (name, value), in order. Names may repeat."""
         self.delivery_count: int = lock.delivery_count
         """The number of this attempt, from 1."""
+        self._span: telemetry.Span | None = None
+        self._failure = ""  # the type of the exception that has left ``with job:``
+        if (tracer := telemetry.tracer) is not None:
+            place = (self.topic, self.partition, self.offset)
+            self._span = tracer.process(home.group, *place, self.headers, self.delivery_count)
 
     def __repr__(self) -> str:
         return f"Job({self._lock}, delivery {self.delivery_count})"
@@ -116,9 +123,14 @@ class Job(Generic[K, V]):
 
     def __enter__(self) -> Job[K, V]:
         self._lock.entered = True
+        if self._span is not None:
+            self._span.enter()
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        if isinstance(error, BaseException):
+            self._failure = telemetry.error_type(error)
+        self._end_span()
         if not self._ended and not self._home.cluster.elsewhere:
             self._end(ACK_ACCEPT if kind is None else ACK_RELEASE)
 
@@ -135,6 +147,8 @@ class Job(Generic[K, V]):
         # Of several threads only one sets the outcome. A signal handler could not wait for a lock here.
         if (earlier := self._ended.setdefault("outcome", outcome)) != outcome:
             raise ClientError(f"{self._lock}: the job is already {DONE[earlier]}", "end each job once")
+        if not self._lock.entered:
+            self._end_span()
         try:
             home.loop.call_soon_threadsafe(self._report, outcome)
         except RuntimeError:
@@ -143,4 +157,17 @@ class Job(Generic[K, V]):
 
     def _report(self, outcome: int) -> None:
         if self._lock.running_since is not None:
+            self._count(outcome, clock.now() - self._lock.running_since)
             self._home.worker.end(self._lock, outcome)
+
+    def _end_span(self) -> None:
+        if self._span is not None and not self._home.cluster.elsewhere:
+            outcome = self._ended.get("outcome", ACK_ACCEPT)
+            self._span.end(self._failure or (None if outcome == ACK_ACCEPT else DONE[outcome]))
+
+    def _count(self, outcome: int, took_s: float) -> None:
+        group = self._home.group
+        telemetry.JOBS.add(1, group, self.topic, DONE[outcome])
+        telemetry.HANDLER_TIME.add(took_s, group)
+        if outcome != ACK_ACCEPT:
+            telemetry.FAILED.add(1, group, self.topic, self._failure or DONE[outcome])

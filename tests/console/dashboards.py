@@ -60,6 +60,13 @@ def scraping(cluster: Cluster, folder: Path) -> Iterator[Evaluate]:
     text = text.replace("15s", "1s").replace("- targets:", f"- labels: {json.dumps(LABELS)}\n        targets:")
     (folder / "prometheus.yml").write_text(text)
     (folder / prometheus.RULES_FILE).write_text(prometheus.rules())
+    with prometheus_in(folder) as evaluate:
+        yield evaluate
+
+
+@contextmanager
+def prometheus_in(folder: Path) -> Iterator[Evaluate]:
+    """Prometheus with the folder's prometheus.yml."""
     where = f"127.0.0.1:{free_ports(1)[0]}"
     command = [require_tool("prometheus", "apt-get install prometheus"), f"--web.listen-address={where}"]
     command += ["--config.file=prometheus.yml", "--storage.tsdb.path=series", "--log.level=warn"]

@@ -14,6 +14,7 @@ from logeion.client.blocking.consumer import on_thread
 from logeion.client.consumer.closing import Closing
 from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
 from logeion.client.consumer.group_offsets import GroupOffsets
+from logeion.client.consumer.spans import HandedSpans
 from logeion.client.settings import StandaloneConsumerSettings, checked
 from logeion.client.topics import Topic
 from logeion.wire.errors import KafkaError, LogeionError, OffsetOutOfRangeError, UnknownTopicOrPartitionError
@@ -118,6 +119,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._manual = False
         self._committing: asyncio.Task[None] | None = None
         self._closing = Closing("KafkaConsumer")
+        self._spans = HandedSpans(self._group)
         self._gone = False
         opened(self)
         if topics:
@@ -257,6 +259,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
         The records of the previous call count as processed now, so their offsets can be committed.
         """
+        self._spans.end()
         core = self._reading()
         if max_records is not None and max_records <= 0:
             raise IllegalArgumentError("max_records must be at least 1")
@@ -273,12 +276,14 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         found: dict[TopicPartition, list[ConsumerRecord]] = {}
         for row in cast("list[ConsumerRecord]", rows):
             found.setdefault(TopicPartition(row.topic, row.partition), []).append(row)
+        self._spans.begin_batch(rows)
         return found
 
     def __iter__(self) -> Iterator[ConsumerRecord]:
         return self
 
     def __next__(self) -> ConsumerRecord:
+        self._spans.end()
         if self._closing.begun:
             raise StopIteration
         core = self._reading()
@@ -292,6 +297,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             if self._closing.begun:
                 raise StopIteration
             core = self._reading()
+        self._spans.begin(record)
         return cast(ConsumerRecord, record)
 
     def _wait(self, core: Subscriber[Any, Any], timeout_s: float) -> None:
@@ -500,6 +506,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         Another thread or a signal handler may call this: ``poll`` then returns the records that it has, and a loop over
         the consumer ends.
         """
+        self._spans.end()
         if self._gone:
             return
         timeout_s = COMMIT_S if timeout_ms is None else timeout_ms / 1000
