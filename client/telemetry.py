@@ -109,6 +109,10 @@ READ_ERRORS = Counter("logeion.client.read.errors", "{error}", "Errors that read
 JOBS = Counter("logeion.client.jobs", "{job}", "Jobs that the program has ended.", GROUP, TOPIC, "logeion.outcome")
 HANDLER_TIME = Counter("logeion.client.handler.time", "s", "Time in jobs and in processors' handlers.", GROUP)
 LAG = Gauge("logeion.client.lag", "{message}", "Offsets left to read, as of the last fetch.", GROUP, TOPIC, PARTITION)
+LATE = Counter("logeion.streams.late", "{message}", "Records that came too late for their windows.", GROUP)
+COMMITS = Counter("logeion.streams.commits", "{commit}", "A processor's commits; with an error: aborts.", GROUP, ERROR)
+RESTORED = Counter("logeion.streams.restored", "{message}", "Changelog records read to restore state.", GROUP)
+RESTORE_LEFT = Gauge("logeion.streams.restore.left", "{message}", "Offsets left to restore.", GROUP, TOPIC, PARTITION)
 
 
 def error_type(error: BaseException | str | None) -> str:

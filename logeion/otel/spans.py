@@ -57,7 +57,9 @@ class Tracer:
     ) -> telemetry.Span:
         if is_instrumentation_enabled():
             with self._guard:
-                details: Attributes = {PARTITION: str(partition), OFFSET: offset}
+                details: Attributes = {PARTITION: str(partition)}
+                if offset >= 0:  # a processor's timer has none
+                    details[OFFSET] = offset
                 if attempt:
                     details["logeion.attempt"] = attempt
                 parent = extracted(headers)

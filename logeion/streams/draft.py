@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
-from logeion.client import topics
+from logeion.client import telemetry, topics
 from logeion.client.producer.record_bytes import GivenHeaders, Headers, checked_headers, checked_timestamp, size_bound
 from logeion.client.topics import Topic
 from logeion.wire.records import Record as RawRecord
@@ -37,6 +37,8 @@ EVERY_PARTITION = -1
 AHEAD_MAX_MS = 3_600_000
 # By default a topic takes batches of 1 MiB. A larger record must fail its own call, and not the whole commit.
 RECORD_BYTES_MAX = 1_048_000
+# The error in the span of an output whose call or commit has failed.
+UNCOMMITTED = "uncommitted"
 
 
 class Output(msgspec.Struct, gc=False):
@@ -68,6 +70,7 @@ class Draft:
         self.raw: RawRecord = RawRecord()
         self._undo: list[tuple[Rows, bytes, Row | None]] = []
         self._begun = (0, 0)
+        self._spans: list[tuple[int, telemetry.Span]] = []  # each with the index of its output
 
     def begin(self, time_ms: int) -> None:
         """Begins a call with this event time."""
@@ -85,6 +88,7 @@ class Draft:
                 rows.changed[key] = before
         outputs, self.late = self._begun
         del self.outputs[outputs:]
+        self.end_spans(UNCOMMITTED, outputs)
 
     def put(self, rows: Rows, key: bytes, value: bytes | None, due_ms: int | None = None) -> None:
         """Writes a row; without a value it is deleted."""
@@ -115,11 +119,28 @@ class Draft:
         self.outputs.append(Output(topic, value, key, headers, partition, timestamp_ms))
         self.size += OVERHEAD_BYTES + size
 
+    def trace_last(self, tracer: telemetry.Tracer) -> None:
+        """Gives the last output a span that lasts until the commit, and that span's context if there is room for it."""
+        output = self.outputs[-1]
+        span, headers = tracer.send(
+            output.topic if isinstance(output.topic, str) else output.topic.name, output.headers
+        )
+        self._spans.append((len(self.outputs) - 1, span))
+        if (size := size_bound(output.key, output.value, headers)) <= RECORD_BYTES_MAX:
+            self.size += size - size_bound(output.key, output.value, output.headers)
+            output.headers = headers
+
+    def end_spans(self, error: str | None = None, first: int = 0) -> None:
+        """Ends the spans of the outputs from this index on."""
+        while self._spans and self._spans[-1][0] >= first:
+            self._spans.pop()[1].end(error)
+
     def saved(self) -> None:
         """Notes that all is committed, and written to the store."""
         for rows in self.rows.values():
             rows.saved()
         self.schemas.changed = {}
+        self.end_spans()
         self.outputs, self.late, self.late_by_idle, self.size = [], 0, False, 0
 
 
@@ -193,3 +214,5 @@ class Task:
             partition,
             None if timestamp_ms is None else checked_timestamp(timestamp_ms),
         )
+        if (tracer := telemetry.tracer) is not None:
+            self._draft.trace_last(tracer)

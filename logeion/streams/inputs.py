@@ -47,6 +47,7 @@ class Input:
         self.fresh: bool = False
         self.arrived_ms: int = 0  # when the head arrived, in a processor with a repartitioned input
         self.calls: int = -FIRST_CALLS  # since the last one whose keys were sampled
+        self.processed: int = 0  # since the last commit
         self.read: Read = read
         self._fetched_offset = offset
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
+from logeion.client import telemetry
 from logeion.client.errors import said
 from logeion.client.positions import TopicPartition
 from logeion.client.registry.readers import Read, SchemaNeededError
@@ -16,7 +17,7 @@ from logeion.client.topics import DecodeError, failure_headers
 from logeion.wire.records import Record as RawRecord
 
 from .changelogs import CHECKPOINT_KEY, Checkpoint, headers_of
-from .draft import CURRENT, EVERY_PARTITION, Draft, Output, Task
+from .draft import CURRENT, EVERY_PARTITION, UNCOMMITTED, Draft, Output, Task
 from .errors import ProcessingError, StoreError, StreamsError
 from .exchange import AHEAD_BYTES, Arrival, Exchange, Receiver
 from .history import VersionRows, Versions
@@ -27,7 +28,7 @@ from .rows import NEVER, Rows
 from .store import Row
 from .stored_schemas import Schemas
 from .stream_time import MARK_HEADER, Mark, StreamTime
-from .tables import USED_KEYS, State
+from .tables import USED_KEYS, Due, State
 from .windows import Windows
 
 # An idle task repeats its mark, because retention deletes the earlier ones.
@@ -52,6 +53,14 @@ class Counts(msgspec.Struct):
     """The number of commits."""
 
 
+class Failure(NamedTuple):
+    """A failed call. ``topic`` is the input, or the changelog of the timer or window."""
+
+    topic: str
+    error_type: str
+    text: str
+
+
 class Machine:
     """Task ``partition`` of ``partitions``. ``store`` has its committed state, and ``checkpoint`` is from there.
 
@@ -70,7 +79,7 @@ class Machine:
     ) -> None:
         """``schemas`` are of the task's store and of the ``everywhere`` store. ``starts`` has each input's offset."""
         self.partition: int = partition
-        self.failures: list[str] = []  # of the uncommitted calls that were skipped or dead-lettered
+        self.failures: list[Failure] = []  # the uncommitted calls that were skipped or dead-lettered
         self.keys: KeyCheck | None = None  # the tasks of a process share one
         self._processor = processor
         self._partitions = partitions
@@ -99,7 +108,7 @@ class Machine:
         self._fired = 0
         self._by_stream_time = [state for state in processor.states if not state.by_wall_clock]
         self._by_wall_clock = [state for state in processor.states if state.by_wall_clock]
-        self._records = 0
+        self._error_type = ""  # of the call that has a span
         self._rested = False
         self._mark: Mark | None = None
         self._marked_ms = 0
@@ -214,7 +223,11 @@ class Machine:
             time.saw(source.time_ms, draft.wall_ms)
             if draft.soonest_ms <= time.now_ms:
                 return True  # what is due by this record's time comes before the record
-            self._handle(source)
+            if telemetry.tracer is None:
+                self._handle(source)
+            else:
+                with self._span(source.where, source.records[0]):
+                    self._handle(source)
         source.records.popleft()
         source.head = None
         return True
@@ -230,8 +243,9 @@ class Machine:
                 except SchemaNeededError:
                     raise
                 except Exception as error:
-                    self._unreadable(origin, error)
-                self._records += type(origin.head) is not Mark
+                    with self._span(origin.where, origin.records[0]):
+                        self._unreadable(origin, error)
+                origin.processed += type(origin.head) is not Mark
                 origin.records.popleft()
                 return True
         return False
@@ -253,7 +267,19 @@ class Machine:
             except Exception as error:
                 self._failed(source.where, draft.raw, error)
         if type(source) is Input:  # a repartitioned record was counted when it was sent
-            self._records += 1
+            source.processed += 1
+
+    @contextlib.contextmanager
+    def _span(self, where: TopicPartition, raw: RawRecord) -> Iterator[None]:
+        if (tracer := telemetry.tracer) is None:
+            yield
+            return
+        span, self._error_type = tracer.process(self._processor.name, *where, raw.offset, raw.headers), ""
+        span.enter()
+        try:
+            yield
+        finally:
+            span.end(self._error_type)
 
     def _handle_sampled(self, source: Input) -> None:
         source.calls, name = min(source.calls, 0), source.source.topic.name
@@ -291,22 +317,29 @@ class Machine:
         if due is not None:
             if self._processor.policy != "stop":
                 draft.begin(due_ms)  # a failed call is not repeated, so its row stays removed
-            self._fired += 1
-            try:
-                if self._fired > FIRST_CALLS and self._fired % EVERY_CALLS:
-                    due.call(self._task)
-                else:
-                    with self._sampling():
-                        due.call(self._task)
-            except Exception as error:
-                raw = RawRecord(-1, due_ms, due.key, due.value)
-                self._failed(TopicPartition(first.topic.name, self.partition), raw, error)
+            if telemetry.tracer is None:
+                self._call(first.topic.name, due, due_ms)
+            else:
+                with self._span(TopicPartition(first.topic.name, self.partition), RawRecord(-1)):
+                    self._call(first.topic.name, due, due_ms)
         return -1
+
+    def _call(self, changelog: str, due: Due, due_ms: int) -> None:
+        self._fired += 1
+        try:
+            if self._fired > FIRST_CALLS and self._fired % EVERY_CALLS:
+                due.call(self._task)
+            else:
+                with self._sampling():
+                    due.call(self._task)
+        except Exception as error:
+            self._failed(TopicPartition(changelog, self.partition), RawRecord(-1, due_ms, due.key, due.value), error)
 
     def _failed(
         self, where: TopicPartition, raw: RawRecord, error: Exception, policy: tuple[str, str] | None = None
     ) -> None:
         self._draft.take_back()
+        self._error_type = telemetry.error_type(error)
         if isinstance(error, StreamsError | StoreError):
             raise error
         action, dead_letters = policy or (self._processor.policy, self._processor.dead_letters)
@@ -325,8 +358,10 @@ class Machine:
                 send(raw.value, raw.key, failure_headers(where, raw, text))
             except ValueError:  # too large: the letter only names the record's place
                 send(None, None, failure_headers(where, RawRecord(raw.offset, raw.timestamp), text))
+                if (tracer := telemetry.tracer) is not None:  # a whole letter has its record's context
+                    self._draft.trace_last(tracer)
         self._draft.size += len(text)
-        self.failures.append(text)
+        self.failures.append(Failure(where.topic, self._error_type, text))
 
     def _send_mark(self, *, idle: bool) -> None:
         if not self._processor.fed:
@@ -372,6 +407,11 @@ class Machine:
         )
 
     @property
+    def processed(self) -> dict[str, int]:
+        """By input, the number of uncommitted records."""
+        return {topic: source.processed for topic, source in self._by_topic.items() if source is not self._exchange}
+
+    @property
     def late(self) -> tuple[int, bool]:
         """(the number of uncommitted late records, whether ``idle`` has made one of them late)."""
         return self._draft.late, self._draft.late_by_idle
@@ -409,11 +449,17 @@ class Machine:
 
     def saved(self, counts: Counts) -> None:
         """Notes that all is committed and in the store, and adds it to ``counts``."""
-        counts.records += self._records
+        counts.records += sum(self.processed.values())
         counts.late += self._draft.late
         counts.failed += len(self.failures)
-        self._records, self.failures, self._checkpoint_rows = 0, [], {}
+        self.failures, self._checkpoint_rows = [], {}
+        for source in self._by_topic.values():
+            source.processed = 0
         self._draft.saved()
+
+    def dropped(self) -> None:
+        """Notes that no commit will follow."""
+        self._draft.end_spans(UNCOMMITTED)
 
     @property
     def rows(self) -> list[Rows]:

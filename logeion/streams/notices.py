@@ -26,7 +26,7 @@ class Notices:
     def committed(self, processor: Processor, machine: Machine, counts: Counts, now_s: float) -> None:
         """Call it before ``Machine.saved``."""
         for failure in machine.failures:
-            log.warning("%r goes on after %s", processor, failure)
+            log.warning("%r goes on after %s", processor, failure.text)
         while machine.keys is not None and machine.keys.warnings:
             log.warning("%s", machine.keys.warnings.pop())
         if (laggard := machine.laggard) is not None and laggard not in self._laggards:

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from logeion.client import clock
+from logeion.client import clock, telemetry
 from logeion.client.blocking.background import background
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.errors import TransactionFailedError, said
@@ -34,6 +34,7 @@ from .group import Group
 from .inputs import Fetched
 from .keys import KeyCheck
 from .machine import Counts, Machine
+from .metrics import Metrics
 from .notices import Notices
 from .processor import Processor
 from .reader import Reader, Span
@@ -93,6 +94,7 @@ class Runtime:
         self._busy = False
         self._aborts = 0  # since the last commit
         self._notices = Notices()
+        self._metrics = Metrics(processor.name)
         self._keys: KeyCheck | None = None
         self._tails: Tails | None = None
         self._exchange_ends: dict[TopicPartition, int] | None = None
@@ -116,9 +118,11 @@ class Runtime:
             try:
                 self._wait(self._closing.aclose())
             finally:
-                for copy in (self._everywhere, *(task.copy for task in self._tasks.values())):
-                    if copy is not None:
-                        copy.store.close()
+                self._metrics.close()
+                for task in self._tasks.values():
+                    task.close()
+                if self._everywhere is not None:
+                    self._everywhere.store.close()
 
     def _wait(self, work: Coroutine[Any, Any, T]) -> T:
         return self._background.run(work)
@@ -189,7 +193,8 @@ class Runtime:
         try:
             while not self._work(until) and clock.now() < until and self._fetch(0):
                 pass
-        except ProcessingError:
+        except ProcessingError as error:
+            telemetry.FAILED.add(1, self._processor.name, error.topic, telemetry.error_type(error.__cause__))
             self._commit()
             raise
         if not self._commit():
@@ -283,7 +288,7 @@ class Runtime:
     def _forget(self, number: int) -> None:
         task = self._tasks.pop(number)
         self._on_loop(self._reader.drop, [*task.inputs, *task.copy.spans])
-        task.copy.store.close()
+        task.close()
 
     def _forget_all(self) -> None:
         """Drops all that is uncommitted. The next turn takes the tasks up again from their files."""
@@ -318,7 +323,9 @@ class Runtime:
             else:
                 task.copy.take(tp, rows_of(fetched.records), fetched)
                 self.counts.restored += len(fetched.records)
+                telemetry.RESTORED.add(len(fetched.records), self._processor.name)
         self._start_restored()
+        self._metrics.fetched(self._tasks.values(), everywhere, news)
         if arrived := any(fetched.records for fetched in news.values()):
             self._schemas.forget_unknown()
         return arrived
@@ -362,7 +369,9 @@ class Runtime:
         def work(machine: Machine) -> bool:
             return machine.work(wall_ms(), COMMIT_BYTES - sum(task.size for task in machines), lambda: now() >= until)
 
+        began = now()
         self._busy = any(self._with_schemas(partial(work, machine)) for machine in machines)
+        telemetry.HANDLER_TIME.add(now() - began, self._processor.name)
         return self._busy
 
     def _trim_caches(self) -> None:
@@ -404,6 +413,7 @@ class Runtime:
         except (TransactionFailedError, errors.IllegalGenerationError) as error:
             self._wait(self._writer.producer.abort_transaction())
             cause = error.__cause__ or error
+            telemetry.COMMITS.add(1, self._processor.name, telemetry.error_type(cause))
             if isinstance(cause, FINAL):
                 hint = getattr(cause, "hint", "") or "mend the handler, or the topic's settings"
                 raise StreamsError(f"{self._processor!r} cannot commit: {said(cause)}", hint) from error
@@ -469,7 +479,9 @@ class Runtime:
         """Writes the committed rows to the files, which are therefore never ahead of the changelogs."""
         ends = {tp: last.result().offset + 1 for tp, last in self._last_changes.items()}
         self.counts.commits += 1
+        telemetry.COMMITS.add(1, self._processor.name, "")
         for task, machine in self._committing:
             self._notices.committed(self._processor, machine, self.counts, clock.now())
+            self._metrics.committed(machine)
             task.copy.committed(machine.changed_rows, ends)
             machine.saved(self.counts)

@@ -12,6 +12,7 @@ from . import deploys, own_offsets
 from .changelogs import Checkpoint, checkpoint_of, start_anew
 from .copies import Copy
 from .errors import StreamsError
+from .inputs import Fetched
 from .machine import Machine
 from .processor import Processor
 from .reader import Span
@@ -56,6 +57,23 @@ class OwnedTask:
     def sampled_from(self, topic: str) -> int:
         """Of a started task: where it first began in this input, or went on after a reset."""
         return self._checkpoint.sampled_from[topic]
+
+    def lags(self, news: Mapping[TopicPartition, Fetched]) -> dict[TopicPartition, int]:
+        """By input, the offsets that are not processed. During the restore: as they were at the claim."""
+        if self.machine is None:
+            offsets = {tp.topic: self._group_offsets[tp].offset for tp in self.inputs if tp in self._group_offsets}
+        else:
+            offsets = self.machine.offsets
+        return {
+            tp: (news[tp].offset + news[tp].lag if tp in news else span.end) - offsets.get(tp.topic, span.start)
+            for tp, span in self.inputs.items()
+        }
+
+    def close(self) -> None:
+        """Drops all that is uncommitted, and closes the file."""
+        if self.machine is not None:
+            self.machine.dropped()
+        self.copy.store.close()
 
     def _check(self) -> Iterator[None]:
         processor = self._processor

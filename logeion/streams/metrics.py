@@ -1,0 +1,54 @@
+"""What a running processor adds to the client's metrics: once for a fetch or a commit, never for a record."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from logeion.client import telemetry
+from logeion.client.positions import TopicPartition
+
+from .copies import Copy
+from .inputs import Fetched
+from .machine import Machine
+from .tasks import OwnedTask
+
+
+class Metrics:
+    """Other threads read the gauges, so their values are replaced whole."""
+
+    def __init__(self, group: str) -> None:
+        self._group = group
+        self._lags: Mapping[TopicPartition, int] = {}
+        self._to_restore: Mapping[TopicPartition, int] = {}
+        telemetry.LAG.watch(self._lag)
+        telemetry.RESTORE_LEFT.watch(self._restore_left)
+
+    def fetched(self, tasks: Collection[OwnedTask], everywhere: Copy, news: Mapping[TopicPartition, Fetched]) -> None:
+        """Call it after tasks and files have taken the news."""
+        self._lags = {tp: lag for task in tasks for tp, lag in task.lags(news).items()}
+        self._to_restore = {
+            tp: copy.spans[tp].end - place.offset
+            for copy in (everywhere, *(task.copy for task in tasks))
+            for tp, place in copy.places.items()
+        }
+
+    def committed(self, machine: Machine) -> None:
+        """Call it before ``Machine.saved``."""
+        for topic, count in machine.processed.items():
+            telemetry.CONSUMED.add(count, self._group, topic)
+        for failure in machine.failures:
+            telemetry.FAILED.add(1, self._group, failure.topic, failure.error_type)
+        telemetry.LATE.add(machine.late[0], self._group)
+
+    def close(self) -> None:
+        """Withdraws the gauges. A traceback may keep this object alive."""
+        self._lags = self._to_restore = {}
+
+    def _lag(self) -> telemetry.Samples:
+        return self._samples(self._lags)
+
+    def _restore_left(self) -> telemetry.Samples:
+        return self._samples(self._to_restore)
+
+    def _samples(self, values: Mapping[TopicPartition, int]) -> telemetry.Samples:
+        return {(self._group, tp.topic, str(tp.partition)): max(value, 0) for tp, value in values.items()}
