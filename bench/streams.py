@@ -8,7 +8,7 @@ memory: the peak of our job's process while it counts one million keys, and ten 
 empty folder, restores its table, and must give the right count for a sample of the keys.
 
 The run fails below twice the rate of quixstreams, and at 200 MiB. With `--earlier COMMIT` our jobs also run on that
-commit's library, and the run fails below 0.85 of its rate.
+commit's library, and the run fails below 0.85 of its rate, or below `--least`.
 """
 
 from __future__ import annotations
@@ -52,7 +52,9 @@ class Bench:
     """A broker, and the jobs that run against it. ``earlier`` has the files of the engine "earlier"."""
 
     def __init__(self, client: logeion.Client, bootstrap: str, earlier: Path | None = None) -> None:
-        self.client, self.bootstrap, self.earlier = client, bootstrap, earlier
+        self.client, self.bootstrap = client, bootstrap
+        # The engines that run our jobs.
+        self.pythons = {"logeion": [sys.executable], "earlier": ["env", f"PYTHONPATH={earlier}", sys.executable]}
 
     def new_topic(self, prefix: str) -> str:
         name = f"{prefix}-{uuid.uuid4().hex[:8]}"
@@ -62,9 +64,9 @@ class Bench:
     @contextlib.contextmanager
     def job(self, engine: str, kind: str, source: str, name: str) -> Iterator[subprocess.Popen[bytes]]:
         """A job's process with an empty state folder."""
-        python = [sys.executable if engine == "logeion" else TOOLS / engine / "bin/python"]
-        if engine == "earlier":
-            engine, python = "logeion", ["env", f"PYTHONPATH={self.earlier}", sys.executable]
+        python = [str(TOOLS / engine / "bin/python")]
+        if engine in self.pythons:
+            engine, python = "logeion", self.pythons[engine]
         with tempfile.TemporaryDirectory(prefix="logeion-bench-") as folder:
             command = [*python, "-P", stream_jobs.__file__, engine, kind, self.bootstrap, source, name, folder]
             with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
@@ -107,15 +109,19 @@ class Bench:
             "window": Counter((key, count) for (key, _), count in windows.items()),
         }
 
+    def cpu_s(self, engine: str, kind: str, source: str, right: Results) -> float:
+        """Runs one job, and returns its CPU time without that of its imports."""
+        name = self.new_topic(f"{engine}-{kind}")
+        with self.job(engine, kind, source, name) as process:
+            self.check_output(name, right, process)
+            assert process.stdout is not None
+            return cpu_seconds(process.pid) - float(process.stdout.readline())
+
     def rates(self, engines: list[str], records: int, rounds: int) -> dict[str, dict[str, list[float]]]:
         source, right = self.fill_events(records)
         found: dict[str, dict[str, list[float]]] = {kind: {engine: [] for engine in engines} for kind in KINDS}
         for _, kind, engine in itertools.product(range(rounds), KINDS, engines):
-            name = self.new_topic(f"{engine}-{kind}")
-            with self.job(engine, kind, source, name) as process:
-                self.check_output(name, right[kind], process)
-                assert process.stdout is not None
-                rate = records / (cpu_seconds(process.pid) - float(process.stdout.readline()))
+            rate = records / self.cpu_s(engine, kind, source, right[kind])
             print(f"{engine}, {kind}: {rate:.0f} records a CPU second", file=sys.stderr, flush=True)
             found[kind][engine].append(rate)
         return found
@@ -144,9 +150,9 @@ def ratio_to(rival: str, rates: dict[str, list[float]]) -> float | None:
     return report.ratio(report.median(rates.get("logeion", [])), report.median(rates.get(rival, [])))
 
 
-def misses(result: dict[str, Any]) -> Iterator[str]:
+def misses(result: dict[str, Any], ratios_min: dict[str, float]) -> Iterator[str]:
     for kind, rates in result["rates"].items():
-        for rival, least in RATIOS_MIN.items():
+        for rival, least in ratios_min.items():
             if (found := ratio_to(rival, rates)) is not None and found < least:
                 yield f"{kind}: {found:.2f} times the rate of {rival}"
     for keys, figures in result["memory"].items():
@@ -160,6 +166,7 @@ def main() -> None:
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
     parser.add_argument("--engines", nargs="+", choices=ENGINES, default=list(ENGINES))
     parser.add_argument("--earlier", metavar="COMMIT", help="compare the rates with those of this commit, too")
+    parser.add_argument("--least", type=float, default=RATIOS_MIN["earlier"], help="of the earlier commit's rate")
     parser.add_argument("--records", type=int, default=300_000, help="for the rates")
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--keys", nargs="+", type=int, default=[10**6, 10**7], help="for the memory")
@@ -193,7 +200,7 @@ def main() -> None:
         print(report.table(head, rows), end="\n\n")
     if rows := [[keys, *figures.values()] for keys, figures in result["memory"].items()]:
         print(report.table(["keys", *result["memory"][options.keys[0]]], rows))
-    if missed := list(misses(result)):
+    if missed := list(misses(result, RATIOS_MIN | {"earlier": options.least})):
         sys.exit(f"missed: {'; '.join(missed)}")
 
 

@@ -23,6 +23,9 @@ CASES = SYSTEMS | {
     "worker": "`kill -9` of the only worker, with 100 leaders",
     "mirror": "Logeion's mirror",
     "mirrormaker": "MirrorMaker 2",
+    "untraced": "off",
+    "sampled": "on, 1 % of the traces",
+    "traced": "on, all traces",
 }
 OVERLOADED = "overloaded"
 
@@ -100,6 +103,9 @@ FIGURES = [
     ),
     Figure("mirror", "short MiB", "peak memory with a backlog of {mb:,} MB, MiB"),
     Figure("mirror", "long MiB", "peak memory with ten times that backlog, MiB"),
+    Figure("tracing", "rate", "records a CPU second"),
+    Figure("tracing", "µs", "CPU time for a record, µs"),
+    Figure("tracing", "spans %", "spans that had arrived at the last commit, %"),
 ]
 
 

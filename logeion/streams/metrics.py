@@ -23,8 +23,8 @@ class Metrics:
         telemetry.LAG.watch(self._lag)
         telemetry.RESTORE_LEFT.watch(self._restore_left)
 
-    def fetched(self, tasks: Collection[OwnedTask], everywhere: Copy, news: Mapping[TopicPartition, Fetched]) -> None:
-        """Call it after tasks and files have taken the news."""
+    def update(self, tasks: Collection[OwnedTask], everywhere: Copy, news: Mapping[TopicPartition, Fetched]) -> None:
+        """Sets the gauges. Call it after tasks and files have taken the news."""
         self._lags = {tp: lag for task in tasks for tp, lag in task.lags(news).items()}
         self._to_restore = {
             tp: copy.spans[tp].end - place.offset

@@ -244,6 +244,7 @@ class Runtime:
                 processor, claims[number], copy, of_inputs, committed, self._unframe, source_id
             )
         self._start_restored()
+        self._metrics.update(self._tasks.values(), self._everywhere, {})
 
     def _copy(self, name: str, topics: list[str], spans: dict[TopicPartition, Span], *, follow: bool) -> Copy:
         store = Store(self._settings.folder / f"{name}.sqlite" if topics else ":memory:", topics)
@@ -325,7 +326,7 @@ class Runtime:
                 self.counts.restored += len(fetched.records)
                 telemetry.RESTORED.add(len(fetched.records), self._processor.name)
         self._start_restored()
-        self._metrics.fetched(self._tasks.values(), everywhere, news)
+        self._metrics.update(self._tasks.values(), everywhere, news)
         if arrived := any(fetched.records for fetched in news.values()):
             self._schemas.forget_unknown()
         return arrived

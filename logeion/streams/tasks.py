@@ -41,6 +41,7 @@ class OwnedTask:
         self.machine: Machine | None = None
         self._processor = processor
         self._group_offsets = group_offsets
+        self._ends = {tp: span.end for tp, span in inputs.items()}
         self._source_id = source_id
         self._schemas = Schemas(copy.store, processor.checkpoints, unframe)
         self._steps = self._check()
@@ -64,10 +65,8 @@ class OwnedTask:
             offsets = {tp.topic: self._group_offsets[tp].offset for tp in self.inputs if tp in self._group_offsets}
         else:
             offsets = self.machine.offsets
-        return {
-            tp: (news[tp].offset + news[tp].lag if tp in news else span.end) - offsets.get(tp.topic, span.start)
-            for tp, span in self.inputs.items()
-        }
+        self._ends |= {tp: news[tp].offset + news[tp].lag for tp in self.inputs if tp in news}
+        return {tp: self._ends[tp] - offsets.get(tp.topic, span.start) for tp, span in self.inputs.items()}
 
     def close(self) -> None:
         """Drops all that is uncommitted, and closes the file."""
