@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import msgspec
 
+from logeion.wire.reasons import Reason
+
 from .base import Message
 
 # Kafka's numbers for the states of a record. An acquired record is stored as available.
@@ -113,12 +115,14 @@ class Acknowledge(Message, frozen=True, kw_only=True):
     """Gateway to Queue: apply all of these (first, last, types), or none. The answer is ProgressStored.
 
     ``types`` has Kafka's numbers: one for the range, or one for each offset. Only with ``renews`` may it renew locks.
+    ``reasons`` are by the first offset of their range.
     """
 
     member: str
     ranges: list[tuple[int, int, bytes]]
     renews: bool = False
     configs: dict[str, str] = {}
+    reasons: dict[int, Reason] = {}
 
 
 class ReleaseLocks(Message, frozen=True, kw_only=True):

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 
 from logeion.wire.errors import InvalidRecordStateError, InvalidRequestError
+from logeion.wire.reasons import Reason
 from logeion.wire.schema.share_records import ACK_RENEW
 
 from ..messages import Acknowledge
@@ -31,11 +32,12 @@ def check_form(message: Acknowledge, *, may_renew: bool) -> None:
         previous = last
 
 
-def by_type(message: Acknowledge, start: int) -> Iterator[tuple[int, int, int]]:
-    """The well-formed acknowledgements as (first, last, type), without those far below the offset ``start``."""
+def by_type(message: Acknowledge, start: int) -> Iterator[tuple[int, int, int, Reason | None]]:
+    """The well-formed acknowledgements as (first, last, type, reason), without those far below ``start``."""
     for first, last, types in message.ranges:
+        reason = message.reasons.get(first)
         if len(types) == 1:
-            yield first, last, types[0]
+            yield first, last, types[0], reason
         else:
             for same in _SAME_TYPES.finditer(types, max(0, start - first)):
-                yield first + same.start(), first + same.end() - 1, types[same.start()]
+                yield first + same.start(), first + same.end() - 1, types[same.start()], reason

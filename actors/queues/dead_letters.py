@@ -145,7 +145,7 @@ class DeadLetters:
                 continue
             record = records.get(offset) if records is not None else None
             omitted = "" if record or not copies else letters.UNREADABLE if records is None else letters.GONE
-            if not batch.add(offset, run, record, omitted):
+            if not batch.add(offset, run, record, omitted, self._machine.reasons.by_offset.get(offset)):
                 return done
         return len(wanted)
 

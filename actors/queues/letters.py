@@ -12,6 +12,7 @@ from logeion.wire.batch import HEADER_SIZE, BatchHeader, new_batch
 from logeion.wire.spans import begin_record, pages
 from logeion.wire.varints import get_varint, put_varint
 
+from .reasons import Failure
 from .runs import Run
 
 REJECTED, EXHAUSTED = "Offset rejected by client.", "Offset delivery count exceeded the threshold."
@@ -46,11 +47,18 @@ class Letters:
         self._room = max_bytes - HEADER_SIZE - _RECORD_HEAD
         self._body = bytearray()
 
-    def add(self, offset: int, run: Run, record: bytes | None = None, omitted: str = "") -> bool:
+    def add(
+        self, offset: int, run: Run, record: bytes | None = None, omitted: str = "", failure: Failure | None = None
+    ) -> bool:
         """Add the letter for this offset of the run. Returns False if it must wait for the next batch."""
-        letter = self._letter(offset, run, record or _NOTHING, omitted)
-        if len(letter) > self._room and record is not None:
-            letter = self._letter(offset, run, _NOTHING, TOO_LARGE)
+        # A reason never costs a letter its copy, and its text goes only with the copy.
+        forms = [(record, "", _why(failure, with_text=True)), (record, "", {})] if record else []
+        omitted = TOO_LARGE if record else omitted
+        forms += (_NOTHING, omitted, _why(failure, with_text=False)), (_NOTHING, omitted, {})
+        for form in forms:
+            letter = self._letter(offset, run, *form)
+            if len(letter) <= self._room:
+                break
         if self.count and len(self._body) + len(letter) > self._room:
             return False
         begin_record(self._body, 0, self.count, len(letter))
@@ -58,7 +66,7 @@ class Letters:
         self.count += 1
         return True
 
-    def _letter(self, offset: int, run: Run, record: bytes, omitted: str) -> bytearray:
+    def _letter(self, offset: int, run: Run, record: bytes, omitted: str, why: dict[str, object]) -> bytearray:
         headers: dict[str, object] = {
             "topic": self._topic,
             "partition": self._partition,
@@ -66,6 +74,7 @@ class Letters:
             "group": self._group,
             "delivery.count": run.count,
             "message": REJECTED if run.rejected else EXHAUSTED,
+            **why,
         }
         if omitted:
             headers["omitted"] = omitted
@@ -93,3 +102,11 @@ class Letters:
             max_timestamp=now_ms,
             count=self.count,
         )
+
+
+def _why(failure: Failure | None, *, with_text: bool) -> dict[str, object]:
+    if failure is None:
+        return {}
+    parts = {"exception": failure.reason.exception, "reason": failure.reason.text if with_text else ""}
+    given = {name: text for name, text in parts.items() if text}
+    return {**given, "reason.delivery.count": failure.attempt} if given else {}

@@ -15,11 +15,13 @@ import msgspec
 from msgspec.structs import replace
 
 from logeion.wire.errors import InvalidRecordStateError, InvalidRequestError
+from logeion.wire.reasons import Reason
 from logeion.wire.schema.share_records import ACK_REJECT, ACK_RELEASE, ACK_RENEW
 
 from ..messages import ARCHIVING, AVAILABLE, FINISHED, Acknowledge, Acquire, FileSpan, Progress, StoredRange
 from ..rules.queue_settings import QueueSettings
 from .acknowledgements import by_type, check_form
+from .reasons import Reasons
 from .runs import Run, Runs
 
 # While records may overtake, no new ones are handed out once so many runs or records are unfinished.
@@ -52,6 +54,7 @@ class QueueMachine:
         self.delayed: Runs = Runs()
         self.locked: Runs = Runs()
         self.archiving: Runs = Runs()
+        self.reasons: Reasons = Reasons()
         self.changes: list[StoredRange] = []
         # No lock and no delay ends before this time.
         self.due_ms: float = math.inf
@@ -189,8 +192,10 @@ class QueueMachine:
                 raise _no_lock(first)
             if last >= start:
                 self._check_held(message.member, max(first, start), last, start)
-        for first, last, kind in by_type(message, start):
+        for first, last, kind, reason in by_type(message, start):
             runs = self.locked.take(first, last)
+            if reason is not None and kind in (ACK_RELEASE, ACK_REJECT) and self.settings.dead_letter_topic:
+                self._note(runs, reason, rejected=kind == ACK_REJECT)
             if kind == ACK_RENEW:
                 self._renew(runs, now_ms + self.settings.lock_ms)
             elif kind == ACK_RELEASE:
@@ -200,6 +205,12 @@ class QueueMachine:
                     self._give_up(run, rejected=True)
             else:
                 self._finish(runs)
+
+    def _note(self, runs: list[Run], reason: Reason, *, rejected: bool) -> None:
+        # Only in a group with copies has the Gateway checked that the worker may write to the letters' topic.
+        kept = reason if self.settings.copies_records else Reason(reason.exception)
+        for run in runs:
+            self.reasons.note(run, kept, dead=rejected or run.count >= self.settings.delivery_limit)
 
     def _check_held(self, member: str, first: int, last: int, start: int) -> None:
         if last >= max(self.end, self._inherited_end) and start < self.end:
@@ -283,6 +294,8 @@ class QueueMachine:
     def _finish(self, runs: list[Run]) -> None:
         changes = self.changes
         for run in runs:
+            if self.reasons.by_offset:
+                self.reasons.forget(run)
             follows = changes and (changes[-1].state, changes[-1].last) == (FINISHED, run.first - 1)
             changes.append(StoredRange(changes.pop().first if follows else run.first, run.last, FINISHED))
 

@@ -20,6 +20,7 @@ from ..net.metadata import TopicInfo
 from ..settings import ClientSettings, checked
 from .access import Access
 from .controller import REQUEST
+from .letters import DeadLetter, newest_letters
 from .mirrors import Mirrors
 from .queues import DEAD_LETTER_TOPIC, Queues
 from .redrive import Redrive, Redriven
@@ -258,6 +259,12 @@ class Admin(Queues, Access, Transactions, Mirrors):
         """Sets some settings of a queue, which need not exist yet, and resets others. Raises InvalidConfigError."""
         await self._alter(GROUP_RESOURCE, name, set_values, unset, f"queue {name!r}")
 
+    async def dead_letters(self, name: str, *, limit: int = 100) -> list[DeadLetter]:
+        """The queue's newest dead letters, the newest first, with why each job died. Raises ConfigError."""
+        if limit < 1:
+            raise errors.ConfigError(f"limit={limit!r}: must be at least 1")
+        return await newest_letters(self._cluster, name, await self._letters_topic(name), limit)
+
     async def redrive_queue(
         self, name: str, *, to: str | None = None, limit: int | None = None, dry_run: bool = False
     ) -> Redriven:
@@ -265,15 +272,17 @@ class Admin(Queues, Access, Transactions, Mirrors):
 
         Every other group of these topics gets the jobs a second time. ``dry_run`` only counts the letters.
         """
+        letters = await self._letters_topic(name)
+        topics = {where.topic for where in await self.queue_backlog(name)}
+        return await Redrive(self._cluster, name, letters, topics, to).run(limit, dry_run=dry_run)
+
+    async def _letters_topic(self, name: str) -> str:
         letters = next(
             (setting.value for setting in await self.queue_configs(name) if setting.name == DEAD_LETTER_TOPIC), None
         )
         if not letters:
             raise errors.ConfigError(f"queue {name!r} keeps no dead letters: its setting {DEAD_LETTER_TOPIC} is empty")
-        if to is not None:
-            await self.topic(to)
-        topics = {where.topic for where in await self.queue_backlog(name)}
-        return await Redrive(self._cluster, name, letters, topics, to).run(limit, dry_run=dry_run)
+        return letters
 
     # The requests about topics and settings
 

@@ -9,21 +9,23 @@ from __future__ import annotations
 import contextlib
 import shlex
 from collections import Counter, deque
-from collections.abc import Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from dataclasses import dataclass
 
 import msgspec
 
+from logeion.wire.batch import BatchHeader, verify_crc
 from logeion.wire.errors import LogeionError, OffsetOutOfRangeError, TopicAuthorizationFailedError
 from logeion.wire.records import Record, batch_records
 
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
 from ..consumer.group_offsets import GroupOffsets
-from ..consumer.scan import Scan
+from ..consumer.scan import FETCH_BYTES, Scan
 from ..errors import ClientError, said
 from ..net.cluster import Cluster
 from ..positions import RECORDS_BYTES_MAX, TopicPartition
 from ..producer.producer import Producer
+from .places import Place, Placed, find_place
 
 LETTER_PREFIX = "__dlq.errors."
 REDRIVE_HEADER = "logeion.redrive.group"
@@ -35,6 +37,8 @@ NEAR_OFFSETS = 5000
 REQUEST_BYTES_MAX = 16 * 2**20
 # More than the bytes that a batch adds to each part of a record.
 RECORD_OVERHEAD = 64
+
+Unpack = Callable[[memoryview, BatchHeader], list[Record]]
 
 
 class Redriven(msgspec.Struct, frozen=True):
@@ -59,6 +63,18 @@ class Letter:
 def progress_group(queue: str) -> str:
     """The consumer group that remembers how far the queue's dead letters were sent back."""
     return f"logeion-redrive-{queue}"
+
+
+def unpacked(batch: memoryview, header: BatchHeader) -> list[Record]:
+    """The records of a batch, within a client's limit. A node's console has lower limits."""
+    verify_crc(batch, header)
+    return batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
+
+
+async def logs_of(cluster: Cluster, topic: str) -> dict[TopicPartition, Placed]:
+    """The start and the end of each partition. Raises KafkaError."""
+    partitions = (await cluster.topic(topic, fresh=True)).partitions
+    return await find_place(cluster, [TopicPartition(topic, row.index) for row in partitions], Place())
 
 
 def letter_of(record: Record, queue: str) -> Letter | None:
@@ -97,38 +113,39 @@ def _is_note(header: str) -> bool:
 class Redrive:
     """One redrive of the letters that are in ``letters_topic`` at its start. ``topics`` are those of the queue."""
 
-    def __init__(self, cluster: Cluster, queue: str, letters_topic: str, topics: Collection[str], to: str | None):
+    def __init__(
+        self,
+        cluster: Cluster,
+        queue: str,
+        letters_topic: str,
+        topics: Collection[str],
+        to: str | None,
+        unpack: Unpack = unpacked,
+        together: int = TOGETHER,
+    ) -> None:
         self._cluster, self._queue, self._letters_topic = cluster, queue, letters_topic
         self._topics, self._to = topics, to
+        self._unpack, self._together = unpack, together
         self._sent: Counter[str] = Counter()
         self._empty = 0
 
     async def run(self, limit: int | None, *, dry_run: bool) -> Redriven:
         """Sends at most ``limit`` letters; a ``dry_run`` only counts them. Raises LogeionError."""
+        if self._to is not None:
+            await self._cluster.topic(self._to, fresh=True)
         groups, group = GroupOffsets(self._cluster), progress_group(self._queue)
         done = await groups.offsets(group)
         size = 1  # the first letter goes alone, because an earlier redrive may have stopped at it
-        async with (
-            Consumer(self._cluster, auto_offset_reset="earliest") as reader,
-            Producer(self._cluster, max_request_size=REQUEST_BYTES_MAX) as producer,
-        ):
-            numbers = [row.index for row in (await self._cluster.topic(self._letters_topic, fresh=True)).partitions]
-            starts = await reader.offsets(self._letters_topic, numbers, EARLIEST)
-            for number, end in (await reader.offsets(self._letters_topic, numbers, LATEST)).items():
-                where = TopicPartition(self._letters_topic, number)
+        async with Producer(self._cluster, max_request_size=REQUEST_BYTES_MAX) as producer:
+            for where, (start, _, end) in (await logs_of(self._cluster, self._letters_topic)).items():
                 offset = done.get(where, -1)
-                reader.place(where, offset if starts[number] <= offset <= end else starts[number], end)
-            while not reader.finished:
-                read = await reader.getmany(timeout_s=self._cluster.deadline_s)
-                if not read and not reader.finished:
-                    raise ClientError(f"topic {self._letters_topic!r} cannot be read", "try again: nothing is lost")
-                for where, records in read.items():
-                    letters = [letter for record in records if (letter := letter_of(record, self._queue))]
+                async for letters in self._letters(where, offset if start <= offset <= end else start, end):
                     while letters:
-                        left = TOGETHER if limit is None else limit - self._sent.total() - self._empty
+                        left = size if limit is None else limit - self._sent.total() - self._empty
                         if left <= 0:
                             return Redriven(dict(self._sent), self._empty)
-                        some, letters = letters[: min(left, size)], letters[min(left, size) :]
+                        some = letters[: min(left, size)]
+                        del letters[: len(some)]
                         refused = await self._send(some, None if dry_run else producer)
                         # A broker refuses a whole batch for one record. So each refused job gets a try of its own.
                         for letter in refused:
@@ -137,8 +154,26 @@ class Redrive:
                                 raise _stuck(error, group, where, letter.at) from error
                         if not dry_run:
                             await groups.commit(group, {where: some[-1].at + 1})
-                        size = min(2 * size, TOGETHER)
+                        size = min(2 * size, self._together)
         return Redriven(dict(self._sent), self._empty)
+
+    async def _letters(self, where: TopicPartition, start: int, end: int) -> AsyncIterator[list[Letter]]:
+        """The queue's letters between these offsets, some at a time."""
+        scan = Scan(self._cluster, where, (await self._cluster.topic(where.topic)).topic_id, committed=False)
+        letters: list[Letter] = []
+        size = 0
+        try:
+            async for header, batch, shown in scan.batches(start, end):
+                records = [record for record in self._unpack(batch, header) if record.offset >= start] if shown else []
+                letters += filter(None, (letter_of(record, self._queue) for record in records))
+                size += header.size
+                if len(letters) >= self._together or size >= FETCH_BYTES:
+                    yield letters
+                    letters, size = [], 0
+        except OffsetOutOfRangeError as error:
+            yield letters
+            raise ClientError(f"old letters of {where.topic!r} were deleted meanwhile", "redrive again") from error
+        yield letters
 
     async def _send(self, letters: Sequence[Letter], producer: Producer | None) -> dict[Letter, LogeionError]:
         """Returns the letters that were not acknowledged, in order. Without a producer the letters are only counted."""
@@ -197,13 +232,13 @@ class Redrive:
                 ]
                 scan = Scan(self._cluster, place, info.topic_id, committed=False)
                 for record in await _records_at(
-                    scan, deque(sorted(offset for offset in offsets if start <= offset < end))
+                    scan, deque(sorted(offset for offset in offsets if start <= offset < end)), self._unpack
                 ):
                     found[place, record.offset] = record
         return found
 
 
-async def _records_at(scan: Scan, offsets: deque[int]) -> list[Record]:
+async def _records_at(scan: Scan, offsets: deque[int], unpack: Unpack) -> list[Record]:
     """The records at those of these ascending offsets that have one."""
     found: list[Record] = []
     while offsets:
@@ -213,8 +248,7 @@ async def _records_at(scan: Scan, offsets: deque[int]) -> list[Record]:
                 while offsets and offsets[0] < header.next_offset:
                     here.add(offsets.popleft())
                 if here and shown:
-                    records = batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
-                    found += [record for record in records if record.offset in here]
+                    found += [record for record in unpack(batch, header) if record.offset in here]
                 if offsets and offsets[0] > header.next_offset + NEAR_OFFSETS:
                     break
             else:

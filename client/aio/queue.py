@@ -21,6 +21,7 @@ from ..queues.handlers import attempt, check_done, check_handler
 from ..queues.jobs import Home, Job, Run
 from ..queues.locks import Lock
 from ..queues.member import log
+from ..queues.reasons import reason_of
 from ..queues.worker import Worker
 from ..registry.readers import Readers, SchemaNeededError
 from ..topics import DecodeError, Topic, dead_letter_headers
@@ -137,7 +138,7 @@ class Queue(Generic[K, V]):
                     continue
                 return None
             except BaseException as error:
-                self._worker.end(lock, ACK_RELEASE)
+                self._worker.end(lock, ACK_RELEASE, reason_of(error))
                 # A class's own validator may raise anything for a bad record.
                 if not logs or not isinstance(error, Exception):
                     raise
@@ -206,7 +207,9 @@ class Queue(Generic[K, V]):
                 await self._dead_letters.send(
                     topic.dead_letters, raw.value, raw.key, headers=dead_letter_headers(error)
                 )
-        self._worker.end(lock, ACK_ACCEPT if topic.policy == "dead-letter" else ACK_REJECT)
+                self._worker.end(lock, ACK_ACCEPT)
+            else:
+                self._worker.end(lock, ACK_REJECT, reason_of(error))
         return None
 
     @property

@@ -13,6 +13,7 @@ from ..admin.access import MECHANISMS, Quota, User
 from ..admin.admin import SETTINGS_BY_NAME, ClusterInfo, ConfigValue
 from ..admin.admin import Admin as Core
 from ..admin.groups import GroupInfo, GroupListing
+from ..admin.letters import DeadLetter
 from ..admin.queues import Backlog
 from ..admin.redrive import Redriven
 from ..admin.transaction_info import (
@@ -144,6 +145,10 @@ class Admin:
     def alter_queue(self, name: str, *, set_values: Mapping[str, str] | None = None, unset: Iterable[str] = ()) -> None:
         """Sets some settings of a queue, which need not exist yet, and resets others. Raises InvalidConfigError."""
         self._run(self._core.alter_queue(name, set_values=set_values, unset=unset))
+
+    def dead_letters(self, name: str, *, limit: int = 100) -> list[DeadLetter]:
+        """The queue's newest dead letters, the newest first, with why each job died. Raises ConfigError."""
+        return self._run(self._core.dead_letters(name, limit=limit))
 
     def redrive_queue(
         self, name: str, *, to: str | None = None, limit: int | None = None, dry_run: bool = False

@@ -7,6 +7,7 @@ from collections.abc import Callable, Coroutine, Generator
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
+from logeion.wire.reasons import Reason
 
 from .. import clock, telemetry
 from ..errors import ClientError
@@ -16,6 +17,7 @@ from ..topics import Record
 from .locks import Lock
 from .machine import DONE
 from .member import log
+from .reasons import reason_of
 from .worker import Worker
 
 K = TypeVar("K")
@@ -113,13 +115,20 @@ class Job(Generic[K, V]):
         """Marks the job as done: the queue does not deliver it again."""
         return self._end(ACK_ACCEPT)
 
-    def release(self) -> Receipt:
-        """Gives the job back for a retry by any worker, unless its attempts are used up."""
-        return self._end(ACK_RELEASE)
+    def release(self, reason: str | BaseException | None = None) -> Receipt:
+        """Gives the job back for a retry by any worker, unless its attempts are used up.
 
-    def reject(self) -> Receipt:
-        """Fails the job without a retry. It becomes a dead letter if the queue has a dead-letter topic."""
-        return self._end(ACK_REJECT)
+        A dead letter has the job's last ``reason``, as after ``reject``. ``with job:`` gives its exception as that.
+        """
+        return self._end(ACK_RELEASE, reason_of(reason))
+
+    def reject(self, reason: str | BaseException | None = None) -> Receipt:
+        """Fails the job without a retry. It becomes a dead letter if the queue has a dead-letter topic.
+
+        The letter has the class of a ``reason`` that is an exception. If it copies the record, it also has the first
+        1,024 bytes of the reason's text. Apache Kafka drops the reason.
+        """
+        return self._end(ACK_REJECT, reason_of(reason))
 
     def __enter__(self) -> Job[K, V]:
         self._lock.entered = True
@@ -132,7 +141,7 @@ class Job(Generic[K, V]):
             self._failure = telemetry.error_type(error)
         self._end_span()
         if not self._ended and not self._home.cluster.elsewhere:
-            self._end(ACK_ACCEPT if kind is None else ACK_RELEASE)
+            self._end(ACK_ACCEPT if kind is None else ACK_RELEASE, reason_of(error))
 
     async def __aenter__(self) -> Job[K, V]:
         return self.__enter__()
@@ -140,7 +149,7 @@ class Job(Generic[K, V]):
     async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
         self.__exit__(kind, error, traceback)
 
-    def _end(self, outcome: int) -> Receipt:
+    def _end(self, outcome: int, reason: Reason | None = None) -> Receipt:
         home = self._home
         if home.cluster.elsewhere:
             raise of_the_parent()
@@ -150,15 +159,15 @@ class Job(Generic[K, V]):
         if not self._lock.entered:
             self._end_span()
         try:
-            home.loop.call_soon_threadsafe(self._report, outcome)
+            home.loop.call_soon_threadsafe(self._report, outcome, reason)
         except RuntimeError:
             log.warning("%s: a job is not %s, and may run again: its event loop has ended", self._lock, DONE[outcome])
         return Receipt(home, self._lock)
 
-    def _report(self, outcome: int) -> None:
+    def _report(self, outcome: int, reason: Reason | None) -> None:
         if self._lock.running_since is not None:
             self._count(outcome, clock.now() - self._lock.running_since)
-            self._home.worker.end(self._lock, outcome)
+            self._home.worker.end(self._lock, outcome, reason)
 
     def _end_span(self) -> None:
         if self._span is not None and not self._home.cluster.elsewhere:

@@ -11,6 +11,7 @@ from typing import NamedTuple, cast
 from logeion.wire.apis import ACK_GAP, ACK_RELEASE, ShareFetchPartitionData
 from logeion.wire.batch import BatchHeader, iter_headers, verify_crc
 from logeion.wire.errors import LogeionError
+from logeion.wire.reasons import Reason
 from logeion.wire.records import Record, batch_records
 
 from ..errors import LockLostError
@@ -44,6 +45,7 @@ class Lock:
     record: Record | None = None
     delivery_count: int = 0
     outcome: int | None = None  # the type of the acknowledgement that ends the lock
+    reason: Reason | None = None  # goes with the outcome
     running_since: float | None = None  # None unless the program has the job, and has not ended it
     renewed_at: float = 0.0  # when the lock came, or when its last renewal was due
     entered: bool = False  # the program runs the job in a ``with``

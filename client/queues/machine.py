@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 
 from logeion.wire import apis
 from logeion.wire.errors import InvalidRecordStateError, KafkaError, LogeionError
+from logeion.wire.reasons import Reason
 
 from ..errors import LockLostError, refusal, said
 from ..net.backoff import Troubles
@@ -113,12 +114,13 @@ class WorkerMachine:
         self.running += 1
         return lock
 
-    def end(self, lock: Lock, outcome: int, now: float) -> None:
+    def end(self, lock: Lock, outcome: int, now: float, reason: Reason | None = None) -> None:
         """Takes the program's outcome of a running job."""
         lock.running_since, self._active_at = None, now
         self.running -= 1
         if lock.error is None:
             lock.outcome = self._sessions[lock.node].unsent[lock] = outcome
+            lock.reason = reason
         else:
             self._fail(lock, outcome)
 
@@ -285,7 +287,7 @@ class WorkerMachine:
                 self._news.warnings.append(f"{lock}: released, because no job was asked for in {LEFT_S:g} s")
             elif lock.running_since is not None and now - lock.running_since >= self._job_timeout_s:
                 reason = f"the job ran longer than job_timeout_ms ({self._job_timeout_s:g} s), and was released"
-                lock.error = LockLostError(f"{lock}: {reason}")
+                lock.error, lock.reason = LockLostError(f"{lock}: {reason}"), Reason(text=reason)
                 lock.outcome = session.unsent[lock] = apis.ACK_RELEASE
                 self._news.warnings.append(lock.error.message)
             elif lock.renewable:

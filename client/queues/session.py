@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from operator import attrgetter
 
 from logeion.wire import apis
+from logeion.wire.reasons import REQUEST_REASONS_MAX, Reason
 
 from .locks import Lock, Source
 
@@ -120,7 +121,11 @@ class BrokerSession:
 
     def _take_unsent(self) -> dict[Source, dict[Lock, int]]:
         taken: dict[Source, dict[Lock, int]] = {}
+        reasons = 0
         for lock in list(self.unsent):
+            reasons += lock.reason is not None
+            if lock.reason is not None and reasons > REQUEST_REASONS_MAX:
+                continue
             others = taken.setdefault(lock.source, {})
             if not others or not (lock.alone or next(iter(others)).alone):
                 others[lock] = self.unsent.pop(lock)
@@ -136,11 +141,13 @@ def _topics(sources: Iterable[Source], acknowledged: dict[Source, dict[Lock, int
 
 
 def _ranges(kinds: dict[Lock, int]) -> list[apis.AcknowledgementBatch]:
-    """Ascending ranges. Neighbours of one type share a range."""
+    """Ascending ranges. Neighbours of one type and reason share a range."""
     ranges: list[apis.AcknowledgementBatch] = []
+    previous: tuple[int, Reason | None] | None = None
     for lock in sorted(kinds, key=attrgetter("first")):
-        if ranges and ranges[-1].last_offset + 1 == lock.first and ranges[-1].acknowledge_types == [kinds[lock]]:
+        if ranges and ranges[-1].last_offset + 1 == lock.first and previous == (kinds[lock], lock.reason):
             ranges[-1].last_offset = lock.last
         else:
-            ranges.append(apis.AcknowledgementBatch(lock.first, lock.last, [kinds[lock]]))
+            ranges.append(apis.AcknowledgementBatch(lock.first, lock.last, [kinds[lock]], *(lock.reason or ())))
+            previous = kinds[lock], lock.reason
     return ranges

@@ -10,6 +10,7 @@ from typing import Any, cast
 
 from logeion.wire import apis
 from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError, UnsupportedVersionError
+from logeion.wire.reasons import Reason
 
 from .. import clock
 from ..admin.queues import NO_QUEUES
@@ -105,9 +106,9 @@ class Worker:
             await self._changed.wait()
         return None
 
-    def end(self, lock: Lock, outcome: int) -> None:
+    def end(self, lock: Lock, outcome: int, reason: Reason | None = None) -> None:
         """Acknowledges a running job in the background."""
-        self.machine.end(lock, outcome, clock.now())
+        self.machine.end(lock, outcome, clock.now(), reason)
         self._step_soon()
 
     async def until(self, condition: Callable[[], bool]) -> None:

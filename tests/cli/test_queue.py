@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from logeion import Client, ClientError, TopicPartition, connect
+from logeion import Client, ClientError, Topic, TopicPartition, connect
 from tests.cli.commands import as_json, logeion
 from tests.client.brokers import some_broker
 from tests.client.queues import PATIENCE_S, jobs, keep_dead_letters, lags, next_job, records, wait_until_finished
@@ -128,3 +128,47 @@ def test_redrive_names_a_refused_letter_and_the_way_past_it(bootstrap: str, clie
     client.admin.commit_group_offsets(f"logeion-redrive-{name}", {TopicPartition(letters, 0): 3})
     assert client.admin.redrive_queue(name, to=small).sent == {small: 1}
     assert [record.value for record in records(client, small, 3)] == [b"a", b"b", b"c"]
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("copies", [True, False])
+def test_a_letter_has_the_last_reason_and_apache_kafka_drops_it(bootstrap: str, client: Client, copies: bool) -> None:
+    name = jobs(client, [b"0", b"1", b"2", b"no number"], {"share.delivery.count.limit": "2"})
+    letters = keep_dead_letters(client, name, copies=copies)
+    with client.producer() as producer:
+        producer.send(name, b"4", headers={"__dlq.errors.reason": b"of an earlier death"})
+    with client.queue(Topic(name, value=int, on_decode_error="skip"), group=name) as queue:
+        for _ in range(6):
+            job = next_job(queue)
+            if job.value == 0:
+                with pytest.raises(ValueError, match="card"), job:
+                    raise ValueError(f"card\n{job.delivery_count}")
+            elif job.value == 1:
+                job.release("busy" if job.delivery_count == 1 else None)
+            else:
+                job.reject("é" * 40_000 if job.value == 2 else None)
+    records(client, letters, 5)
+    found = sorted(as_json(bootstrap, "queue", "letters", name), key=lambda row: row["offset"])
+    assert [row["delivery_count"] for row in found] == [2, 2, 1, 1, 1]
+    classes, texts = [row["exception"].rpartition(".")[2] for row in found], [row["reason"] for row in found]
+    assert classes == (["ValueError", "", "", "DecodeError", ""] if ON_LOGEION else [""] * 5)
+    if copies and ON_LOGEION:
+        assert "offset 3" in texts.pop(3) and texts == ["card 2", "busy", "é" * 510 + "...", ""]
+        shown = logeion(bootstrap, "queue", "letters", name).stdout
+        assert "ValueError: card 2\n" in shown and "busy (attempt 1)\n" in shown and "rejected by client" in shown
+    else:
+        assert texts == [""] * 5
+
+
+@pytest.mark.second_tier
+def test_the_newest_letters_are_found_behind_those_of_another_queue(client: Client) -> None:
+    name, stranger = jobs(client, [b"a", b"b", b"c"]), jobs(client, [b"not ours"] * 9)
+    letters = keep_dead_letters(client, name, copies=True)
+    keep_dead_letters(client, stranger, copies=True, topic=letters)
+    assert client.admin.dead_letters(name) == []
+    reject(client, name, name, 3)
+    records(client, letters, 3)
+    reject(client, stranger, stranger, 9)
+    client.admin.redrive_queue(name, limit=2)
+    found = client.admin.dead_letters(name, limit=2)
+    assert [(row.topic, row.letter_offset, row.redriven) for row in found] == [(name, 2, False), (name, 1, True)]

@@ -15,6 +15,7 @@ from logeion.client.queues.machine import LEFT_S, OVERDUE_S, WorkerMachine
 from logeion.client.queues.session import Flight
 from logeion.wire import apis, errors
 from logeion.wire.apis import ACK_ACCEPT, ACK_GAP, ACK_REJECT, ACK_RELEASE, ACK_RENEW
+from logeion.wire.reasons import REQUEST_REASONS_MAX, Reason
 from logeion.wire.records import Record, build_batch
 
 A, B = Source("id", 0, "jobs"), Source("id", 1, "jobs")
@@ -270,3 +271,14 @@ def test_a_loop_that_stood_still_within_the_lock_renews_it() -> None:
     for now in (29, 58):
         answer(machine, flight := only(machine, now), now)
         assert acks(flight) == [(0, 0, ACK_RENEW)] and lock.error is None
+
+
+def test_each_reason_has_its_range_and_those_beyond_a_requests_limit_go_with_the_next() -> None:
+    most = REQUEST_REASONS_MAX
+    machine, locks = running(most + 1)
+    for lock in locks:
+        machine.end(lock, ACK_REJECT, 0, Reason(text="later" if lock.first else "first"))
+    flight = only(machine, 0)
+    assert acks(flight) == [(0, 0, ACK_REJECT), (1, most - 1, ACK_REJECT)]
+    answer(machine, flight, 0)
+    assert acks(only(machine, 0)) == [(most, most, ACK_REJECT)]

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import random
+import re
 import time
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
+import logeion
 from logeion.actors import messages as m
 from logeion.actors.lanes.blocking_lane import BlockingLane
 from logeion.actors.queues import letters
@@ -16,7 +18,9 @@ from logeion.actors.queues.store import CHECKPOINT_BYTES
 from logeion.actors.rules.queues_topic import QUEUES_TOPIC
 from logeion.wire import apis, errors
 from logeion.wire.batch import ZSTD
+from logeion.wire.copies import RESTORE
 from logeion.wire.records import Record
+from tests.client.queues import next_job
 from tests.harness.cluster import LONG_SESSION, Cluster, running_cluster
 from tests.harness.command import ANSWER_S, READY_S
 from tests.harness.polling import until
@@ -211,6 +215,33 @@ def test_a_topic_that_has_not_agreed_gets_no_dead_letters(cluster: Cluster) -> N
         topic.fill(1)
         member.take()
         until_counted(topic, start=1, archiving=0)
+
+
+def test_a_topic_that_a_mirror_has_marked_refuses_the_letters_and_no_job_is_lost(cluster: Cluster) -> None:
+    topic, target = (
+        Topic(cluster, "fenced", [1]),
+        Topic(cluster, "dlq.fenced", [2], TAKES_LETTERS | {"logeion.mirror": RESTORE}),
+    )
+    topic.set_group(copies_to(target.name))
+    topic.send(Record(value=b"before the crash"), Record(value=b"after it"))
+    with logeion.connect(cluster.bootstrap) as client:
+
+        def reject() -> None:
+            with client.queue(topic.name, group=topic.name) as queue:
+                next_job(queue).reject("a private reason").result(ANSWER_S)
+
+        reject()
+        cluster.kill(*queue_of(topic))
+        reject()
+        warning = re.compile("the dead letters of queue/fenced-0/fenced wait: .*restore")
+        until(lambda: warning.search(cluster.log.read_text()), READY_S, "the warning", pause_s=0.1)
+        until_counted(topic, start=0, lag=2, archiving=2)
+        assert target.records() == []
+        client.admin.alter_topic(target.name, unset=["logeion.mirror"])
+        until_counted(topic, start=2, lag=0, dead=2)
+    found = [(letter.value, dict(letter.headers).get("__dlq.errors.reason")) for letter in target.records()]
+    assert found == [(b"before the crash", None), (b"after it", b"a private reason")]
+    assert "a private reason" not in cluster.log.read_text()
 
 
 def test_a_waiting_fetch_gets_a_new_record_an_expired_one_and_a_delayed_one(cluster: Cluster) -> None:

@@ -28,6 +28,7 @@ from logeion.cli.admin.acl import OPERATIONS
 from logeion.client.blocking.admin import Admin
 from logeion.client.positions import TopicPartition
 from logeion.testing.secured import MECHANISM, SecuredBroker, secured_broker
+from tests.client.queues import keep_dead_letters, next_job, wait_until_finished
 from tests.console.pages import MARKUP, click, control, fill, log_in, row, submit, visit, watched
 from tests.harness.browser import PHONE, address, chromium
 from tests.harness.polling import until
@@ -45,6 +46,9 @@ LOOKS = ("describe", "describe_configs")
 RIGHTS = [
     *(Acl("editor", "all", kind, "shop-", prefixed=True) for kind in ("topic", "group")),
     Acl("editor", "all", "cluster"),
+    Acl("editor", "read", "group", "logeion-redrive-shop-", prefixed=True),
+    *(Acl(user, "read", "topic", "dlq.shop-", prefixed=True) for user in ("editor", "viewer")),
+    Acl("viewer", "describe_configs", "group", "shop-", prefixed=True),
     *(Acl("viewer", word, "topic", "shop-", prefixed=True) for word in (*LOOKS, "read")),
     *(Acl("viewer", word, "cluster") for word in LOOKS),
     Acl("viewer", "describe", "group", "shop-", prefixed=True),
@@ -69,6 +73,16 @@ class Shop:
         """Such a topic, and a group of the same name that has read it."""
         self.topic(name)
         self.admin.commit_group_offsets(name, {TopicPartition(name, 0): 3})
+
+    def queue(self, name: str) -> None:
+        """A topic with one job, which has died in the queue of the same name."""
+        self.broker.topic(name=name)
+        self.broker.produce(name, b"job")
+        with logeion.connect(**self.broker.admin) as client:
+            keep_dead_letters(client, name, copies=True)
+            with client.queue(name, group=name) as queue:
+                next_job(queue).reject(ValueError(HOSTILE))
+            wait_until_finished(client, name)
 
     def partitions(self, name: str) -> int:
         return sum(len(topic.partitions) for topic in self.admin.topics() if topic.name == name)
@@ -229,6 +243,10 @@ ACTS = {
         Shop.group, "group?name=NAME", "Reset offsets", {"Move to": "Some records on or back", "Records": "-2"},
         lambda shop, name: list(shop.admin.group_offsets(name).values()), [1],
     ),
+    "redrive": Act(
+        Shop.queue, "letters?name=NAME", "Redrive", {"At most": "5"},
+        lambda shop, name: [read.value for read in shop.broker.records(name)], [b"job", b"job"],
+    ),
     "user": Act(
         nothing, USERS, "Create user", {"Name": "NAME", "Password": PASSWORD, "Password again": PASSWORD},
         Shop.takes_password, True,
@@ -312,9 +330,38 @@ def test_an_act_needs_its_right_and_its_command_does_the_same(
     command = shown_command(editor)
     click(editor, "Cancel")
     assert "ecret" not in command
-    shop.run(command + (" --yes" if case in ("trim", "reset") else ""), tmp_path, PASSWORD)
+    shop.run(command + (" --yes" if case in ("trim", "reset", "redrive") else ""), tmp_path, PASSWORD)
     is_done(name)
     expect(editor.locator("body script, main img, dialog img")).to_have_count(0)
+
+
+def test_only_a_reader_of_the_letters_sees_their_reasons_and_a_harmful_redrive_needs_force(
+    shop: Shop, editor: Page, viewer: Page
+) -> None:
+    name = "shop-mail"
+    shop.admin.create_acls([Acl("viewer", "read", "topic", f"dlq.{name}", deny=True)])
+    shop.queue(name)
+    shop.admin.commit_group_offsets("shop-audit", {TopicPartition(name, 0): 1})
+    visit(viewer, f"queue?name={name}")
+    expect(row(viewer, name)).to_be_visible()
+    expect(control(viewer, "Dead letters")).to_have_count(0)
+    visit(viewer, f"letters?name={name}")
+    expect(viewer.locator("#trouble")).to_contain_text(f"dlq.{name}")
+    expect(viewer.locator("body")).not_to_contain_text("ValueError")
+
+    visit(editor, f"queue?name={name}")
+    click(editor, "Dead letters")
+    expect(row(editor, name)).to_contain_text(f"ValueError: {HOSTILE}")
+    click(editor, "Redrive")
+    expect(editor.locator("dialog .notice.bad")).to_contain_text("a second time (shop-audit)")
+    fill(editor, {"To topic": "salaries"})
+    expect(editor.locator("dialog .notice.bad")).to_contain_text("salaries")
+    fill(editor, {"To topic": "", "Force: also if other groups read the topic, or it is compacted": True})
+    expect(editor.locator(".preview td")).to_have_text([name, "1"])
+    submit(editor)
+    expect(row(editor, name)).to_contain_text("redriven")
+    click(editor, f"{name}-0 at 0")
+    expect(editor.locator("#page")).to_contain_text("__dlq.errors.exception: ValueError")
 
 
 def test_a_preview_follows_the_fields_and_changes_nothing(shop: Shop, editor: Page) -> None:

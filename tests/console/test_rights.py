@@ -21,6 +21,7 @@ from logeion.schemas import parse
 from logeion.schemas.framing import prefix
 from logeion.wire import apis
 from logeion.wire.mirrors import MirrorDefinition, Secrets, Source
+from tests.client.queues import keep_dead_letters
 from tests.console.users import PASSWORD, WITHIN_S, Users, all_routes, whole, with_users
 from tests.harness.polling import until
 from tests.harness.registry import record
@@ -42,6 +43,7 @@ USERS: dict[str, list[tuple[Any, ...]]] = {
     **{f"cluster-{right}": [(right, "cluster")] for right in ON_CLUSTER},
     "watcher": ours("describe topic", "describe_configs topic", "describe group", "describe transactional_id"),
     "worker": ours("read topic", "write topic", "read group", "write transactional_id"),
+    "letters-only": [*ours("describe_configs group", "describe group", "write topic"), ("read", "topic", "dlq.ours")],
     "group-only": ours("read group", "describe topic"),
     "denied": [
         *(("all", kind, "*") for kind in ("topic", "group", "transactional_id")),
@@ -53,6 +55,7 @@ USERS: dict[str, list[tuple[Any, ...]]] = {
 DENIED = "denied"
 TOPICS, GROUPS, QUEUES = ("ours", "secret"), ("ours-group", "secret-group"), ("ours-queue", "secret-queue")
 SCRATCH, PLACE = "ours-scratch", TopicPartition("ours", 0)
+LETTERS, REDRIVEN = TopicPartition("dlq.ours", 0), "logeion-redrive-ours-queue"
 
 
 @pytest.fixture(scope="module")
@@ -77,6 +80,12 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
         for group, queue in zip(GROUPS, QUEUES, strict=True):
             users.admin.commit_group_offsets(group, both)
             users.admin.reset_queue(queue, both)
+        users.admin.create_topic(LETTERS.topic, partitions=1, configs={"errors.deadletterqueue.group.enable": "true"})
+        keep_dead_letters(users.root, "ours-queue", copies=True, topic=LETTERS.topic)
+        users.admin.commit_group_offsets(REDRIVEN, {LETTERS: 0})
+        with users.root.producer() as producer:
+            notes = {"topic": b"ours", "partition": b"0", "offset": b"0", "group": b"ours-queue", "reason": b"why"}
+            producer.send(LETTERS.topic, b"job", headers={f"__dlq.errors.{name}": notes[name] for name in notes})
         for topic in TOPICS:
             producer = users.root.producer(transactional_id=f"{topic}-id", transaction_timeout_ms=900_000)
             producer.init_transactions()
@@ -87,7 +96,7 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
 
         def settled() -> bool:
             counts = [http.get(f"/api/{what}").json()["total"] for what in ("groups", "queues", "subjects")]
-            return counts == [2, 2, 2] and len(http.get("/api/transactions").json()["partitions"]) == 2
+            return counts == [3, 2, 2] and len(http.get("/api/transactions").json()["partitions"]) == 2
 
         until(settled, WITHIN_S, "all figures")
         yield users
@@ -215,7 +224,7 @@ READS = {
         lambda port, node: {row.name for row in port.admin.broker_configs(int(node))},
         ("1", "2"),
     ),
-    "/api/groups": Read("", _topics_of_rows, lambda port, _: topics_by(port.admin.group_offsets, GROUPS)),
+    "/api/groups": Read("", _topics_of_rows, lambda port, _: topics_by(port.admin.group_offsets, (*GROUPS, REDRIVEN))),
     "/api/group": Read(
         "name={}",
         lambda answer: column(answer, "topic"),
@@ -228,6 +237,12 @@ READS = {
         lambda answer: column(answer, "name"),
         lambda port, name: {where.topic for where in port.admin.queue_backlog(name)},
         QUEUES,
+    ),
+    "/api/queue/letters": Read(
+        "name={}",
+        lambda answer: [(row["reason"], row["redriven"]) for row in answer["rows"]],
+        lambda port, name: [(row.reason, row.redriven) for row in port.admin.dead_letters(name)],
+        ("ours-queue",),
     ),
     "/api/transactions": Read(
         "",
@@ -342,6 +357,11 @@ def _copy(client: logeion.Client) -> None:
     _send(client)
 
 
+def _with_letter(root: logeion.Client) -> None:
+    _new_scratch(root)
+    root.admin.commit_group_offsets(REDRIVEN, {LETTERS: 0})
+
+
 def _users(root: logeion.Client) -> object:
     return "guest" in {user.name for user in root.admin.users()}
 
@@ -389,6 +409,14 @@ ACTS = {
     "/api/record/publish": Act({"topic": SCRATCH, "value": "new"}, _send, _sequence, _new_scratch, "write", ABOUT),
     "/api/record/resend": Act(
         {"topic": "ours", "partition": 0, "offset": 0, "to_topic": SCRATCH}, _copy, _sequence, _new_scratch
+    ),
+    "/api/queue/redrive": Act(
+        {"name": "ours-queue", "to": SCRATCH},
+        lambda client: client.admin.redrive_queue("ours-queue", to=SCRATCH),
+        _sequence,
+        _with_letter,
+        "redrive",
+        "/api/queue/letters?name=ours-queue",
     ),
     "/api/group/reset": Act(
         {"name": "ours-group", "topics": ["ours"], "to": "offset", "offset": 1},

@@ -18,6 +18,7 @@ from logeion.log.reading.view import ByteRange
 from logeion.wire import apis, errors
 from logeion.wire.buffers import Buffer, FileRange
 from logeion.wire.errors import KafkaError
+from logeion.wire.reasons import REQUEST_REASONS_MAX, bounded
 
 from ... import messages as m
 from ...lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout
@@ -31,13 +32,12 @@ from ..port.connection import Connection, Exchange
 from ..records.fetch import LONGEST_MS, RESPONSE_MAX
 from ..records.partitions import Partitions
 from ..records.tails import BATCH_MAX
-from .links import START_S, QueueLink
+from .links import START_S, QueueLink, Ranges
 from .routing import Queues
 from .sessions import PARTITIONS_MAX, ShareSession
 from .worker import Worker
 
 Request = apis.ShareFetchRequest | apis.ShareAcknowledgeRequest
-Ranges = list[tuple[int, int, bytes]]
 
 # The most partitions with records in one response. Each costs a round trip to its Queue.
 GRANTS_MAX = 32
@@ -82,7 +82,7 @@ class ShareCall:
     def acknowledge(self, named: dict[Key, Ranges], renews: bool) -> None:
         """Send the request's acknowledgements."""
         for key, ranges in named.items():
-            if ranges:
+            if ranges.typed:
                 self._acknowledge(key, ranges, renews)
 
     def _acknowledge(self, key: Key, ranges: Ranges, renews: bool) -> None:
@@ -413,11 +413,16 @@ class FetchCall(ShareCall):
 def _acknowledgements(request: Request) -> dict[Key, Ranges]:
     """The request's partitions, each with its acknowledgements."""
     found: dict[Key, Ranges] = {}
+    reasons = 0
     for topic in request.topics:
         for partition in topic.partitions:
-            ranges = found.setdefault((topic.topic_id, partition.partition_index), [])
+            ranges = found.setdefault((topic.topic_id, partition.partition_index), Ranges([], {}))
             for batch in partition.acknowledgement_batches:
-                ranges.append((batch.first_offset, batch.last_offset, array("b", batch.acknowledge_types).tobytes()))
+                types = array("b", batch.acknowledge_types).tobytes()
+                ranges.typed.append((batch.first_offset, batch.last_offset, types))
+                if (batch.exception or batch.reason) and reasons < REQUEST_REASONS_MAX:
+                    ranges.reasons[batch.first_offset] = bounded(batch.exception, batch.reason)
+                    reasons += 1
     return found
 
 
@@ -440,7 +445,7 @@ def _begin(
     if denial := connection.rights.denial(READ, GROUP, member[0]):
         raise denial
     if isinstance(request, apis.ShareFetchRequest):
-        _check_fetch(request, any(named.values()))
+        _check_fetch(request, any(ranges.typed for ranges in named.values()))
         forgotten = [(topic.topic_id, number) for topic in request.forgotten_topics_data for number in topic.partitions]
         session, new = queues.sessions.visit(*member, epoch, connection, named, forgotten)
     elif epoch == apis.OPEN_SHARE_SESSION:

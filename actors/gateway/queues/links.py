@@ -10,10 +10,11 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from functools import cached_property
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from logeion.wire.buffers import Buffer
 from logeion.wire.errors import KafkaError
+from logeion.wire.reasons import Reason
 
 from ... import messages as m
 from ...lanes.lane import Lane, LaneClosed, LaneError, OnReply, socket_path
@@ -37,6 +38,13 @@ FIRST_PAUSE_S, LONGEST_PAUSE_S, REMIND_S = 0.004, 0.1, 0.05
 WOKEN_BY_MORE = 2
 
 _PROBE = m.Ping()
+
+
+class Ranges(NamedTuple):
+    """The acknowledgements for one partition, as in ``Acknowledge``."""
+
+    typed: list[tuple[int, int, bytes]]
+    reasons: dict[int, Reason]
 
 
 class Waiter(Protocol):
@@ -132,7 +140,7 @@ class QueueLink:
         )
         lane.call(message, on_reply=answered, timeout_s=ANSWER_S)
 
-    def acknowledge(self, member: str, ranges: list[tuple[int, int, bytes]], renews: bool, on_reply: OnReply) -> None:
+    def acknowledge(self, member: str, ranges: Ranges, renews: bool, on_reply: OnReply) -> None:
         """Send acknowledgements, after a dial if need be."""
 
         def answered(reply: m.AnyMessage | LaneError) -> None:
@@ -140,7 +148,9 @@ class QueueLink:
             self._links.leave(self)
 
         self.users += 1
-        message = m.Acknowledge(member=member, ranges=ranges, renews=renews, configs=self._configs)
+        message = m.Acknowledge(
+            member=member, ranges=ranges.typed, renews=renews, configs=self._configs, reasons=ranges.reasons
+        )
         if self.lane is not None:
             self.lane.call(message, on_reply=answered, timeout_s=ANSWER_S)
         else:

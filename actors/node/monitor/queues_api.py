@@ -11,8 +11,9 @@ from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, mapped, next_turn
 
 from ... import messages as m
-from ...gateway.core.rights import DESCRIBE, EVERYTHING, GROUP, TOPIC, Rights
+from ...gateway.core.rights import DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, GROUP, READ, TOPIC, Rights
 from ...metadata.image import MetadataImage
+from ...rules.queue_settings import QueueSettings
 from .offset_samples import Backlogs
 from .queries import Listing, Named
 from .service import Monitor
@@ -95,7 +96,10 @@ class QueuesApi:
             }
             for entry in entries[query.skip : query.skip + query.limit]
         ]
-        queue = msgspec.structs.asdict(rows[query.name])
+        letters = QueueSettings.of(image.configs_of("group", query.name)).dead_letter_topic
+        sees = letters and rights.allows(DESCRIBE_CONFIGS, GROUP, query.name) and rights.allows(READ, TOPIC, letters)
+        may = ["see_letters"] if sees and Need.RECORDS in call.caller.needs else []
+        queue = {**msgspec.structs.asdict(rows[query.name]), "may": may}
         return {**queue, "total": len(entries), "rows": partitions, "complete": backlogs.complete, "at_ms": at_ms}
 
 

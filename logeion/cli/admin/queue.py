@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 import click
@@ -29,6 +29,7 @@ from logeion.cli.kit.terminal import note, on_terminal, person_at_stdin, say
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin, ConfigValue
     from logeion.client.admin.groups import GroupInfo
+    from logeion.client.admin.letters import DeadLetter
     from logeion.client.admin.queues import Backlog
     from logeion.client.admin.redrive import Redriven
     from logeion.client.net.cluster import Cluster
@@ -249,6 +250,43 @@ def delete(
 
 @queue.command()
 @click.argument("name")
+@click.option(
+    "-n",
+    "--limit",
+    type=click.IntRange(min=1),
+    default=20,
+    show_default=True,
+    metavar="N",
+    help="Show at most N letters.",
+)
+@output_option
+@connection_options
+def letters(name: str, limit: int, output: str, bootstrap: str, timeout_s: float) -> None:
+    """List the newest dead letters of queue NAME, and why each job died."""
+    import msgspec
+
+    async def work(admin: Admin) -> list[DeadLetter]:
+        await _existing(admin, name)
+        return await admin.dead_letters(name, limit=limit)
+
+    found = run_admin(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json(msgspec.to_builtins(found))
+        return
+    states = {True: "redriven", False: "dead", None: None}
+    rows = [
+        (row.topic, row.partition, row.offset, row.delivery_count, states[row.redriven], _why(row)) for row in found
+    ]
+    print_table(["topic", "partition", "offset", "attempts", "state", "reason"], rows)
+
+
+def _why(letter: DeadLetter) -> str:
+    text, attempt = ": ".join(filter(None, (letter.exception, letter.reason))), letter.reason_delivery_count
+    return f"{text} (attempt {attempt})" if text and attempt != letter.delivery_count else text or letter.message
+
+
+@queue.command()
+@click.argument("name")
 @click.option("--to", "topic", metavar="TOPIC", help="Send the jobs to this topic.  [default: each job's own]")
 @click.option("-n", "--limit", type=click.IntRange(min=1), metavar="N", help="Send at most N jobs.")
 @click.option("--force", is_flag=True, help="Send even if other groups read the topic, or if it is compacted.")
@@ -267,12 +305,16 @@ def redrive(
 ) -> None:
     """Send the dead letters of queue NAME back as new records. The letters stay, and a group marks the sent ones."""
 
-    async def plan(admin: Admin) -> tuple[Redriven, list[str]]:
+    async def plan(cluster: Cluster) -> tuple[Redriven, list[str]]:
+        from logeion.client.admin.admin import Admin
+        from logeion.client.admin.redrive_harms import harms_of
+
+        admin = Admin(cluster)
         await _existing(admin, name)
         found = await admin.redrive_queue(name, to=topic, limit=limit, dry_run=True)
-        return found, [] if force else await _harms(admin, name, found.sent)
+        return found, [] if force else await harms_of(cluster, name, found.sent)
 
-    result, harms = run_admin(bootstrap, timeout_s, plan)
+    result, harms = run_client(bootstrap, timeout_s, plan)
     if harms:
         raise CliError(
             f"nothing was sent: {'; '.join(harms)}",
@@ -294,32 +336,3 @@ def redrive(
             f"{count(result.empty, 'dead letter')} cannot be sent: no copy of the job, and the original is gone",
             f"`{again(f'queue config {name} --set errors.deadletterqueue.copy.record.enable=true')}` keeps copies",
         )
-
-
-async def _harms(admin: Admin, name: str, topics: Iterable[str]) -> list[str]:
-    """What else a second copy of a job would do in these topics."""
-    from logeion.cli.admin.lag import together
-    from logeion.client.admin.queues import SHARE
-    from logeion.errors import GroupAuthorizationFailedError, GroupIdNotFoundError
-
-    kinds = {listed.group: listed.kind.lower() for listed in await admin.groups() if listed.group != name}
-
-    async def topics_of(group: str) -> set[str]:
-        try:
-            if kinds[group] == SHARE:
-                return {where.topic for where in await admin.queue_backlog(group)}
-            members = (await admin.group(group)).members
-            assigned = (where for member in members for where in member.partitions)
-            return {where.topic for where in (*await admin.group_offsets(group), *assigned)}
-        except (GroupIdNotFoundError, GroupAuthorizationFailedError):
-            return set()
-
-    read = dict(zip(kinds, await together(topics_of, list(kinds)), strict=True))
-    harms = []
-    for topic in sorted(topics):
-        if others := [group for group in read if topic in read[group]]:
-            harms.append(f"other groups of topic {topic!r} would get the jobs a second time ({', '.join(others[:10])})")
-        settings = {setting.name: setting.value or "" for setting in await admin.topic_configs(topic)}
-        if "compact" in settings.get("cleanup.policy", ""):
-            harms.append(f"topic {topic!r} is compacted, so an old job would replace the newest record of its key")
-    return harms

@@ -61,6 +61,7 @@ queue ls  # workers and unfinished jobs
 queue describe mail
 queue config mail --set share.retry.delay.ms=1000
 queue reset mail --to-earliest  # do all jobs again
+queue letters mail  # why did jobs die?
 queue redrive mail  # send the dead letters back
 run --name billing -n 4 -- python billing.py
 job ls

@@ -30,6 +30,7 @@ const PAGES = new Map(Object.entries({
   group: ["./groups.js", "groupPage"],
   queues: ["./queues.js", "queuesPage"],
   queue: ["./queues.js", "queuePage"],
+  letters: ["./letters.js", "lettersPage"],
   transactions: ["./transactions.js", "transactionsPage"],
   jobs: ["./jobs.js", "jobsPage"],
   job: ["./jobs.js", "jobPage"],

@@ -2,10 +2,10 @@
 
 import { get } from "./api.js";
 import { chart, series, sparkline } from "./charts.js";
-import { h } from "./dom.js";
+import { h, show } from "./dom.js";
 import { count } from "./format.js";
 import {
-  badge, card, empty, filter, hiddenFigures, link, listing, noneSeen, notice, pager, table, tiles,
+  address, badge, card, empty, filter, hiddenFigures, link, listing, noneSeen, notice, pager, table, tiles,
 } from "./parts.js";
 
 // A dead letter is written within moments, unless its topic is missing or refuses it.
@@ -56,8 +56,11 @@ export function queuesPage(visit) {
 
 export function queuePage(visit) {
   const { name } = visit.parameters;
+  const tools = h("div.row");
   async function draw() {
     const queue = await get("queue", { name, ...listing(visit) });
+    const letters = h("a.button", { href: address("letters", { name }) }, "Dead letters");
+    show(tools, queue.may.includes("see_letters") && letters);
     const lines = ["waiting", "locked", "delayed"].map((figure) => [figure, noted(queue, figure, queue.at_ms)]);
     const none = queue.hidden ? "You may see none of its partitions." : "No worker has fetched yet.";
     const partitions = queue.total ? [partitionTable(queue), pager(visit, queue)] : empty(none);
@@ -78,7 +81,7 @@ export function queuePage(visit) {
       card("Partitions", partitions, h("span.muted", `Workers: ${count(queue.members)}`)),
     ];
   }
-  return { title: name, trail: [["Queues", "queues"]], draw };
+  return { title: name, trail: [["Queues", "queues"]], tools, draw };
 }
 
 function partitionTable({ rows }) {

@@ -6,7 +6,21 @@ from typing import Annotated
 
 import msgspec
 
-from ..fields import ZERO_UUID, Bool, Int8, Int16, Int32, Int64, RecordsOut, Since, String, Struct, Uuid
+from ..fields import (
+    OWN_TAG,
+    ZERO_UUID,
+    Bool,
+    Int8,
+    Int16,
+    Int32,
+    Int64,
+    RecordsOut,
+    Since,
+    String,
+    Struct,
+    Tagged,
+    Uuid,
+)
 from .data import LeaderIdAndEpoch, NodeEndpoint
 
 # The values of ``AcknowledgementBatch.acknowledge_types``. A gap is an offset at which the client found no record.
@@ -18,11 +32,16 @@ OPEN_SHARE_SESSION, CLOSE_SHARE_SESSION = 0, -1
 
 
 class AcknowledgementBatch(Struct):
-    """A range of offsets (both ends included), with one type for all of them or one type for each."""
+    """A range of offsets (both ends included), with one type for all of them or one type for each.
+
+    Only Logeion reads ``exception`` and ``reason``, which say why the records are released or rejected.
+    """
 
     first_offset: Int64 = 0
     last_offset: Int64 = 0
     acknowledge_types: list[Int8] = []
+    exception: Annotated[String, Tagged(OWN_TAG)] = ""
+    reason: Annotated[String, Tagged(OWN_TAG + 1)] = ""
 
 
 class SharePartition(Struct):

@@ -1,0 +1,94 @@
+"""Lists the dead letters of a queue, and sends them back."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from logeion.client.admin.admin import Admin
+from logeion.client.admin.letters import newest_letters
+from logeion.client.admin.redrive import Redrive, Redriven, progress_group
+from logeion.client.admin.redrive_harms import harms_of
+from logeion.client.net.cluster import Cluster
+from logeion.console.access import Need
+from logeion.console.routes import Call, HttpError
+from logeion.console.search import unpack
+from logeion.wire.acls import Operation, ResourceType
+
+from ...gateway.core.rights import DESCRIBE_CONFIGS, GROUP, READ, TOPIC, WRITE
+from ...rules.queue_settings import QueueSettings
+from ..monitor.queries import Limit, Query
+from .kafka import Body, Kafka, Name
+
+# The most letters of one request, which has a deadline, and the most jobs that Node holds at a time.
+LETTERS_MAX, TOGETHER = 1_000, 25
+
+
+class Newest(Query, frozen=True):
+    """The newest letters of the queue with this name."""
+
+    name: Name
+    limit: Limit = 100
+
+
+class SendBack(Body, frozen=True, kw_only=True):
+    """The options of ``logeion queue redrive``."""
+
+    name: Name
+    to: Name | None = None
+    limit: Annotated[int, Meta(ge=1, le=LETTERS_MAX)] = LETTERS_MAX
+    force: bool = False
+    dry_run: bool = False
+
+
+def _need(kafka: Kafka, call: Call, operation: Operation, kind: ResourceType, name: str) -> None:
+    """Raises ``HttpError`` without this right. The error has the name, because a request uses several resources."""
+    if denial := kafka.users.of(call).denial(operation, kind, name):
+        raise HttpError(403, f"{denial}: {name}")
+
+
+def _letters_topic(kafka: Kafka, call: Call, queue: str) -> str:
+    """The topic of the queue's letters, which the caller may read. Raises ``HttpError``."""
+    _need(kafka, call, DESCRIBE_CONFIGS, GROUP, queue)
+    topic = QueueSettings.of(kafka.monitor.node_state.image.configs_of("group", queue)).dead_letter_topic
+    if not topic:
+        raise HttpError(404, f"queue {queue} keeps no dead letters", "`logeion queue setup` changes that")
+    _need(kafka, call, READ, TOPIC, topic)
+    return topic
+
+
+async def letters(kafka: Kafka, call: Call) -> object:
+    """``/api/queue/letters``."""
+    asked = call.query(Newest)
+    topic, allows = _letters_topic(kafka, call, asked.name), kafka.users.of(call).allows
+    rows = await kafka.read(call, lambda cluster: newest_letters(cluster, asked.name, topic, asked.limit, unpack))
+    writes = Need.WRITE in call.caller.needs and allows(WRITE, TOPIC, None)
+    redrives = writes and allows(READ, GROUP, progress_group(asked.name))
+    return {"topic": topic, "rows": rows, "may": ["redrive"] if redrives else []}
+
+
+async def redrive(kafka: Kafka, call: Call) -> object:
+    """``/api/queue/redrive``."""
+    asked = call.body(SendBack)
+    name, source = asked.name, _letters_topic(kafka, call, asked.name)
+    # Without this right the first job would be sent, but not marked as sent.
+    _need(kafka, call, READ, GROUP, progress_group(name))
+
+    async def send(cluster: Cluster, limit: int, *, dry_run: bool = False) -> Redriven:
+        topics = {where.topic for where in await Admin(cluster).queue_backlog(name)}
+        return await Redrive(cluster, name, source, topics, asked.to, unpack, TOGETHER).run(limit, dry_run=dry_run)
+
+    result = await kafka.read(call, lambda cluster: send(cluster, asked.limit, dry_run=True))
+    for topic in result.sent:
+        _need(kafka, call, WRITE, TOPIC, topic)
+    if not asked.force and (harms := await kafka.read(call, lambda cluster: harms_of(cluster, name, result.sent))):
+        raise HttpError(409, "; ".join(harms), "force it, or name a topic that only this queue reads")
+    planned = sum(result.sent.values()) + result.empty
+    if done := bool(planned) and not asked.dry_run:
+        text = f"redriven {planned} of the dead letters of queue {name!r}"
+        result = await kafka.change(
+            call, lambda cluster: send(cluster, planned), "queue_redriven", text, in_parts=True, group=name
+        )
+    rows = [{"topic": topic, "jobs": jobs} for topic, jobs in sorted(result.sent.items())]
+    return {"done": done, "rows": rows, "empty": result.empty}

@@ -1,0 +1,116 @@
+"""Lists the newest dead letters of a queue, each with why its job died."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import deque
+
+import msgspec
+
+from logeion.wire.errors import GroupAuthorizationFailedError, OffsetOutOfRangeError
+from logeion.wire.reasons import one_line
+from logeion.wire.records import Record
+
+from ..consumer.group_offsets import GroupOffsets
+from ..consumer.scan import Scan, for_each
+from ..net.cluster import Cluster
+from ..positions import TopicPartition
+from .redrive import LETTER_PREFIX, Unpack, letter_of, logs_of, progress_group, unpacked
+
+# Queues may share a topic. The search in a partition ends after so many offsets without a letter of this queue.
+OTHERS_MAX = 10_000
+
+
+class DeadLetter(msgspec.Struct, frozen=True, kw_only=True):
+    """Where a dead job was, and why it died. Each text is one line."""
+
+    topic: str
+    """The job's topic."""
+    partition: int
+    """The job's partition."""
+    offset: int
+    """The job's offset."""
+    timestamp_ms: int
+    """When the letter was written, in milliseconds since 1970."""
+    delivery_count: int | None
+    """The number of attempts."""
+    message: str
+    """The broker's words: the job was rejected, or its attempts were used up."""
+    exception: str
+    """The class of the exception that a worker gave as the last reason; else empty."""
+    reason: str
+    """The text of the last reason. It is empty unless the letter copies the record."""
+    reason_delivery_count: int | None
+    """The attempt that gave the last reason. Later attempts gave none, as when a worker is killed."""
+    redriven: bool | None
+    """Whether a redrive has passed the letter; None without the right to describe the redrive's group."""
+    letter_topic: str
+    """The letter's own topic."""
+    letter_partition: int
+    """The letter's own partition."""
+    letter_offset: int
+    """The letter's own offset."""
+
+
+async def newest_letters(
+    cluster: Cluster, queue: str, topic: str, limit: int, unpack: Unpack = unpacked
+) -> list[DeadLetter]:
+    """At most ``limit`` letters of the queue in this topic, the newest first. Raises LogeionError."""
+    logs, done = await logs_of(cluster, topic), None
+    with contextlib.suppress(GroupAuthorizationFailedError):
+        done = await GroupOffsets(cluster).offsets(progress_group(queue))
+    found: list[DeadLetter] = []
+
+    async def search(where: TopicPartition) -> None:
+        scan = Scan(cluster, where, (await cluster.topic(topic)).topic_id, committed=False)
+        start, _, end = logs[where]
+        sent_below = None if done is None else done.get(where, 0) if done.get(where, 0) <= end else 0
+        lacking, window, oldest = limit, limit, end
+        with contextlib.suppress(OffsetOutOfRangeError):  # retention has removed the older letters meanwhile
+            while lacking and max(start, oldest - OTHERS_MAX) < end:
+                first, some = max(start, end - window), deque[DeadLetter](maxlen=lacking)
+                async for header, batch, shown in scan.batches(first, end):
+                    for record in unpack(batch, header) if shown else ():
+                        if first <= record.offset < end and (letter := _described(record, queue, where, sent_below)):
+                            some.append(letter)
+                found.extend(some)
+                found.sort(key=lambda letter: (-letter.timestamp_ms, letter.letter_partition, -letter.letter_offset))
+                del found[limit:]
+                oldest = some[0].letter_offset if some else oldest
+                lacking, end, window = lacking - len(some), first, min(4 * window, OTHERS_MAX)
+
+    await for_each(logs, search)
+    return found
+
+
+def _described(record: Record, queue: str, where: TopicPartition, sent_below: int | None) -> DeadLetter | None:
+    if (letter := letter_of(record, queue)) is None:
+        return None
+    # The broker's headers begin with the topic. Those before it are the job's own, and may have the same names.
+    notes: dict[str, bytes | None] = {}
+    for name, value in record.headers:
+        if name == f"{LETTER_PREFIX}topic":
+            notes.clear()
+        notes[name] = value
+
+    def text(name: str) -> str:
+        return one_line((notes.get(LETTER_PREFIX + name) or b"").decode(errors="replace"))
+
+    def number(name: str) -> int | None:
+        return int(text(name)) if text(name).isdecimal() else None
+
+    return DeadLetter(
+        topic=one_line(letter.place.topic),
+        partition=letter.place.partition,
+        offset=letter.offset,
+        timestamp_ms=record.timestamp,
+        delivery_count=number("delivery.count"),
+        message=text("message"),
+        exception=text("exception"),
+        reason=text("reason"),
+        reason_delivery_count=number("reason.delivery.count"),
+        redriven=None if sent_below is None else record.offset < sent_below,
+        letter_topic=where.topic,
+        letter_partition=where.partition,
+        letter_offset=record.offset,
+    )

@@ -1,0 +1,20 @@
+"""Makes the reason of an acknowledgement from a program's text or exception. Pure."""
+
+from __future__ import annotations
+
+from logeion.wire.reasons import Reason, bounded
+
+
+def reason_of(cause: object) -> Reason | None:
+    """Never raises, because the job must end in any case."""
+    if cause is None:
+        return None
+    name = ""
+    if isinstance(cause, BaseException):
+        kind = type(cause)
+        name = kind.__name__ if kind.__module__ in ("builtins", "__main__") else f"{kind.__module__}.{kind.__name__}"
+    try:
+        text = str(cause)
+    except Exception:
+        text = ""
+    return bounded(name, text)
