@@ -79,22 +79,24 @@ class Progress:
         """Says that the loop turns. Never waits, and writes at most twice a second."""
         if self._pipe and (now := time.monotonic()) >= self._due:
             self._due = now + min(REPORT_S, self._limit_s / 4)
-            self._say(f"alive {self._limit_s:.3f} {self._loop}\n")
+            say(self._pipe, f"alive {self._limit_s:.3f} {self._loop}\n")
 
     def close(self) -> None:
         """Says that the loop has ended, and owes no more signs of life."""
         self._due = 0.0
-        self._say(f"done {self._loop}\n")
+        say(self._pipe, f"done {self._loop}\n")
 
-    def _say(self, line: str) -> None:
-        if self._pipe:
-            with contextlib.suppress(OSError):
-                # Opened for reading too, so that a runner that has just ended causes no SIGPIPE.
-                pipe = os.open(self._pipe, os.O_RDWR | os.O_NONBLOCK)
-                try:
-                    os.write(pipe, line.encode())
-                finally:
-                    os.close(pipe)
+
+def say(pipe: str | None, line: str) -> None:
+    """Internal: writes a line to the progress pipe, if there is one and it has room."""
+    if pipe:
+        with contextlib.suppress(OSError):
+            # Opened for reading too, so that a runner that has just ended causes no SIGPIPE.
+            opened = os.open(pipe, os.O_RDWR | os.O_NONBLOCK)
+            try:
+                os.write(opened, line.encode())
+            finally:
+                os.close(opened)
 
 
 class Seat:

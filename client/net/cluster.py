@@ -11,7 +11,7 @@ from logeion.wire.apis import MetadataRequest, MetadataRequestTopic, MetadataRes
 from logeion.wire.errors import LogeionError
 from logeion.wire.fields import Struct
 
-from .. import clock
+from .. import clock, figures
 from ..errors import ClosedError, ConnectError, ConnectionLostError, DeadlineError
 from ..forks import closed_here, not_picklable, of_the_parent, watch
 from ..profiles import with_profile
@@ -74,6 +74,7 @@ class Cluster:
         self._watch: clock.Timer | None = None
         self._watched = 0
         watch(self)
+        figures.report()
 
     def forked(self) -> None:
         """Internal: makes every call in a forked child raise ClosedError: the tasks that it would wait for run in the

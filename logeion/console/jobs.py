@@ -22,11 +22,48 @@ INSTANCES_MAX, ERROR_MAX = 128, 200
 REPORT_MS, LOST_MS, SHOWN_MS = 5_000, 20_000, 300_000
 # A reader looks at so many of the newest reports, and at so many bytes of each.
 REPORTS_MAX, REPORT_BYTES = 500, 65_536
+COUNT_MAX = 2**53
 
-Count = Annotated[int, Meta(ge=0, le=2**53)]
+Count = Annotated[int, Meta(ge=0, le=COUNT_MAX)]
+Amount = Annotated[float, Meta(ge=0, le=COUNT_MAX)]
+Name = Annotated[str, Meta(pattern=rf"\A{NAME.pattern}\Z")]
 Words = Annotated[str, Meta(max_length=ERROR_MAX, pattern=r"\A[ -~]*\Z")]
 State = Literal["waiting", "starting", "running", "stopping", "paused", "finished", "failed"]
 JobState = Literal["running", "degraded", "paused", "stopped", "unknown"]
+
+
+class Figures(msgspec.Struct, frozen=True, kw_only=True):
+    """What Logeion's clients in a program have measured, in records. None is unknown.
+
+    ``failed`` and ``late`` count from the runner's start. ``restoring`` is what is left to read of changelogs.
+    ``handler_ms`` is the mean time for a record.
+    """
+
+    in_per_s: Amount = 0.0
+    out_per_s: Amount = 0.0
+    lag: Count | None = None
+    failed: Count = 0
+    late: Count = 0
+    restoring: Count = 0
+    handler_ms: Amount | None = None
+
+
+def total(parts: Iterable[Figures | None]) -> Figures | None:
+    """The figures of several processes together; None if none has any."""
+    if not (known := [part for part in parts if part is not None]):
+        return None
+    lags = [part.lag for part in known if part.lag is not None]
+    timed = [(part.in_per_s, part.handler_ms) for part in known if part.handler_ms is not None]
+    handled = sum(rate for rate, _ in timed)
+    return Figures(
+        in_per_s=round(min(sum(part.in_per_s for part in known), COUNT_MAX), 1),
+        out_per_s=round(min(sum(part.out_per_s for part in known), COUNT_MAX), 1),
+        lag=min(sum(lags), COUNT_MAX) if lags else None,
+        failed=min(sum(part.failed for part in known), COUNT_MAX),
+        late=min(sum(part.late for part in known), COUNT_MAX),
+        restoring=min(sum(part.restoring for part in known), COUNT_MAX),
+        handler_ms=round(min(sum(rate * ms for rate, ms in timed) / handled, COUNT_MAX), 3) if handled else None,
+    )
 
 
 class InstanceStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,6 +74,7 @@ class InstanceStatus(msgspec.Struct, frozen=True, kw_only=True):
     pid: Count = 0
     restarts: Count = 0
     last_error: Words = ""
+    figures: Figures | None = None
 
 
 class RunnerStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,7 +84,7 @@ class RunnerStatus(msgspec.Struct, frozen=True, kw_only=True):
     ``restarting`` whether that still goes on, and ``restart_error`` why it was given up. The reader sets ``at_ms``.
     """
 
-    host: Annotated[str, Meta(pattern=rf"\A{NAME.pattern}\Z")]
+    host: Name
     run: Words
     state: Literal["running", "paused", "stopped", "lost"] = "running"
     given: Count = 1
@@ -80,6 +118,7 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
     restarts: int
     problem: str
     runners: list[RunnerStatus]
+    figures: Figures | None = None
 
 
 class Jobs(msgspec.Struct, frozen=True):
@@ -186,6 +225,7 @@ def _summed(name: str, runners: list[RunnerStatus]) -> Job:
         restarts=sum(instance.restarts for instance in instances),
         problem=next(iter(problems), ""),
         runners=runners,
+        figures=total(instance.figures for instance in instances),
     )
 
 

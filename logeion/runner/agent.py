@@ -24,6 +24,7 @@ from logeion.actors.runtime.specs import ActorSpec
 from logeion.actors.runtime.supervisor_lane import SupervisorEnd
 from logeion.client.errors import said
 from logeion.client.net.retries import advise
+from logeion.console.job_topics import JobTopics
 from logeion.console.jobs import REPORT_MS, RunnerStatus, words
 from logeion.wire.errors import LogeionError
 
@@ -31,7 +32,6 @@ from . import remains
 from .machine import GRACE_S, Clear, Effect, RunnerMachine, Say, Start, Stop
 from .plan import AGENT, KEEPER, UNNOTED, Note, Plan, read, write
 from .process import RunnerActor
-from .topics import JobTopics
 
 log: logging.Logger = logging.getLogger(__name__)
 

@@ -14,9 +14,9 @@ import msgspec
 
 from logeion.actors.tree.restarts import Policy, Restarts
 from logeion.client.instance import EXIT_FAILED
-from logeion.console.jobs import InstanceStatus, Order, Pause, Restart, RunnerStatus, Scale, State, words
+from logeion.console.jobs import REPORT_MS, InstanceStatus, Order, Pause, Restart, RunnerStatus, Scale, State, words
 
-from .progress import Watch
+from .progress import Meter, Watch
 
 # How long the group waits for a dead member's successor.
 GRACE_S = 1.0
@@ -24,6 +24,7 @@ GRACE_S = 1.0
 # An instance without a known pid must last longer, too: its Keeper is slow, or a full disk has refused the note.
 SETTLE_S, SILENT_SETTLE_S = 3.0, 60.0
 LOOP_S = 60.0
+SAMPLE_S = 0.9 * REPORT_MS / 1000
 
 
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,6 +81,7 @@ class Instance:
     number: int
     exits: Restarts
     watch: Watch
+    meter: Meter = field(default_factory=Meter)
     state: State = "waiting"
     incarnation: int = 0
     pid: int = 0
@@ -123,9 +125,11 @@ class RunnerMachine:
             self._restart_error = "the restart was cut short: the runner's agent has ended"
         self._rollout: Rollout | None = None
         self._effects: list[Effect] = []
+        self._sampled = now
         for known in earlier.instances:
             instance = self._instance(known.number)
             instance.restarts, instance.last_error = known.restarts, known.last_error
+            instance.meter = Meter(known.figures)
             if known.state in ("failed", "finished"):
                 instance.state = known.state
             elif known.pid and known.number not in living:
@@ -177,6 +181,7 @@ class RunnerMachine:
         instance.spoke_before = instance.spoke_before or instance.watch.spoke
         instance.state, instance.incarnation, instance.pid, instance.killed = "waiting", 0, 0, ""
         instance.clean = False
+        instance.meter.ended()
         if asked:
             return
         if status == 0:
@@ -214,7 +219,7 @@ class RunnerMachine:
     def heard(self, number: int, data: bytes, now: float) -> None:
         """These bytes have come on an instance's progress pipe."""
         if (instance := self.instances.get(number)) is not None and instance.incarnation:
-            instance.watch.heard(data, now)
+            instance.meter.heard(instance.watch.heard(data, now), now)
 
     def measured(self, number: int, memory: int) -> None:
         """An instance's processes hold so many bytes."""
@@ -232,6 +237,11 @@ class RunnerMachine:
         for number in range(self._wanted):
             self._instance(number)
         self._roll(now)
+        # Each change of the status is a report, so all figures change together, just before a report is due.
+        if now - self._sampled >= SAMPLE_S:
+            self._sampled = now
+            for instance in self.instances.values():
+                instance.meter.sample(now)
         for instance in list(self.instances.values()):
             if instance.incarnation:
                 self._look_at(instance, now)
@@ -329,6 +339,7 @@ class RunnerMachine:
                     pid=instance.pid,
                     restarts=instance.restarts,
                     last_error=instance.last_error,
+                    figures=instance.meter.shown,
                 )
                 for n, instance in sorted(self.instances.items())
                 if not over or instance.state in ("failed", "finished")

@@ -1,16 +1,55 @@
-"""The lines on an instance's progress pipe, and whether the instance hangs. Pure.
+"""The lines on an instance's progress pipe: whether the instance hangs, and its figures. Pure.
 
-``alive [SECONDS [LOOP]]`` promises the same line again within so many seconds. ``done [LOOP]`` takes that back. Other
-lines are ignored. A program that has promised nothing never counts as hung.
+``alive [SECONDS [LOOP]]`` promises the same line again within so many seconds. ``done [LOOP]`` takes that back.
+A program that has promised nothing never counts as hung. ``figures PID JSON`` comes from ``client/figures.py``, and is
+no sign of progress. Other lines are ignored.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
+
+import msgspec
+from msgspec.structs import replace
+
+from logeion.console.jobs import Figures, total
 
 DEFAULT_S = 300.0
 LINE_MAX, LOOPS_MAX = 512, 1_000
 _LINE = re.compile(rb"(?:alive(?: (\d{1,12}(?:\.\d+)?)(?: (.*))?)?|(done)(?: (.*))?)\r?")
+_FIGURES = re.compile(rb"figures (\d+) (.*)")
+# The rates and the lag of a process that is silent for so long no longer count.
+SILENT_S = 5.0
+PROCESSES_MAX = 1_000
+
+
+class Meter:
+    """The figures of one instance, over all its processes and starts. ``shown`` changes seldom."""
+
+    def __init__(self, earlier: Figures | None = None) -> None:
+        self._counts = earlier and Figures(failed=earlier.failed, late=earlier.late)
+        self.shown: Figures | None = self._counts
+        # By pid: when it spoke last, and its figures without the counts.
+        self._processes: dict[bytes, tuple[float, Figures]] = {}
+
+    def heard(self, lines: list[bytes], now: float) -> None:
+        """Take in these lines."""
+        for found in filter(None, map(_FIGURES.fullmatch, lines)):
+            with contextlib.suppress(msgspec.DecodeError, UnicodeError):
+                told = msgspec.json.decode(found[2], type=Figures)
+                self._counts = total([self._counts, Figures(failed=told.failed, late=told.late)])
+                if found[1] in self._processes or len(self._processes) < PROCESSES_MAX:
+                    self._processes[found[1]] = now, replace(told, failed=0, late=0)
+
+    def sample(self, now: float) -> None:
+        """Bring ``shown`` up to date."""
+        self._processes = {pid: last for pid, last in self._processes.items() if now - last[0] < SILENT_S}
+        self.shown = total([self._counts, *(figures for _, figures in self._processes.values())])
+
+    def ended(self) -> None:
+        """The instance has no process now."""
+        self._processes, self.shown = {}, self._counts
 
 
 class Watch:
@@ -23,17 +62,19 @@ class Watch:
         # By loop: when it spoke last, and its limit.
         self._loops: dict[bytes, tuple[float, float]] = {}
 
-    def heard(self, data: bytes, now: float) -> None:
-        """Take in these bytes, which may end within a line."""
+    def heard(self, data: bytes, now: float) -> list[bytes]:
+        """Take in these bytes, which may end within a line. Returns the whole lines."""
         *lines, rest = (self._rest + data).split(b"\n")
         self._rest = rest[: LINE_MAX + 1]
-        for found in filter(None, (_LINE.fullmatch(line) for line in lines if len(line) <= LINE_MAX)):
+        lines = [line for line in lines if len(line) <= LINE_MAX]
+        for found in filter(None, map(_LINE.fullmatch, lines)):
             loop = found[2] or found[4] or b""
             if found[3]:
                 self._loops.pop(loop, None)
             elif loop in self._loops or len(self._loops) < LOOPS_MAX:
                 self.spoke = True
                 self._loops[loop] = now, float(found[1] or DEFAULT_S) if self._hung_s is None else self._hung_s
+        return lines
 
     def hung(self, now: float) -> str:
         """Why the instance counts as hung; empty if it does not."""

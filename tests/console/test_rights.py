@@ -6,6 +6,7 @@ All names that begin with "ours" are those of the users' ACLs. No ACL allows any
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -15,7 +16,7 @@ import pytest
 
 import logeion
 from logeion import Acl, TopicPartition
-from logeion.console.jobs import STATUS_PREFIX
+from logeion.console.jobs import ORDERS_PREFIX, STATUS_PREFIX
 from logeion.errors import KafkaError, UnknownTopicOrPartitionError
 from logeion.schemas import parse
 from logeion.schemas.framing import prefix
@@ -54,6 +55,7 @@ USERS: dict[str, list[tuple[Any, ...]]] = {
 }
 DENIED = "denied"
 TOPICS, GROUPS, QUEUES = ("ours", "secret"), ("ours-group", "secret-group"), ("ours-queue", "secret-queue")
+ORDERS = f"{ORDERS_PREFIX}ours"
 SCRATCH, PLACE = "ours-scratch", TopicPartition("ours", 0)
 LETTERS, REDRIVEN = TopicPartition("dlq.ours", 0), "logeion-redrive-ours-queue"
 
@@ -71,6 +73,10 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
                 producer.send(topic, f"a record of {topic}".encode())
                 users.admin.create_topic(STATUS_PREFIX + topic)
                 producer.send(STATUS_PREFIX + topic, b"no report")
+            users.admin.create_topic(ORDERS, partitions=1)
+            # A report from the future keeps its runner alive for all tests.
+            report, later_ms = b'{"host": "a", "run": "b"}', int(1000 * (time.time() + 3_000))
+            producer.send(f"{STATUS_PREFIX}ours", report, b"a/b", partition=0, timestamp_ms=later_ms)
             # Only the schema of the other topic could show this record's field.
             producer.send("ours", prefix(ids["secret"]) + parse("AVRO", record("R", "x")).encode({"x": 1}))
         # The mirror never connects, because its TLS file cannot be loaded.
@@ -362,6 +368,15 @@ def _with_letter(root: logeion.Client) -> None:
     root.admin.commit_group_offsets(REDRIVEN, {LETTERS: 0})
 
 
+def _orders(root: logeion.Client) -> object:
+    """How many orders were ever given."""
+    return root.admin.delete_records(ORDERS, 0, -1)
+
+
+def _order(**body: object) -> Act:
+    return Act({"name": "ours", **body}, lambda client: _send(client, ORDERS), _orders, lambda _: None)
+
+
 def _users(root: logeion.Client) -> object:
     return "guest" in {user.name for user in root.admin.users()}
 
@@ -459,6 +474,10 @@ ACTS = {
         lambda root: root.admin.set_quota({"producer_byte_rate": 1_000}, user="guest"),
         "change_quotas",
     ),
+    "/api/job/restart": _order(host="a"),
+    "/api/job/pause": _order(),
+    "/api/job/resume": _order(),
+    "/api/job/scale": _order(instances=1),
 }
 # These tell nothing of the cluster's data.
 PUBLIC = {

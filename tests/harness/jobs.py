@@ -17,13 +17,14 @@ from tests.harness.polling import until
 class JobRunner(Command):
     """One runner of the job ``name``. Its instances have ``folder`` as their working directory."""
 
-    def __init__(self, folder: Path, name: str, host: str) -> None:
+    def __init__(self, folder: Path, name: str, host: str, wrapper: Sequence[str] = ()) -> None:
         super().__init__(folder, log=f"log-{host}")
-        self.name, self.host = name, host
+        self.name, self.host, self._wrapper = name, host, wrapper
 
     def run(self, bootstrap: str, flags: Sequence[str], command: Sequence[str], environment: dict[str, str]) -> None:
         own = ["--name", self.name, "--host", self.host, "--state-dir", "state", "-b", bootstrap]
-        self.launch([*LOGEION, "run", *own, *flags, "--", *command], cwd=self.folder, env=os.environ | environment)
+        line = [*self._wrapper, *LOGEION, "run", *own, *flags, "--", *command]
+        self.launch(line, cwd=self.folder, env=os.environ | environment)
 
     def status(self) -> RunnerStatus | None:
         """The runner's last report."""
@@ -66,9 +67,10 @@ def running_job(
     *flags: str,
     host: str = "here",
     environment: dict[str, str] | None = None,
+    wrapper: Sequence[str] = (),
 ) -> Iterator[JobRunner]:
     """A runner that is stopped at the end, unless it has ended by itself."""
-    runner = JobRunner(folder, name, host)
+    runner = JobRunner(folder, name, host, wrapper)
     try:
         runner.run(bootstrap, flags, command, environment or {})
         yield runner

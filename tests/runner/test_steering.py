@@ -51,7 +51,7 @@ def test_the_pages_program_runs_and_shows_everywhere(broker: Broker, client: log
             "job ls": r"billing +running +1 +1/1 +0",
             "job ls billing": rf"billing\.here\.0 +running +{pid} +0",
             "tree billing": r"program billing on here +running\n└ billing\.here\.0 +running +0",
-            "top --once -i 0.5": r"PROGRAM +RUNNING +RESTARTS +STATE\nbilling +1/1 +0 +running",
+            "top --once -i 0.5": r"PROGRAM +RUNNING +RESTARTS .* STATE\nbilling +1/1 +0 .* running",
         }.items():
             until(lambda: re.search(shown, says(broker.bootstrap, line)), 20, lambda: says(broker.bootstrap, line))  # noqa: B023
         producer.send("orders", b"more")
@@ -86,8 +86,10 @@ def test_orders_reach_all_hosts_and_a_later_runner_obeys_only_those_that_still_h
             before = pids(b)
             (tmp_path / "broken").touch()
             assert "a: the restart was given up: instance 0 exited with 3" in job("restart two", 1)
-            (tmp_path / "broken").unlink()
             assert pids(b) == before
+            assert "b: the restart was given up" in job("restart two --host b", 1)
+            (tmp_path / "broken").unlink()
+            assert "its hosts are a, b" in job("restart two --host c", 3)
 
             assert "--max-instances 3" in job("scale two 3", 2)
             job("scale two 2")

@@ -42,6 +42,10 @@ _ROUTES = (
     ("/api/acl/create", Need.WRITE, "access.create_acls"),
     ("/api/acl/delete", Need.WRITE, "access.delete_acls"),
     ("/api/quota/set", Need.WRITE, "access.set_quota"),
+    ("/api/job/restart", Need.WRITE, "programs.restart"),
+    ("/api/job/pause", Need.WRITE, "programs.pause"),
+    ("/api/job/resume", Need.WRITE, "programs.resume"),
+    ("/api/job/scale", Need.WRITE, "programs.scale"),
 )
 _BODIES_MAX = {"/api/record/publish": 2 * 2**20}
 _FOLDER = f"{__name__.rsplit('.', 2)[0]}.admin"

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+from msgspec.structs import asdict
+
 from logeion.console import jobs
 from logeion.console.access import Need
 from logeion.console.routes import Call, Route
@@ -35,7 +37,8 @@ class JobsApi:
         query = call.query(Listing)
         found = [job for job in await self._jobs.get() if query.match.lower() in job.name.lower()]
         rights = self._users.of(call)
-        return query.page([job for job in found if rights.allows(READ, TOPIC, jobs.STATUS_PREFIX + job.name)])
+        seen = [job for job in found if rights.allows(READ, TOPIC, jobs.STATUS_PREFIX + job.name)]
+        return query.page([{**asdict(job), "may": self._users.on_program(call, job.name)} for job in seen])
 
     async def _ask_jobs(self) -> list[jobs.Job]:
         topics = self._monitor.node_state.image.topics.values()

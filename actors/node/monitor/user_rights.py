@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from logeion.console.access import Caller, Need
+from logeion.console.jobs import ORDERS_PREFIX
 from logeion.console.routes import Call, HttpError
 from logeion.console.shapes import Event
 from logeion.wire.acls import CLUSTER_NAME, Operation, ResourceType
@@ -93,6 +94,10 @@ class UserRights:
         words = self._words(call.caller, _ON_TOPIC, TOPIC, name)
         deletes = "trim" in words or (Need.WRITE in call.caller.needs and self.of(call).allows(DELETE, CLUSTER))
         return words + ["delete"] * deletes
+
+    def on_program(self, call: Call, name: str) -> list[str]:
+        """What a caller who sees this program may do with it."""
+        return self._words(call.caller, {"control": (Need.WRITE, WRITE)}, TOPIC, ORDERS_PREFIX + name)
 
     def on_group(self, call: Call, name: str) -> list[str]:
         """What the caller may do with this group."""

@@ -14,7 +14,7 @@ from rich.text import Text
 from logeion.cli.actors.tree_lines import fault_lines, state_cell, trouble
 from logeion.cli.kit.common import count, size_text
 from logeion.cli.kit.screen import Picture, cell, columns
-from logeion.console.jobs import Job
+from logeion.console.jobs import Figures, Job
 from logeion.console.steering import NodeTree, Tree
 from logeion.wire.mirrors import COPYING, PAUSED, PROMOTED
 
@@ -192,12 +192,20 @@ def _jobs(jobs: Sequence[Job]) -> Section:
             cell(job.name),
             cell(f"{job.running}/{job.wanted}"),
             _number(job.restarts),
+            *map(_number, _main_figures(job.figures)),
             state_cell(job.state),
             cell(job.problem, "red"),
         ]
         for job in jobs
     ]
-    return Section(("PROGRAM", ">RUNNING", ">RESTARTS", "STATE", ""), rows, len(rows))
+    heads = ("PROGRAM", ">RUNNING", ">RESTARTS", ">IN/S", ">OUT/S", ">LAG", ">FAILED", "STATE", "")
+    return Section(heads, rows, len(rows))
+
+
+def _main_figures(figures: Figures | None) -> Sequence[int | None]:
+    if figures is None:
+        return [None] * 4
+    return math.ceil(figures.in_per_s), math.ceil(figures.out_per_s), figures.lag, figures.failed
 
 
 def _actors(tree: Tree) -> Section:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import TYPE_CHECKING, Any
@@ -26,13 +27,24 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import again
 from logeion.cli.kit.terminal import say
-from logeion.console.jobs import INSTANCES_MAX, Job, Pause, Restart, RunnerStatus, Scale, job_named
+from logeion.console.jobs import INSTANCES_MAX, Figures, Job, Pause, Restart, RunnerStatus, Scale, job_named
 
 if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster
-    from logeion.runner.topics import JobTopics
+    from logeion.console.job_topics import JobTopics
+
+Row = tuple[list[object], Figures | None]
 
 LOOK_S = 0.25
+FIGURES: dict[str, Callable[[Figures], float | None]] = {
+    "in/s": lambda figures: math.ceil(figures.in_per_s),
+    "out/s": lambda figures: math.ceil(figures.out_per_s),
+    "lag": lambda figures: figures.lag,
+    "failed": lambda figures: figures.failed,
+    "handler-ms": lambda figures: figures.handler_ms,
+    "late": lambda figures: figures.late or None,
+    "restoring": lambda figures: figures.restoring or None,
+}
 _name = click.argument("name", callback=checked_name)
 
 
@@ -43,8 +55,8 @@ def job() -> None:
 
 @contextlib.asynccontextmanager
 async def _opened(cluster: Cluster, name: str) -> AsyncIterator[JobTopics]:
+    from logeion.console.job_topics import JobTopics
     from logeion.errors import UnknownTopicOrPartitionError
-    from logeion.runner.topics import JobTopics
 
     try:
         async with contextlib.aclosing(JobTopics(cluster, name)) as topics:
@@ -78,11 +90,21 @@ def ls(name: str | None, output: str, bootstrap: str, timeout_s: float) -> None:
         print_json(msgspec.to_builtins(jobs[0] if name else jobs))
     elif name:
         rows = [row for runner in jobs[0].runners for row in _instance_rows(name, runner)]
-        print_table(["instance", "state", "pid", "restarts", "last-error"], rows)
+        _print_rows(["instance", "state", "pid", "restarts", "last-error"], rows)
         if jobs[0].problem:
             say(f"problem: {jobs[0].problem}")
     else:
-        print_table(["program", "state", "hosts", "running", "restarts", "problem"], map(_job_row, jobs))
+        rows = [(_job_row(found), found.figures) for found in jobs]
+        _print_rows(["program", "state", "hosts", "running", "restarts", "problem"], rows)
+
+
+def _print_rows(heads: list[str], rows: list[Row]) -> None:
+    """The figures that any row has stand before the last column, which is free text."""
+    shown = {head: cell for head, cell in FIGURES.items() if any(its and cell(its) is not None for _, its in rows)}
+    print_table(
+        [*heads[:-1], *shown, heads[-1]],
+        ([*cells[:-1], *(its and cell(its) for cell in shown.values()), cells[-1]] for cells, its in rows),
+    )
 
 
 def _job_row(found: Job) -> list[object]:
@@ -90,15 +112,18 @@ def _job_row(found: Job) -> list[object]:
     return [found.name, found.state, hosts, f"{found.running}/{found.wanted}", found.restarts, found.problem or None]
 
 
-def _instance_rows(name: str, runner: RunnerStatus) -> list[list[object]]:
+def _instance_rows(name: str, runner: RunnerStatus) -> list[Row]:
     return [
-        [
-            f"{name}.{runner.host}.{instance.number}",
-            "lost" if runner.state == "lost" else instance.state,
-            instance.pid or None,
-            instance.restarts,
-            instance.last_error or None,
-        ]
+        (
+            [
+                f"{name}.{runner.host}.{instance.number}",
+                "lost" if runner.state == "lost" else instance.state,
+                instance.pid or None,
+                instance.restarts,
+                instance.last_error or None,
+            ],
+            None if runner.state == "lost" else instance.figures,
+        )
         for instance in runner.instances
     ]
 
@@ -143,8 +168,9 @@ def _some(name: str, runners: list[RunnerStatus]) -> list[RunnerStatus]:
 
 @job.command()
 @_name
+@click.option("--host", help="Restart only the instances of this host.  [default: one host after the other]")
 @connection_options
-def restart(name: str, bootstrap: str, timeout_s: float) -> None:
+def restart(name: str, host: str | None, bootstrap: str, timeout_s: float) -> None:
     """Restart the instances one at a time, also those that have failed. Stops if a restarted instance crashes."""
 
     async def on_host(topics: JobTopics, runner: RunnerStatus) -> None:
@@ -162,7 +188,10 @@ def restart(name: str, bootstrap: str, timeout_s: float) -> None:
     async def work(topics: JobTopics, runners: list[RunnerStatus]) -> None:
         if any(runner.state == "paused" for runner in runners):
             raise CliError(f"the program {name} is paused", f"`{again(f'job resume {name}')}` starts its instances")
-        for runner in _some(name, runners):
+        if not (chosen := [runner for runner in _some(name, runners) if host in (None, runner.host)]):
+            hint = f"its hosts are {', '.join(runner.host for runner in runners)}"
+            raise CliError(f"the host {host} does not run the program {name}", hint, NOT_FOUND)
+        for runner in chosen:
             await on_host(topics, runner)
 
     _steer(name, bootstrap, timeout_s, work)

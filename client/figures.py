@@ -1,0 +1,97 @@
+"""Tells ``logeion run`` the main metrics of this process, each second. Without a runner this module does nothing."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import json
+import os
+import threading
+import time
+from collections import deque
+from typing import NamedTuple
+
+from . import instance, telemetry
+
+# Rates are averages over so many pauses.
+PAUSE_S, PAUSES = 1.0, 5
+
+_reporters: dict[int, Reporter] = {}
+
+
+def report() -> None:
+    """Begins the reports, once in each process. They have their own thread, because a handler may block its loop."""
+    if instance.name() is None or not (pipe := os.environ.get(instance.PROGRESS)):
+        return
+    reporter = Reporter(pipe, time.monotonic())
+    if _reporters.setdefault(os.getpid(), reporter) is reporter:
+        # A process that is exiting can start no thread.
+        with contextlib.suppress(RuntimeError):
+            threading.Thread(target=reporter.run, name="logeion-figures", daemon=True).start()
+
+
+@atexit.register
+def _report_last() -> None:
+    """The failure that has ended the program counts too."""
+    if (reporter := _reporters.get(os.getpid())) is not None:
+        reporter.tell(time.monotonic(), last=True)
+
+
+class Totals(NamedTuple):
+    """The counters at one time. ``handled`` has the records of the groups whose handlers are timed."""
+
+    at: float
+    consumed: float
+    sent: float
+    handled: float
+    handler_s: float
+    failed: float
+    late: float
+
+
+def _totals(now: float) -> Totals:
+    consumed, sent, timed = telemetry.CONSUMED.read(), telemetry.SENT.read(), telemetry.HANDLER_TIME.read()
+    unsent = sum(count for (_, error), count in sent.items() if error)
+    return Totals(
+        at=now,
+        consumed=sum(consumed.values()),
+        sent=sum(sent.values()) - unsent,
+        handled=sum(count for (group, _), count in consumed.items() if (group,) in timed),
+        handler_s=sum(timed.values()),
+        failed=sum(telemetry.FAILED.read().values()) + unsent,
+        late=sum(telemetry.LATE.read().values()),
+    )
+
+
+class Reporter:
+    """Writes the lines ``figures PID JSON``. In each, ``failed`` and ``late`` count from the line before."""
+
+    def __init__(self, pipe: str, now: float) -> None:
+        self._pipe = pipe
+        self._earlier = deque([_totals(now)], maxlen=PAUSES)
+        self._lock = threading.Lock()
+
+    def run(self) -> None:
+        """Reports until the process ends."""
+        while True:
+            time.sleep(PAUSE_S)
+            self.tell(time.monotonic())
+
+    def tell(self, now: float, *, last: bool = False) -> None:
+        """Writes one line. The ``last`` one has no rates and no lag."""
+        with self._lock:
+            first, before, totals = self._earlier[0], self._earlier[-1], _totals(now)
+            self._earlier.append(totals)
+        figures: dict[str, float] = {
+            "failed": int(totals.failed - before.failed),
+            "late": int(totals.late - before.late),
+        }
+        if not last and now > first.at:
+            figures["in_per_s"] = (totals.consumed - first.consumed) / (now - first.at)
+            figures["out_per_s"] = (totals.sent - first.sent) / (now - first.at)
+            figures["restoring"] = int(sum(telemetry.RESTORE_LEFT.read().values()))
+            if lags := telemetry.LAG.read():
+                figures["lag"] = int(sum(lags.values()))
+            if totals.handled > first.handled:
+                figures["handler_ms"] = 1000 * (totals.handler_s - first.handler_s) / (totals.handled - first.handled)
+        instance.say(self._pipe, f"figures {os.getpid()} {json.dumps(figures)}\n")

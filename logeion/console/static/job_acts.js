@@ -1,0 +1,45 @@
+// The forms that restart, pause, resume and scale a program. Each gets its name, and the runners that take orders.
+
+import { act } from "./acts.js";
+import { post } from "./api.js";
+import { h } from "./dom.js";
+
+function order(verb, name, intro, form = {}) {
+  const word = verb.toLowerCase();
+  act({
+    title: `${verb} ${name}`,
+    intro: h("p", intro),
+    verb,
+    command: (logeion) => logeion(`job ${word}`, [name]),
+    async send(values) {
+      await post(`job/${word}`, { name, ...values });
+      return `Sent the order to ${word} ${name}.`;
+    },
+    ...form,
+  });
+}
+
+export function restartJob(name, runners) {
+  const options = Object.fromEntries(runners.map(({ host }) => [host, host]));
+  order("Restart", name, "The host's instances restart one at a time. That stops if a restarted instance crashes.", {
+    fields: [{ name: "host", label: "Host", type: "select", options }],
+    command: (logeion, { host }) => logeion("job restart", [name], { "--host": host }),
+  });
+}
+
+export function pauseJob(name) {
+  order("Pause", name, "The instances on all hosts stop until you resume the program.");
+}
+
+export function resumeJob(name) {
+  order("Resume", name, "The instances on all hosts start again.");
+}
+
+export function scaleJob(name, runners) {
+  const max = Math.min(...runners.map(({ most }) => most));
+  const number = { type: "number", min: 1, max, value: runners[0].wanted, required: true };
+  order("Scale", name, "The number holds until a runner is started with another -n.", {
+    fields: [{ name: "instances", label: "Instances on each host", hint: `--max-instances allows ${max}`, ...number }],
+    command: (logeion, { instances }) => logeion("job scale", [name, instances ?? "N"]),
+  });
+}
