@@ -11,7 +11,7 @@ from typing import Any
 
 try:
     from opentelemetry import metrics, trace
-    from opentelemetry.instrumentation.instrumentor import BaseInstrumentor
+    from opentelemetry.instrumentation.instrumentor import BaseInstrumentor  # type: ignore[attr-defined]
 except ModuleNotFoundError as missing:
     raise ModuleNotFoundError(f"{missing}: pip install 'logeion[otel]'", name=missing.name) from None
 
@@ -25,7 +25,7 @@ __all__ = ["LogeionInstrumentor"]
 OPERATIONS = {telemetry.SENT.name: "send", telemetry.CONSUMED.name: "poll"}
 
 
-class LogeionInstrumentor(BaseInstrumentor):
+class LogeionInstrumentor(BaseInstrumentor):  # type: ignore[misc]  # its module is hidden from type checkers
     """``instrument()`` turns traces and metrics on for all clients of this process, and ``uninstrument()`` off.
 
     ``instrument`` takes ``tracer_provider`` and ``meter_provider``. The defaults are OpenTelemetry's global ones.
