@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -17,7 +18,8 @@ pytestmark = pytest.mark.second_tier
 
 # Instance 1 says that another start cannot help.
 HALF = ["sh", "-c", 'test "$LOGEION_INSTANCE" = billing.here.1 && exit 78; exec sleep 3600']
-MEASURED = ["sh", "-c", """while echo 'figures 1 {"lag": 4321}' > "$LOGEION_PROGRESS"; do sleep 1; done"""]
+FIGURES = '{"in_per_s": 1500, "lag": 4321, "handler_ms": 2.5, "late": 6, "restoring": 7}'
+MEASURED = ["sh", "-c", f"while echo 'figures 1 {FIGURES}' > $LOGEION_PROGRESS; do sleep 1; done"]
 
 
 def test_a_failed_instance_is_found_from_a_node_that_does_not_lead_the_reports(tmp_path: Path) -> None:
@@ -55,7 +57,7 @@ def test_each_order_needs_its_right_and_reaches_the_runner(tmp_path: Path) -> No
             page.goto("/#/job?name=billing")
             log_in(page, user, PASSWORD)
             for host in "ab":
-                expect(row(page, f"billing.{host}.0")).to_contain_text("4,321")
+                expect(row(page, f"billing.{host}.0")).to_contain_text(re.compile(r"1\.5K.*4,321.*2\.5 ms\d+7"))
         http, blind = users.log_in("operator"), users.log_in("blind")
 
         def refused(verb: str, **body: object) -> int:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import sys
-from pathlib import Path
 
 import msgspec
 import pytest
@@ -16,6 +14,7 @@ from logeion.console import jobs
 from logeion.console.jobs import Figures, InstanceStatus, RunnerStatus
 from logeion.runner.machine import SAMPLE_S, Limits, Stop
 from logeion.runner.progress import PROCESSES_MAX
+from tests.harness import otlp
 from tests.harness.command import READY_S
 from tests.harness.jobs import python, running_job
 from tests.harness.polling import until
@@ -158,13 +157,12 @@ def test_a_program_shows_its_figures_without_any_set_up(broker, client, tmp_path
 @pytest.mark.second_tier
 @pytest.mark.parametrize("around", ["runner", "program"])
 def test_opentelemetry_instrument_traces_the_program_and_not_the_runner(around, broker, tmp_path):
-    wrapper = [str(Path(sys.executable).with_name("opentelemetry-instrument"))]
-    outer, inner = (wrapper, []) if around == "runner" else ([], wrapper)
-    exporters = {"OTEL_TRACES_EXPORTER": "console", "OTEL_METRICS_EXPORTER": "console", "OTEL_LOGS_EXPORTER": "none"}
-    environment = exporters | {"OTEL_METRIC_EXPORT_INTERVAL": "100"}
-    command = inner + python(SENDS)
-    with running_job(tmp_path, broker.bootstrap, around, command, environment=environment, wrapper=outer) as runner:
-        assert runner.wait() == 0, runner.tail()
-    output = runner.log.read_text()
-    assert '"send traced"' in output and telemetry.SENT.name in output
-    assert jobs.STATUS_PREFIX not in output and "Traceback" not in output
+    with otlp.receiving() as receiver:
+        wrapper = receiver.python("OTEL_METRIC_EXPORT_INTERVAL=100")[:-1]
+        outer, inner = (wrapper, []) if around == "runner" else ([], wrapper)
+        with running_job(tmp_path, broker.bootstrap, around, inner + python(SENDS), wrapper=outer) as runner:
+            assert runner.wait() == 0, runner.tail()
+    assert [span.name for _, span in receiver.spans()] == ["send traced"]
+    assert telemetry.SENT.name in {name for _, name in receiver.metrics()}
+    assert not [path for path, body in receiver.posted if jobs.STATUS_PREFIX.encode() in body]
+    assert "Traceback" not in runner.log.read_text()

@@ -14,6 +14,7 @@ from typing import Any
 import click
 
 from logeion.cli.jobs.directory import environment_in, through_links, working_directory
+from logeion.cli.jobs.instrumented import programs_environment
 from logeion.cli.kit.common import CliError, F, check_system, connection_options, new_cluster
 from logeion.cli.kit.paths import UserPath, user_path
 from logeion.cli.kit.units import Duration, Size
@@ -103,7 +104,7 @@ def run(name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> 
     check_system()
     directory = working_directory(options["chdir"])
     # Taken before the imports below, which add variables of their own.
-    environment = environment_in(directory, os.environ)
+    environment = environment_in(directory, programs_environment())
     most = most_of(options)
     program_of(command, directory)
 
