@@ -20,6 +20,8 @@ GROUP = "messaging.consumer.group.name"
 TOPIC = "messaging.destination.name"
 PARTITION = "messaging.destination.partition.id"
 ERROR = "error.type"
+# A program may make up a group or a topic for each request. Beyond so many totals, a counter leaves those names out.
+TOTALS_MAX = 10_000
 
 
 class Span(Protocol):
@@ -56,7 +58,10 @@ class Counter:
     """Totals since the start of this process, by labels. Any thread may add and read."""
 
     def __init__(self, name: str, unit: str, description: str, *labels: str) -> None:
-        self.name, self.unit, self.description, self.labels = name, unit, description, labels
+        self.name: str = name
+        self.unit: str = unit
+        self.description: str = description
+        self.labels: Labels = labels
         self.reset()
         METRICS.append(self)
 
@@ -68,6 +73,9 @@ class Counter:
     def add(self, amount: float, *labels: str) -> None:
         """Adds to one total. Call it once for a batch where that is possible."""
         with self._lock:
+            if len(self._totals) >= TOTALS_MAX and labels not in self._totals:
+                named = zip(self.labels, labels, strict=True)
+                labels = tuple("" if name in (GROUP, TOPIC) else label for name, label in named)
             self._totals[labels] = self._totals.get(labels, 0) + amount
 
     def read(self) -> Samples:
@@ -79,7 +87,10 @@ class Gauge:
     """Values that their sources compute when somebody reads them."""
 
     def __init__(self, name: str, unit: str, description: str, *labels: str) -> None:
-        self.name, self.unit, self.description, self.labels = name, unit, description, labels
+        self.name: str = name
+        self.unit: str = unit
+        self.description: str = description
+        self.labels: Labels = labels
         self.reset()
         METRICS.append(self)
 

@@ -83,18 +83,24 @@ class Tracer:
         return _Span(begun, parent, self._processing, labels, self._guard)
 
 
+class _Scope(Context):
+    """The context of a span. ``outer`` is the one to go back to, once the span is entered."""
+
+    outer: Context | None = None
+    ended = False
+
+
 class _Span:
     def __init__(
         self, span: trace.Span, parent: Context, durations: metrics.Histogram, labels: Attributes, guard: _Guard
     ) -> None:
         self._span, self._durations, self._labels, self._guard = span, durations, labels, guard
-        self.context = trace.set_span_in_context(span, parent)
-        self._outer: Context | None = None
+        self.context = _Scope(trace.set_span_in_context(span, parent))
         self._began: float | None = time.perf_counter()
 
     def enter(self) -> None:
-        if (current := context.get_current()) is not self.context:
-            self._outer = current
+        if self.context.outer is None:
+            self.context.outer = context.get_current()
             context.attach(self.context)
 
     def stored(self, partition: int, offset: int) -> None:
@@ -104,9 +110,14 @@ class _Span:
                 self._span.set_attribute(OFFSET, offset)
 
     def end(self, error: BaseException | str | None = None) -> None:
+        scope = self.context
+        scope.ended = True
+        # The spans of two consumers in one thread overlap, so the outer one may have ended first.
+        while isinstance(scope.outer, _Scope) and scope.outer.ended:
+            scope.outer = scope.outer.outer
         # Not ``detach``: another task or thread may end the span, and a token is valid only where it was made.
-        if self._outer is not None and context.get_current() is self.context:
-            context.attach(self._outer)
+        if scope.outer is not None and context.get_current() is scope:
+            context.attach(scope.outer)
         began, self._began = self._began, None
         if began is None:
             return

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 import logeion
+from logeion.client import telemetry
 from logeion.otel import LogeionInstrumentor
 from tests.client.conftest import bootstrap, broker  # noqa: F401
 from tests.client.queues import jobs
@@ -27,6 +28,8 @@ def topic(client: logeion.Client) -> str:
 
 @pytest.fixture
 def watch() -> Iterator[Watch]:
+    for metric in telemetry.METRICS:
+        metric.reset()  # earlier tests of this process may have filled a counter
     made = Watch()
     LogeionInstrumentor().instrument(tracer_provider=made.traces, meter_provider=made.meters)
     yield made

@@ -18,6 +18,7 @@ from opentelemetry.sdk.trace import SpanProcessor
 
 import logeion
 from logeion import Client, aio
+from logeion.client import telemetry
 from logeion.client.errors import ClosedError
 from logeion.compat.kafka import KafkaConsumer
 from logeion.wire.errors import LogeionError
@@ -121,6 +122,25 @@ def test_a_span_lasts_until_the_next_read(
     handled = watch.ended(f"process {name}", 2)
     assert (inside, current()) == (ids(handled), 0)
     assert ids([link for span in handled for link in span.links]) == ids(watch.ended(f"send {name}", 2))
+
+
+def test_two_consumers_in_one_thread_leave_no_span_behind(client: Client, watch: Watch) -> None:
+    name = jobs(client, [b"x"] * 3)
+    with watch.span("outer") as outer:
+        with client.consume(name, **EARLIEST) as one, client.consume(name, **EARLIEST) as other:
+            inside = [consumer.poll(PATIENCE_S) and current() for consumer in (one, other) * 3]
+        assert trace.get_current_span() is outer
+    assert {*inside} == {*ids(watch.ended(f"process {name}", 6))}
+
+
+def test_ever_new_names_do_not_grow_a_counter(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(telemetry, "METRICS", [])
+    counter = telemetry.Counter("failed", "", "", *telemetry.FAILED.labels)
+    for number in (*range(10_005), 0):
+        counter.add(1, f"group-{number}", "topic", "KeyError")
+    totals = counter.read()
+    assert len(totals) == 10_001
+    assert (totals["group-0", "topic", "KeyError"], totals["", "", "KeyError"]) == (2, 5)
 
 
 def test_a_send_that_fails_ends_its_span(client: Client, bootstrap: str, watch: Watch) -> None:
