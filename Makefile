@@ -93,7 +93,7 @@ types: install ## what a user's type checker sees of the built wheel: everything
 	test -x .tools/types/bin/pyright || ($(PYTHON) -m venv .tools/types && .tools/types/bin/pip install -qq --disable-pip-version-check pyright)
 	rm -rf .tools/types/wheel
 	LOGEION_BUILD=plain $(PY) .ci/check_tree.py --wheel .tools/types/wheel
-	.tools/types/bin/pip install -qq --disable-pip-version-check --force-reinstall .tools/types/wheel/logeion-*.whl
+	.tools/types/bin/pip install -qq --disable-pip-version-check --force-reinstall "$$(echo .tools/types/wheel/logeion-*.whl)[otel]"
 	cd .tools/types && PATH="$$PWD/bin:$$PATH" VIRTUAL_ENV="$$PWD" bin/pyright --ignoreexternal --verifytypes logeion
 
 .PHONY: blocking-admin

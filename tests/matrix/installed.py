@@ -26,6 +26,7 @@ from tests.harness.secured import MECHANISMS, Secrets, SecuredClient, addresses_
 OPTIONAL = {
     "google": ("logeion.schemas.protobuf.", "logeion.client.codecs.protobuf"),
     "jsonschema_rs": ("logeion.schemas.json_schema.",),
+    "opentelemetry": ("logeion.otel",),
     "pyarrow": ("logeion.client.frames.", "logeion.cli.exports.parquet"),
 }
 
