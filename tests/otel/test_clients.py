@@ -127,8 +127,8 @@ def test_a_span_lasts_until_the_next_read(
 def test_two_consumers_in_one_thread_leave_no_span_behind(client: Client, watch: Watch) -> None:
     name = jobs(client, [b"x"] * 3)
     with watch.span("outer") as outer:
-        with client.consume(name, **EARLIEST) as one, client.consume(name, **EARLIEST) as other:
-            inside = [consumer.poll(PATIENCE_S) and current() for consumer in (one, other) * 3]
+        with client.consume(name, **EARLIEST) as first, client.consume(name, **EARLIEST) as other:
+            inside = [consumer.poll(PATIENCE_S) and current() for consumer in (first, other) * 3]
         assert trace.get_current_span() is outer
     assert {*inside} == {*ids(watch.ended(f"process {name}", 6))}
 
