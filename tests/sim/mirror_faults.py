@@ -21,6 +21,7 @@ class SourceLoad:
     def __init__(self, world: MirrorWorld) -> None:
         self.world, self.source, self.plan, self.chance = world, world.source, world.plan, world.engine.random
         self.stopped = False
+        self._pause_s = 0.3
 
     def begin(self) -> None:
         for _ in range(self.world.settings.partitions):
@@ -28,6 +29,12 @@ class SourceLoad:
             self.burst(log, self.chance.choice((0, 3, 10)))
             if self.chance.random() < 0.3:
                 log.trim(self.chance.randint(log.history.start, log.history.end))
+        self._go_on()
+
+    def hurry(self) -> None:
+        """Leave a backlog, and from now on no pause that a promotion could take for the end."""
+        self._pause_s = 0.15
+        self.burst(self.source.logs[0], self.chance.choice((0, 25)))
         self._go_on()
 
     def stop(self, *, in_order: bool) -> None:
@@ -39,7 +46,7 @@ class SourceLoad:
     def _go_on(self) -> None:
         if not self.stopped:
             self.burst(self.chance.choice(self.source.logs), self.chance.choice((1, 1, 4)))
-            self.world.engine.after(self.chance.uniform(0.0, 0.3), self._go_on)
+            self.world.engine.after(self.chance.uniform(0.0, self._pause_s), self._go_on)
 
     def burst(self, log: SourceLog, batches: int) -> None:
         chance = self.chance

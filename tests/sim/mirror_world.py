@@ -197,6 +197,8 @@ class MirrorWorld(TransactionWorld):
         self.faults = faults = MirrorFaults(self, self.engine.time + FAULTY_S, load)
         faults.begin()
         self.run(self.engine.time + LOAD_S)
+        if ending == "hasty":
+            load.hurry()
         if ending == "calm" or chance.random() < 0.7:
             load.stop(in_order=ending != "forced" and chance.random() < 0.8)
         if ending != "calm" and operator.done:
