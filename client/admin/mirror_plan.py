@@ -131,7 +131,11 @@ def _topic_warnings(
     definition: MirrorDefinition, topics: Mapping[str, TopicState], defaults: Mapping[str, str]
 ) -> Iterator[str]:
     for pattern in definition.topics or ("*",):
-        if not any(fnmatchcase(name, pattern) for name in topics):
+        if any(fnmatchcase(name, pattern) for name in topics):
+            continue
+        if ".*" in pattern:
+            yield f"no topic matches {pattern!r}: a pattern is not a regular expression, and * alone matches any text"
+        else:
             yield f"no topic matches {pattern!r} yet, or the mirror's user lacks the right Describe on such topics"
     found: dict[str, list[str]] = {}
     for topic in topics.values():
@@ -144,7 +148,7 @@ def _topic_warnings(
             f"{name}={topic.settings[name]} is not copied; this cluster's value counts"
             for name in sorted(topic.own)
             if name.startswith(rules.OURS) and topic.settings[name] != defaults.get(name)
-            if name not in rules.first_settings(topic, defaults) and not name.startswith(MARK)
+            if name not in rules.first_settings(topic, defaults) and not name.startswith((MARK, *TIERED))
         ]
         for text in texts:
             found.setdefault(text, []).append(topic.name)
@@ -188,7 +192,8 @@ async def _plan_access(
     if definition.acls:
         plan.acls = followed
         wide = [acl for acl in acls if acl.resource != "topic" or acl.prefixed or acl.name not in topics]
-        if names := {f"{acl.resource} {acl.name}" for acl in wide if rules.is_followed(acl, topics)}:
+        wide = [acl for acl in wide if rules.is_followed(acl, topics)]
+        if names := {f"{acl.resource} {acl.name}{'*' if acl.prefixed else ''}" for acl in wide}:
             plan.warnings.append(f"some ACLs will also apply to this cluster's own topics and groups ({some(names)})")
         if followed < len(acls):
             plan.warnings.append(f"ACLs on the cluster or on other topics are not copied ({len(acls) - followed})")

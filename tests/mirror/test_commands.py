@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import logeion
+from logeion.client.admin import mirrors
 from logeion.testing import Broker, broker
 from tests.harness.command import run_logeion
 from tests.harness.in_process import records, run
@@ -42,7 +43,7 @@ def test_a_dry_run_says_what_is_copied_and_what_is_not(old: Broker, new: Broker)
         client.admin.set_user("ada", "a password")
         client.admin.set_quota({"producer_byte_rate": 1e6}, user="ada")
         client.admin.create_acls([logeion.Acl("ada", "read", "group", "hers")])
-    said = " ".join(mirror(new, "create", "dry", "--from", old.bootstrap, topic, "later-*", "--dry-run").split())
+    said = " ".join(mirror(new, "create", "dry", "--from", old.bootstrap, f"{topic},later-*", "--dry-run").split())
     for part in (
         f"{topic} 2 1 retention.ms=-1 groups: billing",
         "no topic matches 'later-*'",
@@ -56,6 +57,30 @@ def test_a_dry_run_says_what_is_copied_and_what_is_not(old: Broker, new: Broker)
         assert part in said
     assert "dry" not in mirror(new, "ls")
     assert topic not in run("topic", "ls", "-b", new.bootstrap)
+
+
+def test_a_dry_run_names_the_acls_that_reach_beyond_the_copies(old: Broker, new: Broker) -> None:
+    topic = old.topic(name="wide-1")
+    acls = [logeion.Acl("*", "all", "topic", "wide-", prefixed=True), logeion.Acl("*", "all", "topic", topic)]
+    with logeion.connect(old.bootstrap) as client:
+        client.admin.create_acls(acls)
+    said = mirror(new, "create", "wide", "--from", old.bootstrap, topic, "--acls", "--dry-run", code=1)
+    assert "topic wide-*)" in said
+
+
+@pytest.mark.release
+def test_a_promotion_is_reported_though_the_leaders_do_not_confirm_it_in_time(
+    old: Broker, new: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    topic = old.topic()
+    old.produce(topic, "a")
+    mirror(new, "create", "late", "--from", old.bootstrap, topic)
+    await_copy(old.bootstrap, new.bootstrap, [topic])
+    monkeypatch.setattr(mirrors, "LEADERS_S", 0)
+    said = mirror(new, "promote", "late")
+    assert "not every leader has confirmed" in said
+    assert "clients can write to 1 topic" in said
+    assert "0 topics" not in mirror(new, "promote", "late")
 
 
 def test_a_mirror_that_cannot_work_is_refused_with_its_cause(old: Broker, new: Broker) -> None:

@@ -68,8 +68,8 @@ def create(
 ) -> None:
     """Begin to copy records, topic settings and group offsets into this cluster.
 
-    TOPICS are names or patterns; the default is all topics. New topics that match follow too. The copies are
-    read-only until `promote`. Both this host and the nodes must reach the source.
+    TOPICS are names, or patterns such as 'shop-*'; the default is all topics. New topics that match follow too. The
+    copies are read-only until `promote`. Both this host and the nodes must reach the source.
     """
     from msgspec.structs import replace
 
@@ -77,6 +77,8 @@ def create(
     from logeion.wire.mirrors import MirrorDefinition
 
     source, secrets = _source(origin)
+    # MirrorMaker's lists have commas, which no topic's name has.
+    topics = tuple(part.strip() for topic in topics for part in topic.strip(",").split(","))
     wanted = MirrorDefinition(name=name, source=source, topics=topics, acls=acls, bytes_per_second=_rate(throttle) or 0)
     name_cluster()
 
@@ -293,7 +295,7 @@ def promote(name: str, force: bool, yes: bool, output: str, bootstrap: str, time
         )
     if force:
         say("note: start readers that store their own offsets, such as processors and exports, before the producers")
-    say(f"promoted {name}: clients can write to {count(len(report.topics), 'topic')}")
+    say(f"promoted {name}" + (f": clients can write to {count(len(report.topics), 'topic')}" if report.topics else ""))
 
 
 @mirror.command()
