@@ -128,6 +128,7 @@ class _Span:
                 self._span.set_attribute(ERROR, kind)
                 self._span.set_status(trace.StatusCode.ERROR)
             self._durations.record(time.perf_counter() - began, labels)
+        with self._guard:
             self._span.end()
 
 

@@ -164,9 +164,10 @@ def test_a_send_that_fails_ends_its_span(client: Client, bootstrap: str, watch: 
     assert found == [(False, type(error).__name__) for error in errors]
 
 
-def test_a_job_keeps_its_trace_through_retries_its_dead_letter_and_a_redrive(client: Client, watch: Watch) -> None:
+@pytest.mark.parametrize("copies", [True, False])
+def test_a_job_keeps_its_trace_through_retries_and_a_redrive(client: Client, watch: Watch, copies: bool) -> None:
     name = jobs(client, [b"secret"])
-    letters = keep_dead_letters(client, name, copies=True)
+    letters = keep_dead_letters(client, name, copies=copies)
     with client.queue(name, group=name) as queue:
         with pytest.raises(ValueError, match="secret"), next_job(queue):
             raise ValueError("secret")
@@ -180,7 +181,9 @@ def test_a_job_keeps_its_trace_through_retries_its_dead_letter_and_a_redrive(cli
             inside = current()
     attempts = watch.ended(f"process {name}", 4)
     assert (inside, current()) == (ids(attempts)[3], 0)
-    assert parents(attempts + watch.ended(f"process {letters}", 1)) == ids(watch.ended(f"send {name}", 1)) * 5
+    sent = ids(watch.ended(f"send {name}", 1))
+    assert parents(attempts) == sent * 4
+    assert parents(watch.ended(f"process {letters}", 1)) == (sent if copies else [None])
     found = [(span.attributes["logeion.attempt"], span.attributes.get("error.type")) for span in attempts]
     assert found == [(1, "ValueError"), (2, "released"), (3, "rejected"), (1, None)]
     assert [watch.total("logeion.client.jobs", name, end) for end in ("accepted", "released", "rejected")] == [1, 2, 1]
@@ -264,6 +267,13 @@ def test_a_failure_of_opentelemetry_stops_no_record(
     name = jobs(client, [b"a", b"b"])
     assert [record.headers[0] for record in records(client, name, 2)] == [("own", b"a"), ("own", b"b")]
     assert (caplog.text.count("OpenTelemetry has failed"), current()) == (1, 0)
+
+
+def test_a_failing_histogram_costs_no_span(client: Client, watch: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("opentelemetry.sdk.metrics.Histogram.record", lambda *_, **__: 1 / 0)
+    name = jobs(client, [b"a"])
+    watch.ended(f"send {name}", 1)
+    assert not watch.points("messaging.client.operation.duration", name)
 
 
 def test_traces_cross_to_and_from_confluent_kafka(client: Client, bootstrap: str, topic: str, watch: Watch) -> None:
