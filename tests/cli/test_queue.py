@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import Iterator
 
 import pytest
 
 from logeion import Client, ClientError, Topic, TopicPartition, connect
+from logeion.client.consumer.scan import Scan
 from tests.cli.commands import as_json, logeion
 from tests.client.brokers import some_broker
 from tests.client.queues import PATIENCE_S, jobs, keep_dead_letters, lags, next_job, records, wait_until_finished
@@ -172,3 +174,29 @@ def test_the_newest_letters_are_found_behind_those_of_another_queue(client: Clie
     client.admin.redrive_queue(name, limit=2)
     found = client.admin.dead_letters(name, limit=2)
     assert [(row.topic, row.letter_offset, row.redriven) for row in found] == [(name, 2, False), (name, 1, True)]
+
+
+@pytest.mark.second_tier
+def test_a_redrive_that_a_deletion_overtakes_sends_what_it_has_read_and_the_next_sends_the_rest(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    name, target = jobs(client, []), jobs(client, [])
+    letters = keep_dead_letters(client, name, copies=True)
+    for count, value in enumerate((b"a", b"b", b"c"), 1):
+        with client.producer() as producer:
+            producer.send(name, value)
+        reject(client, name, name, 1)
+        records(client, letters, count)
+    fetch = Scan._fetch
+
+    async def overtaken(scan: Scan, offset: int) -> object:
+        if offset == 1:
+            await asyncio.to_thread(client.admin.delete_records, letters, 0, 2)
+        return await fetch(scan, offset)
+
+    monkeypatch.setattr("logeion.client.consumer.scan.FETCH_BYTES", 1)  # one letter in each fetch
+    monkeypatch.setattr(Scan, "_fetch", overtaken)
+    with pytest.raises(ClientError, match=r"(?s)deleted meanwhile.*redrive again"):
+        client.admin.redrive_queue(name, to=target)
+    assert client.admin.redrive_queue(name, to=target).sent == {target: 1}
+    assert [record.value for record in records(client, target, 2)] == [b"a", b"c"]
