@@ -3,7 +3,7 @@
 import { addAcl, deleteAcl, deleteQuota, deleteUser, QUOTAS, setPassword, setQuota, whose } from "./access_acts.js";
 import { getCalmly } from "./api.js";
 import { h } from "./dom.js";
-import { address, badge, button, card, empty, filter, listing, pager, rowButton, table } from "./parts.js";
+import { address, badge, button, card, empty, listing, pager, rowButton, table } from "./parts.js";
 
 const LISTS = {
   users: {
@@ -11,7 +11,7 @@ const LISTS = {
     none: "No user has a password in the cluster. Users of sasl.users_file and of certificates are not listed.",
     add: (may) => safe(may) && button("Create user", () => setPassword(), "primary"),
     columns: [
-      ["User", (user) => user.name, "name"],
+      ["User", "name", "name"],
       ["Mechanisms", (user) => Object.keys(user.mechanisms).sort().join(", "), "wide.muted"],
     ],
     actions: ({ name }, may) => [
@@ -24,7 +24,7 @@ const LISTS = {
     none: "There are no ACLs yet.",
     add: () => button("Add ACL", addAcl, "primary"),
     columns: [
-      ["Principal", (acl) => acl.principal, "name"],
+      ["Principal", "principal", "name"],
       ["Operation", (acl) => badge(operation(acl), acl.deny ? "bad" : "good")],
       ["Resource", resource, "name"],
       ["From", (acl) => (acl.host === "*" ? h("span.muted", "any host") : acl.host)],
@@ -74,10 +74,10 @@ export function accessPage(visit) {
     return card("", [
       top,
       list.total
-        ? [h("div.stacked", table(list.rows, (row) => JSON.stringify(row), [...columns, ...last])), pager(visit, list)]
+        ? [h("div.stacked", table(list.rows, JSON.stringify, [...columns, ...last])), pager(visit, list)]
         : empty(visit.parameters.match ? "Nothing has this in its name." : none),
       changes && name === "users" && !safe(may) && h("div.pager", "Passwords can be set only over HTTPS."),
     ]);
   }
-  return { title: "Access", tools: filter(visit, "Filter by name"), draw };
+  return { filter: "Filter by name", draw };
 }

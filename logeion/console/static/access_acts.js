@@ -33,8 +33,8 @@ export function setPassword(known) {
       ? "A new user has no rights until an ACL gives some. For a name in sasl.users_file, this replaces the password."
       : "The user's logins to the console end."),
     fields: [
-      { name: "name", label: "Name", required: true, when: () => creates },
-      { name: "password", label: "Password", ...secret },
+      { name: "name", required: true, when: () => creates },
+      { name: "password", ...secret },
       { name: "repeated", label: "Password again", ...secret },
     ],
     verb: creates ? "Create" : "Change",
@@ -53,7 +53,7 @@ export function setPassword(known) {
 export function deleteUser(name) {
   act({
     title: `Delete the user ${name}`,
-    intro: h("p", "The user can no longer log in. Its ACLs, its quotas and its clients' open connections stay."),
+    intro: "The user can no longer log in. Its ACLs, its quotas and its clients' open connections stay.",
     confirm: name,
     verb: "Delete user",
     command: (logeion) => logeion("user delete", [name]),
@@ -78,12 +78,12 @@ export function addAcl() {
   ));
   act({
     title: "Add an ACL",
-    intro: h("p", "A producer needs write on its topic. A consumer needs read on its topic and on its group."),
+    intro: "A producer needs write on its topic. A consumer needs read on its topic and on its group.",
     fields: [
-      { name: "user", label: "User", required: true, placeholder: "a name, or * for all", half: true },
-      { name: "verb", label: "Permission", type: "select", options: { allow: "Allow", deny: "Deny" }, half: true },
-      { name: "resource", label: "Resource", type: "select", options: resources, half: true },
-      { name: "name", label: "Name", required: true, placeholder: "a name, or * for all", half: true, when: named },
+      { name: "user", required: true, placeholder: "a name, or * for all", half: true },
+      { name: "verb", label: "Permission", options: { allow: "Allow", deny: "Deny" }, half: true },
+      { name: "resource", options: resources, half: true },
+      { name: "name", required: true, placeholder: "a name, or * for all", half: true, when: named },
       { name: "prefixed", label: "All names that begin like this", type: "checkbox", when: named },
       ...operations,
       { name: "host", label: "From address", placeholder: "any" },
@@ -153,8 +153,8 @@ export function setQuota(known) {
   }
   act({
     title: known ? `Change the quota of ${whose(known)}` : "Add a quota",
-    intro: h("p", "Each node counts for itself."),
-    fields: known ? limits : [{ name: "kind", label: "For", type: "select", options }, ...names, ...limits],
+    intro: "Each node counts for itself.",
+    fields: known ? limits : [{ name: "kind", label: "For", options }, ...names, ...limits],
     verb: known ? "Change" : "Add",
     command,
     async send(values) {
@@ -169,7 +169,7 @@ export function setQuota(known) {
 export function deleteQuota(quota) {
   act({
     title: `Delete the quota of ${whose(quota)}`,
-    intro: h("p", "A default quota then applies, if there is one."),
+    intro: "A default quota then applies, if there is one.",
     verb: "Delete quota",
     command: (logeion) => logeion("quota delete", [], entityOptions(quota)),
     async send() {

@@ -3,14 +3,13 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { bytes, count, duration, moment, plural } from "./format.js";
-import { button, card, empty, filter, notice, onDemand, stateBadge, table } from "./parts.js";
+import { bold, button, card, detail, empty, figure, notice, onDemand, stateBadge, table } from "./parts.js";
 
 const ACTORS_OF_A_NODE = 40;
 const RESTARTED_SHOWN = 5;
 
-const attempt = onDemand("./acts.js", "attempt");
-const confirmOrder = onDemand("./acts.js", "confirmOrder");
-const openDialog = onDemand("./dialogs.js", "openDialog");
+const { attempt, confirmOrder } = onDemand("./acts.js");
+const { openDialog } = onDemand("./dialogs.js");
 
 const target = (actor) => `${actor.id}@${actor.node}`;
 const opener = (actor) => button(actor.id, () => openActor(actor), "link");
@@ -22,16 +21,16 @@ export function actorsPage(visit) {
     failed.sort((left, right) => right.restarts - left.restarts);
     return [failed.length > 0 && card("Most restarts", failedTable(failed)), nodes.map(nodeCard)];
   }
-  return { title: "Actors", tools: filter(visit, "Filter actors"), draw };
+  return { filter: "Filter actors", draw };
 }
 
 function failedTable(actors) {
   return table(actors.slice(0, RESTARTED_SHOWN), target, [
     ["Actor", opener, "name"],
-    ["Node", (actor) => actor.node, "number"],
-    ["Restarts", (actor) => h("b", count(actor.restarts)), "number"],
-    ["Last error", (actor) => actor.last_error, "name.wide"],
-    ["At", (actor) => moment(actor.last_error_ms), "number.wide"],
+    ["Node", "node", "number"],
+    figure("Restarts", "restarts", bold),
+    ["Last error", "last_error", "name.wide"],
+    detail("At", "last_error_ms", moment),
   ]);
 }
 
@@ -47,15 +46,15 @@ function inOrder(actors) {
 function nodeCard(node) {
   const tree = table(inOrder(node.actors), target, [
     ["Actor", (actor) => h(`div.depth${actor.depth}`, opener(actor), h("span.muted", ` ${actor.cause}`)), "name.tree"],
-    ["State", (actor) => stateBadge(actor.state)],
-    ["Epoch", (actor) => actor.epoch, "number.wide"],
+    ["State", stateBadge],
+    ["Epoch", "epoch", "number.wide"],
     ["Restarts", (actor) => h(actor.restarts ? "b" : "span.muted", count(actor.restarts)), "number"],
     ["Waiting", (actor) => h(actor.waiting ? "b" : "span.muted", count(actor.waiting)), "number.wide"],
     ["In handlers", (actor) => duration(actor.handler_s * 1000), "number.wide"],
     ["Memory", (actor) => actor.memory && bytes(actor.memory), "number.wide"],
   ]);
   const omitted = node.omitted > 0 && h("div.pager", `Use the filter to find ${plural(node.omitted, "more actor")}.`);
-  return card(`Node ${node.node}`, node.actors.length ? [tree, omitted] : empty(node.error), stateBadge(node.state));
+  return card(`Node ${node.node}`, node.actors.length ? [tree, omitted] : empty(node.error), stateBadge(node));
 }
 
 function openActor(actor) {
@@ -68,7 +67,7 @@ function openActor(actor) {
   }
   const process = actor.pid ? ` in process ${actor.pid}` : "";
   openDialog(actor.id,
-    h("p", stateBadge(actor.state), ` on node ${actor.node}${process}, after ${plural(actor.restarts, "restart")}`),
+    h("p", stateBadge(actor), ` on node ${actor.node}${process}, after ${plural(actor.restarts, "restart")}`),
     actor.last_error && notice("warn", `${moment(actor.last_error_ms)}: ${actor.last_error}`),
     h("div.row",
       button("Show log", () => attempt(openLog)),

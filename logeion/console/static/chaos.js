@@ -32,9 +32,9 @@ export function chaosPage() {
     const [chaos, cluster] = await Promise.all([get("chaos"), loadOverview()]);
     if (!chaos.enabled) return card("", empty("This cluster does not allow faults. The setting is:", "chaos.enabled"));
     const heal = button("Heal all", () => attempt(() => post("chaos", { verb: "heal" })), "primary");
-    const nodes = table(cluster.nodes, (node) => node.node, [
+    const nodes = table(cluster.nodes, "node", [
       ["Node", (node) => [h("b", node.node), node.node === cluster.node && h("span.muted.wide", " this page")]],
-      ["State", (node) => stateBadge(node.state)],
+      ["State", stateBadge],
       ["Fault", (node) => buttons(["Kill", "Pause", "Partition"], () => String(node.node))],
     ]);
     return [
@@ -48,7 +48,7 @@ export function chaosPage() {
     h("label", "Seconds", seconds),
     buttons(VERBS, () => target.value.trim()),
   );
-  return { title: "Chaos", tools, draw };
+  return { tools, draw };
 }
 
 async function timelines(faults) {

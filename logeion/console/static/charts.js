@@ -103,6 +103,11 @@ export function chart(title, labelled, format = short) {
   );
 }
 
+export function topChart(title, { rows }, lineOf) {
+  const top = rows.filter((row) => !row.hidden).slice(0, 5).sort((left, right) => left.name.localeCompare(right.name));
+  return top.length > 0 && chart(title, top.map((row) => [row.name, lineOf(row)]));
+}
+
 export function sparkline(line) {
   const recent = { points: line.points.slice(-60) };
   return plot([recent], scaleOf([recent]), { class: "sparkline", "aria-hidden": "true" });

@@ -1,6 +1,6 @@
 // Makes and updates elements. A string always becomes a text node, so no name or record can become markup.
 
-const SVG = new Set(["svg", "path", "rect", "title"]);
+const SVG = new Set(["svg", "path"]);
 
 /** An element. `name` is a tag with classes, such as "td.number". An object before the children holds attributes. */
 export function h(name, ...children) {

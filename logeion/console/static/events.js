@@ -50,5 +50,5 @@ export function eventsPage(visit) {
   const levels = { info: "Changes", warning: "Problems", debug: "Everything" };
   const onchange = (event) => visit.change({ level: event.target.value });
   const level = choice({ "aria-label": "Level", onchange }, levels, visit.parameters.level);
-  return { title: "Events", tools: h("div.row", level, filter(visit, "Filter events")), draw };
+  return { tools: h("div.row", level, filter(visit, "Filter events")), draw };
 }

@@ -5,6 +5,7 @@ const brief = new Intl.NumberFormat("en", { notation: "compact", maximumSignific
 const known = (format) => (value) => (Number.isFinite(value) ? format(value) : "–");
 
 export const count = known(whole.format);
+export const unlessZero = (value) => count(value || null);
 export const short = known((value) => brief.format(Math.round(value * 10) / 10));
 
 export const bytes = known((value) => {
@@ -34,8 +35,10 @@ export function plural(number, noun) {
   return `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 }
 
+export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
 export function sentence(text) {
-  return `${text.charAt(0).toUpperCase()}${text.slice(1)}${/[.?]$/.test(text) ? "" : "."}`;
+  return `${capital(text)}${/[.?]$/.test(text) ? "" : "."}`;
 }
 
 // A string, an empty object or list, a punctuation mark, or any other value.

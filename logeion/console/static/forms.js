@@ -1,11 +1,11 @@
 // The one kind of form: fields, a preview, the command that does the same, and the node's refusal.
 //
-// A field has a `name`, a `label`, and attributes of its input. `type` may also be "lines", "select" or "checks"; the
-// last two take `options`. `hint` explains the field, and `when(values)` says whether the field applies.
+// A field has a `name`, a `label` if that differs, and attributes of its input. `type` may also be "lines", or "checks"
+// of `options`; `options` alone make a list. `hint` explains the field, and `when(values)` says whether it applies.
 
 import { dialog, openDialog } from "./dialogs.js";
 import { h, show } from "./dom.js";
-import { sentence } from "./format.js";
+import { capital, sentence } from "./format.js";
 import { button, choice, copyButton, notice, previewTable } from "./parts.js";
 
 const PREVIEW_AFTER_MS = 250;
@@ -92,7 +92,7 @@ export function openForm({ title, intro, fields = [], verb, confirm, preview, co
   }
 
   function open() {
-    openDialog(title, intro, form);
+    openDialog(title, typeof intro === "string" ? h("p", intro) : intro, form);
   }
 
   function reopen() {
@@ -122,7 +122,7 @@ function commandBlock(command, values, note) {
 
 /** A field's element, and how its value is read. An empty number or time is undefined. */
 function control(field, index) {
-  const { label, hint, when, options, half, type = "text", value, ...rest } = field;
+  const { label = capital(field.name), hint, when, options, half, type = "text", value, ...rest } = field;
   const id = `field-${index}`;
   const attributes = { id, autocomplete: "off", autocapitalize: "off", spellcheck: "false", ...rest };
   if (hint) attributes["aria-describedby"] = `${id}-hint`;
@@ -141,7 +141,7 @@ function control(field, index) {
     const box = h("input", { ...attributes, type, checked: value });
     return wrapped(() => box.checked, h("label.check", box, label));
   }
-  if (type === "select") return labelled(choice(attributes, options, value), String);
+  if (options) return labelled(choice(attributes, options, value), String);
   if (type === "lines") return labelled(h("textarea", { rows: 2, ...attributes }, value), String);
   if (type === "number") {
     const input = h("input", { type, value, min: 0, max: Number.MAX_SAFE_INTEGER, ...attributes });

@@ -2,9 +2,8 @@
 
 import { act } from "./acts.js";
 import { post } from "./api.js";
-import { h } from "./dom.js";
 import { count, plural } from "./format.js";
-import { notice } from "./parts.js";
+import { bold, figure, named, notice } from "./parts.js";
 import { isoTime, PLACE_FIELDS } from "./topic_acts.js";
 
 const TARGETS = {
@@ -15,9 +14,9 @@ const TARGETS = {
   shift: "Some records on or back",
 };
 const PREVIEW = [
-  ["Partition", (row) => `${row.topic}-${row.partition}`, "name"],
-  ["Committed", (row) => count(row.committed), "number"],
-  ["New", (row) => h("b", count(row.new)), "number"],
+  ["Partition", named, "name"],
+  figure("Committed", "committed"),
+  figure("New", "new", bold),
   ["Moves", moved, "number.muted"],
 ];
 
@@ -40,10 +39,10 @@ export function resetGroup({ name, members }) {
     title: `Reset the offsets of ${name}`,
     intro: members.length > 0 && notice("warn", `Stop the group's ${plural(members.length, "consumer")} first.`),
     fields: [
-      { name: "to", label: "Move to", type: "select", options: TARGETS, half: true },
+      { name: "to", label: "Move to", options: TARGETS, half: true },
       ...PLACE_FIELDS,
       { ...shift, half: true, when: ({ to }) => to === "shift" },
-      { name: "topics", label: "Topics", placeholder: "all", hint: "Such as orders, or orders:0 for one partition" },
+      { name: "topics", placeholder: "all", hint: "Such as orders, or orders:0 for one partition" },
       { name: "committed", label: "The group reads only committed transactions", type: "checkbox" },
     ],
     preview,

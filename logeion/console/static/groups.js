@@ -1,18 +1,19 @@
 // The consumer groups by lag, and one group with its partitions and members.
 
 import { get } from "./api.js";
-import { chart, rates, series, sparkline } from "./charts.js";
+import { chart, rates, series, sparkline, topChart } from "./charts.js";
 import { h, show } from "./dom.js";
 import { count, duration, short } from "./format.js";
 import {
-  badge, card, empty, filter, hiddenFigures, link, listing, noneSeen, notice, offered, onDemand, pager, table, tiles,
+  badge, bold, card, detail, empty, figure, hiddenFigures, linkTo, listing, named, noneSeen, notice, offered, onDemand,
+  pager, recordsLink, table, tiles,
 } from "./parts.js";
 
 // Twice the interval at which clients commit by default.
 const STUCK_MS = 10_000;
 const TOPICS_NAMED = 3;
 
-const resetGroup = onDemand("./group_acts.js", "resetGroup");
+const { resetGroup } = onDemand("./group_acts.js");
 
 const lags = (group, at) => series(`lag ${group.name}`).add(at, group.lag);
 const commits = (group, at) => rates(`committed ${group.name}`, at, group.committed, STUCK_MS);
@@ -35,28 +36,25 @@ export function groupsPage(visit) {
   async function draw() {
     const list = await get("groups", { topic, ...listing(visit) });
     const warning = !list.complete && notice("warn", "Groups may be missing, because a node does not answer.");
-    const none = visit.parameters.match ? "No group has this in its name." : "There are no consumer groups yet.";
-    if (!list.total) return warning || card("", await noneSeen("groups", none));
-    const largest = list.rows.filter((group) => !group.hidden).slice(0, 5)
-      .sort((left, right) => left.name.localeCompare(right.name));
+    if (!list.total) return warning || card("", await noneSeen(visit, "group", "There are no consumer groups yet."));
     return [
       warning,
-      largest.length > 0 && chart("Largest lags", largest.map((group) => [group.name, lags(group, list.at_ms)])),
+      topChart("Largest lags", list, (group) => lags(group, list.at_ms)),
       card("", [groupTable(list), pager(visit, list)]),
     ];
   }
-  return { title: topic ? `Groups of ${topic}` : "Groups", tools: filter(visit, "Filter groups"), draw };
+  return { title: topic ? `Groups of ${topic}` : "Groups", filter: "Filter groups", draw };
 }
 
 function groupTable({ rows, at_ms }) {
   const more = (topics) => (topics.length > TOPICS_NAMED ? ` and ${topics.length - TOPICS_NAMED} more` : "");
-  return table(rows, (group) => group.name, [
-    ["Group", (group) => link(group.name, "group", { name: group.name }), "name"],
+  return table(rows, "name", [
+    ["Group", linkTo("group"), "name"],
     ["Progress", (group) => progress(group.name, group, group.members !== 0, at_ms)],
     ["Topics", ({ topics }) => topics.slice(0, TOPICS_NAMED).join(", ") + more(topics), "name.wide"],
-    ["Members", (group) => count(group.members), "number.wide"],
+    detail("Members", "members"),
     ["Committed/s", (group) => short(commits(group, at_ms).last), "number.wide"],
-    ["Lag", (group) => h("b", count(group.lag)), "number"],
+    figure("Lag", "lag", bold),
     ["Trend", (group) => sparkline(lags(group, at_ms)), "trend.wide"],
   ]);
 }
@@ -84,28 +82,26 @@ export function groupPage(visit) {
       card("Members", group.members.length ? memberTable(group) : empty(none)),
     ];
   }
-  return { title: name, trail: [["Groups", "groups"]], tools, draw };
+  return { title: name, tools, draw };
 }
 
 function partitionTable(group) {
-  const named = (row) => `${row.topic}-${row.partition}`;
   const hasMember = (row) => (group.member_count === null ? null : row.member !== null);
-  const next = ({ topic, partition, committed }) => ({ topic, partition, from: "offset", offset: committed ?? 0 });
   return table(group.rows, named, [
-    ["Partition", (row) => link(named(row), "records", next(row)), "name"],
+    ["Partition", (row) => recordsLink(row, row.committed ?? 0), "name"],
     ["Progress", (row) => progress(`${group.name}\n${named(row)}`, row, hasMember(row), group.at_ms)],
     ["Member", ({ member }) => (member ? `${member.client_id} at ${member.host}` : "–"), "name.wide"],
-    ["Committed", (row) => count(row.committed), "number.wide"],
-    ["End offset", (row) => count(row.end), "number.wide"],
-    ["Lag", (row) => h("b", count(row.lag)), "number"],
+    detail("Committed", "committed"),
+    detail("End offset", "end"),
+    figure("Lag", "lag", bold),
   ]);
 }
 
 function memberTable({ members }) {
-  return table(members, (member) => member.id, [
-    ["Client", (member) => member.client_id, "name"],
-    ["Host", (member) => member.host],
-    ["Member id", (member) => member.id, "name.wide.muted"],
-    ["Partitions", (member) => count(member.partitions), "number"],
+  return table(members, "id", [
+    ["Client", "client_id", "name"],
+    ["Host", "host"],
+    ["Member id", "id", "name.wide.muted"],
+    figure("Partitions", "partitions"),
   ]);
 }

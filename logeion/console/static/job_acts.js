@@ -2,13 +2,12 @@
 
 import { act } from "./acts.js";
 import { post } from "./api.js";
-import { h } from "./dom.js";
 
 function order(verb, name, intro, form = {}) {
   const word = verb.toLowerCase();
   act({
     title: `${verb} ${name}`,
-    intro: h("p", intro),
+    intro,
     verb,
     command: (logeion) => logeion(`job ${word}`, [name]),
     async send(values) {
@@ -22,7 +21,7 @@ function order(verb, name, intro, form = {}) {
 export function restartJob(name, runners) {
   const options = Object.fromEntries(runners.map(({ host }) => [host, host]));
   order("Restart", name, "The host's instances restart one at a time. That stops if a restarted instance crashes.", {
-    fields: [{ name: "host", label: "Host", type: "select", options }],
+    fields: [{ name: "host", options }],
     command: (logeion, { host }) => logeion("job restart", [name], { "--host": host }),
   });
 }

@@ -2,46 +2,43 @@
 
 import { get } from "./api.js";
 import { h, show } from "./dom.js";
-import { count, short } from "./format.js";
-import { badge, card, empty, filter, link, listing, noneSeen, notice, offered, onDemand, pager, table } from "./parts.js";
+import { count, short, unlessZero } from "./format.js";
+import {
+  badge, card, detail, empty, figure, linkTo, listing, noneSeen, notice, offered, onDemand, pager, table,
+} from "./parts.js";
 
 const TONES = { running: "good", finished: "plain", stopped: "plain", failed: "bad", lost: "bad", unknown: "bad" };
-const state = (text) => badge(text, TONES[text] ?? "warn");
+const stateOf = ({ state }) => badge(state, TONES[state] ?? "warn");
 const alive = (runner) => runner.state === "running" || runner.state === "paused";
-// A figure has its column while any row has a value.
 const FIGURES = [
-  ["In/s", (figures) => figures.in_per_s, short, "number.wide"],
-  ["Out/s", (figures) => figures.out_per_s, short, "number.wide"],
-  ["Lag", (figures) => figures.lag, count, "number"],
-  ["Failed", (figures) => figures.failed, count, "number.wide"],
-  ["Handler", (figures) => figures.handler_ms, (ms) => `${Number(ms.toPrecision(3))} ms`, "number.wide"],
-  ["Late", (figures) => figures.late || null, count, "number.wide"],
-  ["Restoring", (figures) => figures.restoring || null, count, "number.wide"],
+  detail("In/s", "in_per_s", short),
+  detail("Out/s", "out_per_s", short),
+  figure("Lag", "lag"),
+  detail("Failed", "failed"),
+  detail("Handler", "handler_ms", (ms) => (ms === null ? "–" : `${Number(ms.toPrecision(3))} ms`)),
+  detail("Late", "late", unlessZero),
+  detail("Restoring", "restoring", unlessZero),
 ];
 
-const pauseJob = onDemand("./job_acts.js", "pauseJob");
-const restartJob = onDemand("./job_acts.js", "restartJob");
-const resumeJob = onDemand("./job_acts.js", "resumeJob");
-const scaleJob = onDemand("./job_acts.js", "scaleJob");
+const { pauseJob, restartJob, resumeJob, scaleJob } = onDemand("./job_acts.js");
 
 export function jobsPage(visit) {
   async function draw() {
     const list = await get("jobs", listing(visit));
-    const none = visit.parameters.match
-      ? ["No program has this in its name."]
-      : ["No program runs.", "logeion run --name billing -n 4 -- python billing.py"];
-    const content = list.total ? [jobTable(list.rows), pager(visit, list)] : await noneSeen("programs", ...none);
-    return card("Programs", content);
+    return card("Programs", list.total
+      ? [jobTable(list.rows), pager(visit, list)]
+      : await noneSeen(visit, "program", "No program runs.", "logeion run --name billing -n 4 -- python billing.py"));
   }
-  return { title: "Programs", tools: filter(visit, "Filter programs"), draw };
+  return { filter: "Filter programs", draw };
 }
 
-export function jobPage({ parameters: { name } }) {
+export function jobPage(visit) {
+  const { name } = visit.parameters;
   const tools = h("div.row");
   async function draw() {
     const job = (await get("jobs", { match: name, limit: 1000 })).rows.find((row) => row.name === name);
     show(tools, job && buttons(job));
-    if (!job) return card("", await noneSeen("programs", "There is no program of this name."));
+    if (!job) return card("", await noneSeen(visit, "program", "There is no program of this name."));
     const rows = job.runners.flatMap((runner) => runner.instances.map((instance) => ({
       ...instance,
       id: `${job.name}.${runner.host}.${instance.number}`,
@@ -56,7 +53,7 @@ export function jobPage({ parameters: { name } }) {
       card("Instances", rows.length ? instanceTable(rows) : empty(none)),
     ];
   }
-  return { title: name, trail: [["Programs", "jobs"]], tools, draw };
+  return { title: name, tools, draw };
 }
 
 function buttons({ name, runners, may }) {
@@ -71,33 +68,32 @@ function buttons({ name, runners, may }) {
   ];
 }
 
+/** A figure has its column while any row has a value. */
 function figureColumns(rows) {
-  return FIGURES.flatMap(([head, read, format, style]) => {
-    const has = (row) => row.figures && read(row.figures) !== null;
-    return rows.some(has) ? [[head, (row) => (has(row) ? format(read(row.figures)) : "–"), style]] : [];
-  });
+  return FIGURES.map(([head, cell, style]) => [head, ({ figures }) => (figures ? cell(figures) : "–"), style])
+    .filter(([, cell]) => rows.some((row) => cell(row) !== "–"));
 }
 
 function jobTable(rows) {
   const known = (cell) => (row) => (row.state === "unknown" ? "–" : cell(row));
-  return table(rows, (row) => row.name, [
-    ["Program", (row) => link(row.name, "job", { name: row.name }), "name"],
-    ["State", (row) => state(row.state)],
+  return table(rows, "name", [
+    ["Program", linkTo("job"), "name"],
+    ["State", stateOf],
     ["Running", known((row) => `${count(row.running)} of ${count(row.wanted)}`), "number"],
     ["Hosts", known((row) => count(row.runners.filter(alive).length)), "number.wide"],
     ["Restarts", known((row) => count(row.restarts)), "number"],
     ...figureColumns(rows),
-    ["Problem", (row) => row.problem, "wide"],
+    ["Problem", "problem", "wide"],
   ]);
 }
 
 function instanceTable(rows) {
-  return table(rows, (row) => row.id, [
-    ["Instance", (row) => row.id, "name"],
-    ["State", (row) => state(row.state)],
+  return table(rows, "id", [
+    ["Instance", "id", "name"],
+    ["State", stateOf],
     ["Pid", (row) => row.pid || "", "number.wide"],
-    ["Restarts", (row) => count(row.restarts), "number"],
+    figure("Restarts", "restarts"),
     ...figureColumns(rows),
-    ["Last error", (row) => row.last_error, "wide"],
+    ["Last error", "last_error", "wide"],
   ]);
 }

@@ -4,7 +4,7 @@ import { act } from "./acts.js";
 import { getCalmly, post } from "./api.js";
 import { h, show } from "./dom.js";
 import { count, moment, plural } from "./format.js";
-import { badge, card, empty, link, offered, PAGE_ROWS, table } from "./parts.js";
+import { badge, card, detail, empty, figure, link, named, offered, PAGE_ROWS, table } from "./parts.js";
 
 const LETTERS_MAX = 1_000;
 
@@ -12,13 +12,13 @@ const place = (row) => ({ topic: row.letter_topic, partition: row.letter_partiti
 const total = (rows) => rows.reduce((sum, row) => sum + row.jobs, 0);
 
 const COLUMNS = [
-  ["Job", (row) => link(`${row.topic}-${row.partition} at ${row.offset}`, "record", place(row)), "name"],
+  ["Job", (row) => link(`${named(row)} at ${row.offset}`, "record", place(row)), "name"],
   ["Died", (row) => moment(row.timestamp_ms), "muted.wide"],
-  ["Attempts", (row) => count(row.delivery_count), "number.wide"],
+  detail("Attempts", "delivery_count"),
   ["Last reason", why, "name"],
   ["State", ({ redriven }) => (redriven === null ? "–" : redriven ? badge("redriven") : badge("dead", "warn"))],
 ];
-const PREVIEW = [["To topic", (row) => row.topic, "name"], ["Jobs", (row) => count(row.jobs), "number"]];
+const PREVIEW = [["To topic", "topic", "name"], figure("Jobs", "jobs")];
 
 function why({ exception, reason, message, delivery_count, reason_delivery_count: attempt }) {
   if (!exception && !reason) return h("span.muted", message);
@@ -48,7 +48,7 @@ function redrive(name) {
   }
   act({
     title: `Redrive the dead letters of ${name}`,
-    intro: h("p", "Each job that was not redriven yet is sent as a new record. The letters stay."),
+    intro: "Each job that was not redriven yet is sent as a new record. The letters stay.",
     fields: [
       { name: "limit", label: "At most", type: "number", min: 1, max: LETTERS_MAX, value: LETTERS_MAX, half: true },
       { name: "to", label: "To topic", placeholder: "each job's own", half: true },

@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 import { moment, sentence } from "./format.js";
 import { button, notice, onDemand } from "./parts.js";
 
-const openForm = onDemand("./forms.js", "openForm");
+const { openForm } = onDemand("./forms.js");
 
 export const hasPasswords = (access) => Boolean(access.login || access.no_login);
 // A proxy can hide from the node that the browser's own connection has no TLS.
@@ -22,10 +22,10 @@ export async function askWho(then) {
 function askForPassword(then) {
   openForm({
     title: "Log in",
-    intro: h("p", "Use your name and password of this cluster. Your ACLs decide what you see and do."),
+    intro: "Use your name and password of this cluster. Your ACLs decide what you see and do.",
     fields: [
-      { name: "user", label: "User", required: true, autocomplete: "username" },
-      { name: "password", label: "Password", type: "password", required: true, autocomplete: "current-password" },
+      { name: "user", required: true, autocomplete: "username" },
+      { name: "password", type: "password", required: true, autocomplete: "current-password" },
     ],
     verb: "Log in",
     other: button("Use a token", () => askForToken(then), "link"),
@@ -41,7 +41,7 @@ function askForToken(then, warning) {
   openForm({
     title: "Enter the token",
     intro: [warning, h("p", "The token is in the file ", h("code", "admin.token"), " in this node's data directory.")],
-    fields: [{ name: "token", label: "Token", type: "password", required: true, hint: warning && "Not a password." }],
+    fields: [{ name: "token", type: "password", required: true, hint: warning && "Not a password." }],
     verb: "Use token",
     send,
   });

@@ -1,8 +1,9 @@
 // Opens the page that the address names, and keeps it fresh while the tab is visible.
 //
-// A page is a function of a visit. It returns a `title`, optional `tools` that are drawn once, and `draw`, which asks
-// the node and returns the page's content, or undefined if nothing has changed. A page that keeps an answer also has
-// `forget`, so that it asks again. `visit.change` sets parameters of the address and draws the page again.
+// A page is a function of a visit. It returns a `title` unless its tab has it, a `filter`'s label or `tools` that are
+// drawn once, and `draw`, which asks the node and returns the page's content, or undefined if nothing has changed. A
+// page that keeps an answer also has `forget`, so that it asks again. `visit.change` sets parameters of the address and
+// draws the page again.
 //
 // Each file and each question delays the first paint. So the first page gets only the modules that it draws with, and
 // asks alone. The header's questions and all other modules follow.
@@ -12,39 +13,22 @@ import { h, show } from "./dom.js";
 import { sentence } from "./format.js";
 import { onKey } from "./keys.js";
 import { account, canLogIn, takeToken, unlock } from "./login.js";
-import { address, badge, link, notice } from "./parts.js";
+import { address, badge, filter, link, notice } from "./parts.js";
 
 const PAUSE_MS = 400;
 // The header waits at most this long for a slow first page.
 const ALONE_MS = 1_000;
-// The module of each page, and the page's function there.
-const PAGES = new Map(Object.entries({
-  "": ["./overview.js", "overviewPage"],
-  topics: ["./topics.js", "topicsPage"],
-  topic: ["./topics.js", "topicPage"],
-  records: ["./records.js", "recordsPage"],
-  record: ["./record.js", "recordPage"],
-  schemas: ["./schemas.js", "schemasPage"],
-  subject: ["./schemas.js", "subjectPage"],
-  groups: ["./groups.js", "groupsPage"],
-  group: ["./groups.js", "groupPage"],
-  queues: ["./queues.js", "queuesPage"],
-  queue: ["./queues.js", "queuePage"],
-  letters: ["./letters.js", "lettersPage"],
-  transactions: ["./transactions.js", "transactionsPage"],
-  jobs: ["./jobs.js", "jobsPage"],
-  job: ["./jobs.js", "jobPage"],
-  mirrors: ["./mirrors.js", "mirrorsPage"],
-  mirror: ["./mirrors.js", "mirrorPage"],
-  nodes: ["./nodes.js", "nodesPage"],
-  node: ["./nodes.js", "nodePage"],
-  access: ["./access.js", "accessPage"],
-  actors: ["./actors.js", "actorsPage"],
-  events: ["./events.js", "eventsPage"],
-  chaos: ["./chaos.js", "chaosPage"],
-}));
+// The page "x" is the function `xPage` of x.js. The page of one item is in the module of its list.
+const LISTS = {
+  topic: "topics", subject: "schemas", group: "groups", queue: "queues", job: "jobs", mirror: "mirrors", node: "nodes",
+};
+const PAGES = [
+  "", "records", "record", "letters", "transactions", "access", "actors", "events", "chaos",
+  ...Object.entries(LISTS).flat(),
+];
+const fileOf = (name) => `./${LISTS[name] ?? (name || "overview")}.js`;
 // The modules that only `onDemand` names.
-const ACTS = ["./group_acts.js"];
+const ACTS = ["./group_acts.js", "./job_acts.js"];
 const part = (id) => document.getElementById(id);
 
 /** Repeats `load` while the tab is visible. The returned function starts again, and drops an answer under way. */
@@ -112,7 +96,8 @@ const refreshHealth = repeated(
   },
 );
 
-const offer = (name, shown) => (document.querySelector(`nav a[href='#/${name}']`).hidden = !shown);
+const tabOf = (name) => document.querySelector(`nav a[href='#/${name}']`);
+const offer = (name, shown) => (tabOf(name).hidden = !shown);
 
 /** Shows who the visitor is, and the pages that this visitor may see. */
 async function showAccess() {
@@ -136,29 +121,30 @@ async function showFeatures() {
 function openPage() {
   takeToken();
   const [asked, query] = location.hash.slice(2).split("?");
-  const name = PAGES.has(asked) ? asked : "";
+  const name = PAGES.includes(asked) ? asked : "";
   const parameters = Object.fromEntries(new URLSearchParams(query));
   function change(changed) {
     history.replaceState(null, "", address(name, Object.assign(parameters, changed)));
     refreshPage();
   }
-  const [file, pageFunction] = PAGES.get(name);
-  const opening = loadModule(file).then(
-    (module) => module[pageFunction]({ parameters, change }),
+  const visit = { parameters, change };
+  const opening = loadModule(fileOf(name)).then(
+    (module) => module[`${name || "overview"}Page`](visit),
     (error) => ({ title: "Not loaded", draw: () => Promise.reject(error) }),
   );
   page = opening;
-  opening.then((opened) => page === opening && showHeading(name, opened));
+  opening.then((opened) => page === opening && showHeading(name, visit, opened));
   part("heading").replaceChildren();
   show(part("trouble"));
   show(part("page"), h("div.empty.loading", "Loading…"));
   return refreshPage();
 }
 
-function showHeading(name, { title, trail = [], tools }) {
+function showHeading(name, visit, { title = tabOf(name)?.text, trail = [], tools = [], filter: label }) {
+  if (LISTS[name]) trail = [[tabOf(LISTS[name]).text, LISTS[name]]];
   const steps = trail.map((step) => [link(...step), h("span.muted", " / ")]);
   document.title = `${title} · Logeion`;
-  part("heading").replaceChildren(h("h1", steps, title), ...[tools ?? []].flat());
+  part("heading").replaceChildren(h("h1", steps, title), ...[label ? filter(visit, label) : tools].flat());
   for (const tab of document.querySelectorAll("nav a")) {
     tab.ariaCurrent = tab.hash === address(trail[0]?.[1] ?? name) ? "page" : null;
   }
@@ -183,7 +169,7 @@ async function start() {
   });
   refreshHeader();
   // An open console then needs no more files of its node, which may stop or get another release.
-  Promise.allSettled([...[...PAGES.values()].map(([file]) => file), ...ACTS].map(loadModule));
+  Promise.allSettled([...PAGES.map(fileOf), ...ACTS].map(loadModule));
 }
 
 function switchTheme() {

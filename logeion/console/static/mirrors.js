@@ -3,8 +3,10 @@
 import { get } from "./api.js";
 import { chart, series, sparkline } from "./charts.js";
 import { h } from "./dom.js";
-import { bytes, count, sentence } from "./format.js";
-import { badge, card, empty, filter, link, listing, notice, pager, table, tiles } from "./parts.js";
+import { bytes, count, sentence, unlessZero } from "./format.js";
+import {
+  badge, bold, card, detail, empty, figure, linkTo, listing, named, notice, pager, table, tiles, topicLink,
+} from "./parts.js";
 
 // Each other state is the cause of a stop.
 const TONES = {
@@ -25,21 +27,21 @@ export function mirrorsPage(visit) {
   async function draw() {
     const list = await get("mirrors", listing(visit));
     if (!list.total) return card("", empty("There are no mirrors.", "logeion mirror create NAME --from ADDRESS"));
-    const linked = (mirror) => link(mirror.name, "mirror", { name: mirror.name });
+    const linked = linkTo("mirror");
     const failing = list.rows.filter((mirror) => mirror.problem);
-    const rows = table(list.rows, (mirror) => mirror.name, [
+    const rows = table(list.rows, "name", [
       ["Mirror", linked, "name"],
       ["State", health],
-      ["Source", (mirror) => mirror.source, "name.wide"],
-      ["Topics", (mirror) => count(mirror.topics || null), "number.wide"],
-      ["Partitions", (mirror) => count(mirror.partitions || null), "number.wide"],
-      ["Lag", (mirror) => h("b", count(mirror.lag)), "number"],
+      ["Source", "source", "name.wide"],
+      detail("Topics", "topics", unlessZero),
+      detail("Partitions", "partitions", unlessZero),
+      figure("Lag", "lag", bold),
       ["Trend", (mirror) => sparkline(lagOf(mirror, list.at_ms)), "trend.wide"],
     ]);
     const problem = (mirror) => notice(mirror.states.stopped ? "bad" : "warn", linked(mirror), mirror.problem);
     return [h("div.stack", failing.map(problem)), card("", [rows, pager(visit, list)])];
   }
-  return { title: "Mirrors", draw };
+  return { draw };
 }
 
 export function mirrorPage(visit) {
@@ -69,17 +71,16 @@ export function mirrorPage(visit) {
       card("Partitions", partitions, h("span.muted.name", `From ${mirror.source}`)),
     ];
   }
-  return { title: name, trail: [["Mirrors", "mirrors"]], tools: filter(visit, "Filter topics"), draw };
+  return { title: name, filter: "Filter topics", draw };
 }
 
 function partitionTable({ rows }) {
-  const named = (row) => `${row.topic}-${row.partition}`;
   const why = (row) => row.error && h("div.muted", sentence(row.error));
   return table(rows, named, [
-    ["Partition", (row) => [link(named(row), "topic", { name: row.topic }), why(row)], "name"],
+    ["Partition", (row) => [topicLink(row), why(row)], "name"],
     ["State", stateOf],
-    ["End here", (row) => offset(row.end), "number.wide"],
-    ["At the source", (row) => offset(row.source_end), "number.wide"],
-    ["Lag", (row) => h("b", count(row.lag)), "number"],
+    detail("End here", "end", offset),
+    detail("At the source", "source_end", offset),
+    figure("Lag", "lag", bold),
   ]);
 }

@@ -2,8 +2,8 @@
 
 import { getCalmly } from "./api.js";
 import { h } from "./dom.js";
-import { bytes, count } from "./format.js";
-import { card, empty, filter, link, listing, pager, table } from "./parts.js";
+import { bytes } from "./format.js";
+import { card, detail, empty, figure, link, listing, named, pager, table, topicLink } from "./parts.js";
 import { settingsTable } from "./settings.js";
 
 const FULL = 0.9;
@@ -22,7 +22,7 @@ export function nodesPage(visit) {
       moves && card("Reassignments", moves.total ? [moveTable(moves.rows), pager(visit, moves)] : none),
     ];
   }
-  return { title: "Nodes", draw };
+  return { draw };
 }
 
 function bar(label, part, whole, tone = "") {
@@ -40,25 +40,24 @@ function diskTable(rows, may) {
   return table(rows, (row) => `${row.node} ${row.path}`, [
     ["Node", (row) => h("b", row.node)],
     ["Used", used, "name"],
-    ["Free", (row) => bytes(row.free), "number"],
-    ["Size", (row) => bytes(row.total), "number.wide"],
-    ["Logs", (row) => bytes(row.logs), "number.wide"],
-    ["Replicas", (row) => count(row.replicas), "number.wide"],
+    figure("Free", "free", bytes),
+    detail("Size", "total", bytes),
+    detail("Logs", "logs", bytes),
+    detail("Replicas", "replicas"),
     ["Directory", (row) => row.path ?? "–", "name.wide.muted"],
     ...(may.includes("see_node_settings") ? [[h("span.unseen", "Actions"), settings, "actions"]] : []),
   ]);
 }
 
 function moveTable(rows) {
-  const named = (row) => `${row.topic}-${row.partition}`;
   const chips = (nodes, but) => nodes.filter((node) => !but.includes(node)).map((node) => h("span.chip", node));
   return table(rows, named, [
-    ["Partition", (row) => link(named(row), "topic", { name: row.topic }), "name"],
+    ["Partition", topicLink, "name"],
     ["From", (row) => chips(row.replicas, row.adding)],
     ["To", (row) => chips(row.replicas, row.removing)],
     ["Progress", (row) => bar("Copied", row.copied, row.size)],
-    ["Copied", (row) => bytes(row.copied), "number.wide"],
-    ["Size", (row) => bytes(row.size), "number.wide"],
+    detail("Copied", "copied", bytes),
+    detail("Size", "size", bytes),
   ]);
 }
 
@@ -69,6 +68,5 @@ export function nodePage(visit) {
     const rows = (await getCalmly("node/settings", { node })).rows.filter((row) => row.name.includes(match));
     return card("", rows.length ? settingsTable(rows, "node") : empty("No setting has this in its name."));
   }
-  const tools = filter(visit, "Filter settings");
-  return { title: `Settings of node ${node}`, trail: [["Nodes", "nodes"]], tools, draw };
+  return { title: `Settings of node ${node}`, filter: "Filter settings", draw };
 }

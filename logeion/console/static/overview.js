@@ -5,7 +5,9 @@ import { chart, series } from "./charts.js";
 import { h } from "./dom.js";
 import { eventList } from "./events.js";
 import { bytes, count, plural, short } from "./format.js";
-import { badge, card, empty, link, notice, PROBLEMS, stateBadge, table, tiles } from "./parts.js";
+import {
+  badge, card, detail, empty, figure, link, notice, PROBLEMS, stateBadge, table, tiles, topicLink,
+} from "./parts.js";
 
 const STALLED = ["stalled by a leader that does not answer or cannot write", "bad"];
 const MEANINGS = {
@@ -61,14 +63,14 @@ export function overviewPage() {
       card("Latest events", eventList(events, { most: 6 }), link("All events", "events")),
     ];
   }
-  return { title: "Overview", draw };
+  return { draw };
 }
 
 function problems(cluster) {
   const away = cluster.nodes.filter((node) => node.state !== "running");
   const partitions = Object.entries({ stalled: STALLED, ...PROBLEMS }).map(([name, [text, tone]]) => {
     const { total, rows } = cluster[name];
-    const links = rows.map((row) => link(`${row.topic}-${row.partition}`, "topic", { name: row.topic }));
+    const links = rows.map(topicLink);
     const more = total > rows.length && link(`and ${count(total - rows.length)} more`, "topics");
     const verb = total === 1 ? "is" : "are";
     const progress = name === "reassigning" && link("Show the progress", "nodes");
@@ -87,13 +89,13 @@ function problems(cluster) {
 
 function nodeTable(cluster) {
   const role = (node) => node.node === cluster.controller && h("span.muted.wide", " controller");
-  return table(cluster.nodes, (node) => node.node, [
+  return table(cluster.nodes, "node", [
     ["Node", (node) => [h("b", node.node), role(node)]],
-    ["State", (node) => stateBadge(node.state)],
+    ["State", stateBadge],
     ["Address", (node) => `${node.host}:${node.port}${node.rack ? ` in ${node.rack}` : ""}`, "wide"],
-    ["Leads", (node) => count(node.leads), "number"],
-    ["Replicas", (node) => count(node.replicas), "number.wide"],
-    ["Connections", (node) => count(node.connections), "number.wide"],
+    figure("Leads", "leads"),
+    detail("Replicas", "replicas"),
+    detail("Connections", "connections"),
     ["Records/s", (node) => short(series(`records_in ${node.node}`).rate()), "number"],
   ]);
 }

@@ -18,9 +18,15 @@ export function address(page, parameters = {}) {
   return `#/${page}${queryString(parameters)}`;
 }
 
-export function link(text, page, parameters) {
-  return h("a", { href: address(page, parameters) }, text);
+export function link(text, page, parameters, style = "") {
+  return h(`a.${style}`, { href: address(page, parameters) }, text);
 }
+
+export const named = (row) => `${row.topic}-${row.partition}`;
+export const topicLink = (row) => link(named(row), "topic", { name: row.topic });
+export const recordsLink = ({ topic, partition }, offset) =>
+  link(named({ topic, partition }), "records", { topic, partition, from: "offset", offset });
+export const linkTo = (page) => ({ name }) => link(name, page, { name });
 
 export function button(text, onclick, style = "") {
   return h(`button.${style}`, { type: "button", onclick }, text);
@@ -31,10 +37,11 @@ export function offered(may, ...offers) {
   return offers.filter(([right]) => may.includes(right)).map(([, ...rest]) => button(...rest));
 }
 
-/** Stands for a function of a module that only a click needs, so that no first paint waits for the module. */
-export function onDemand(file, name) {
+/** Stands for the functions of a module that only a click needs, so that no first paint waits for the module. */
+export function onDemand(file) {
   const missing = (error) => show(document.getElementById("done"), h("p", sentence(error.message)));
-  return (...given) => loadModule(file).then((module) => module[name](...given), missing);
+  const get = (_, name) => (...given) => loadModule(file).then((module) => module[name](...given), missing);
+  return new Proxy({}, { get });
 }
 
 /** A button in a table's row. A screen reader also hears what the row is about. */
@@ -56,7 +63,7 @@ export function badge(text, tone = "plain") {
   return h(`span.badge.${tone}`, text);
 }
 
-export function stateBadge(state) {
+export function stateBadge({ state }) {
   const tones = { running: "good", starting: "warn", stopping: "warn", paused: "warn" };
   return badge(state, tones[state] ?? "bad");
 }
@@ -73,10 +80,11 @@ export function empty(text, command) {
   return h("div.empty", h("p", text), command && h("code", command));
 }
 
-/** `empty` for a list of `things`. ACLs may hide its rows from a user, so a user is not told that there are none. */
-export async function noneSeen(things, text, command) {
+/** `empty` for a list. ACLs may hide its rows from a user, so a user is not told that there are none. */
+export async function noneSeen(visit, thing, text, command) {
   const { user } = await getCalmly("access");
-  return user ? empty(`There are no ${things} here that you may see.`) : empty(text, command);
+  if (user) return empty(`There are no ${thing}s here that you may see.`);
+  return visit.parameters.match ? empty(`No ${thing} has this in its name.`) : empty(text, command);
 }
 
 /** The notice for a group or queue whose figures are `hidden`. */
@@ -92,22 +100,30 @@ export function tiles(...figures) {
 
 /**
  * A table. Each column is [heading, cell of a row, classes]; a phone hides the columns of the class "wide".
+ * A cell or key is a function of the row, or the name of its field.
  * A click anywhere in a row, also on its button, calls `open`.
  */
 export function table(rows, keyOf, columns, open) {
+  const read = (row, how) => (typeof how === "string" ? row[how] : how(row));
   const heads = columns.map(([heading, , classes = ""]) => h(`th.${classes}`, { scope: "col" }, heading));
-  const cells = (row) => columns.map(([, cell, classes = ""]) => h(`td.${classes}`, cell(row)));
+  const cells = (row) => columns.map(([, cell, classes = ""]) => h(`td.${classes}`, read(row, cell)));
   // A click that ends the selection of some text opens nothing.
   const opener = (row) => ({ target }) => (target.matches("button") || getSelection().isCollapsed) && open(row);
   const line = (row) =>
-    h(open ? "tr.opens" : "tr", { "data-key": keyOf(row), onclick: open && opener(row) }, cells(row));
+    h(open ? "tr.opens" : "tr", { "data-key": read(row, keyOf), onclick: open && opener(row) }, cells(row));
   return h("div.scroll", h("table", h("thead", h("tr", heads)), h("tbody", rows.map(line))));
 }
+
+// Columns of numbers. A phone hides a detail.
+const numbers = (classes) => (heading, field, format = count) => [heading, (row) => format(row[field]), classes];
+export const figure = numbers("number");
+export const detail = numbers("number.wide");
+export const bold = (value) => h("b", count(value));
 
 /** What an act would do to each partition. */
 export function previewTable(rows, columns) {
   const rest = rows.length > PAGE_ROWS && h("div.pager", `and ${plural(rows.length - PAGE_ROWS, "more partition")}`);
-  return [table(rows.slice(0, PAGE_ROWS), (row) => `${row.topic} ${row.partition}`, columns), rest];
+  return [table(rows.slice(0, PAGE_ROWS), named, columns), rest];
 }
 
 /** The parameters that ask for the present page of a list. */

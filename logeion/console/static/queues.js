@@ -1,25 +1,26 @@
 // The queues (share groups) by their waiting records, and one queue with its partitions.
 
 import { get } from "./api.js";
-import { chart, series, sparkline } from "./charts.js";
+import { chart, series, sparkline, topChart } from "./charts.js";
 import { h, show } from "./dom.js";
 import { count } from "./format.js";
 import {
-  address, badge, card, empty, filter, hiddenFigures, link, listing, noneSeen, notice, pager, table, tiles,
+  badge, bold, card, detail, empty, figure, hiddenFigures, link, linkTo, listing, named, noneSeen, notice, pager,
+  recordsLink, table, tiles,
 } from "./parts.js";
 
 // A dead letter is written within moments, unless its topic is missing or refuses it.
 const HELD_MS = 5_000;
 
-const noted = (queue, figure, at) => series(`${figure} ${queue.name}`).add(at, queue[figure]);
+const noted = (queue, field, at) => series(`${field} ${queue.name}`).add(at, queue[field]);
 const holdsLetters = (queue, at) => noted(queue, "archiving", at).heldFor((value) => value > 0) >= HELD_MS;
 const incomplete = (answer) => !answer.complete && notice("warn", "Figures are missing: a node does not answer.");
 
 const COUNTS = [
-  ["Waiting", (row) => h("b", count(row.waiting)), "number"],
-  ["Locked", (row) => count(row.locked), "number"],
-  ["Delayed", (row) => count(row.delayed), "number.wide"],
-  ["Dead", (row) => count(row.dead), "number.wide"],
+  figure("Waiting", "waiting", bold),
+  figure("Locked", "locked"),
+  detail("Delayed", "delayed"),
+  detail("Dead", "dead"),
 ];
 
 function state(queue, at) {
@@ -32,26 +33,23 @@ function state(queue, at) {
 export function queuesPage(visit) {
   async function draw() {
     const list = await get("queues", listing(visit));
-    const none = visit.parameters.match ? "No queue has this in its name." : "There are no queues yet.";
-    if (!list.total) return incomplete(list) || card("", await noneSeen("queues", none));
+    if (!list.total) return incomplete(list) || card("", await noneSeen(visit, "queue", "There are no queues yet."));
     const waiting = (queue) => noted(queue, "waiting", list.at_ms);
-    const longest = list.rows.filter((queue) => !queue.hidden).slice(0, 5)
-      .sort((left, right) => left.name.localeCompare(right.name));
-    const rows = table(list.rows, (queue) => queue.name, [
-      ["Queue", (queue) => link(queue.name, "queue", { name: queue.name }), "name"],
+    const rows = table(list.rows, "name", [
+      ["Queue", linkTo("queue"), "name"],
       ["State", (queue) => state(queue, list.at_ms)],
       ["Topics", (queue) => queue.topics.join(", "), "name.wide"],
-      ["Workers", (queue) => count(queue.members), "number.wide"],
+      detail("Workers", "members"),
       ...COUNTS,
       ["Trend", (queue) => sparkline(waiting(queue)), "trend.wide"],
     ]);
     return [
       incomplete(list),
-      longest.length > 0 && chart("Waiting records", longest.map((queue) => [queue.name, waiting(queue)])),
+      topChart("Waiting records", list, waiting),
       card("", [rows, pager(visit, list)]),
     ];
   }
-  return { title: "Queues", tools: filter(visit, "Filter queues"), draw };
+  return { filter: "Filter queues", draw };
 }
 
 export function queuePage(visit) {
@@ -59,9 +57,9 @@ export function queuePage(visit) {
   const tools = h("div.row");
   async function draw() {
     const queue = await get("queue", { name, ...listing(visit) });
-    const letters = h("a.button", { href: address("letters", { name }) }, "Dead letters");
+    const letters = link("Dead letters", "letters", { name }, "button");
     show(tools, queue.may.includes("see_letters") && letters);
-    const lines = ["waiting", "locked", "delayed"].map((figure) => [figure, noted(queue, figure, queue.at_ms)]);
+    const lines = ["waiting", "locked", "delayed"].map((field) => [field, noted(queue, field, queue.at_ms)]);
     const none = queue.hidden ? "You may see none of its partitions." : "No worker has fetched yet.";
     const partitions = queue.total ? [partitionTable(queue), pager(visit, queue)] : empty(none);
     return [
@@ -71,25 +69,18 @@ export function queuePage(visit) {
         `${count(queue.archiving)} dead letters cannot be written. Their topic must exist, and have`,
         h("code", "errors.deadletterqueue.group.enable=true"),
       ),
-      tiles(
-        ["Waiting", count(queue.waiting)],
-        ["Locked", count(queue.locked)],
-        ["Delayed", count(queue.delayed)],
-        ["Dead", count(queue.dead)],
-      ),
+      tiles(...COUNTS.map(([label]) => [label, count(queue[label.toLowerCase()])])),
       !queue.hidden && chart("Records", lines),
       card("Partitions", partitions, h("span.muted", `Workers: ${count(queue.members)}`)),
     ];
   }
-  return { title: name, trail: [["Queues", "queues"]], tools, draw };
+  return { title: name, tools, draw };
 }
 
 function partitionTable({ rows }) {
-  const named = (row) => `${row.name}-${row.partition}`;
-  const oldest = ({ name, partition, start }) => ({ topic: name, partition, from: "offset", offset: start });
-  return table(rows, named, [
-    ["Partition", (row) => link(named(row), "records", oldest(row)), "name"],
-    ["Start offset", (row) => count(row.start), "number.wide"],
+  return table(rows.map((row) => ({ ...row, topic: row.name })), named, [
+    ["Partition", (row) => recordsLink(row, row.start), "name"],
+    detail("Start offset", "start"),
     ...COUNTS,
   ]);
 }

@@ -16,7 +16,7 @@ export function transactionBadge({ transaction }) {
 }
 
 export function openRecord(place, may) {
-  const permalink = h("a.button", { href: address("record", place) }, "Open as a page");
+  const permalink = link("Open as a page", "record", place, "button");
   return attempt(async () => {
     openDialog(placeOf(place), details(place.topic, await get("record", place), may, permalink));
   });
@@ -30,7 +30,7 @@ export function recordPage({ parameters: { topic, partition, offset } }) {
     if (content?.isConnected) return undefined;
     const asked = [get("record", { topic, partition, offset }), getCalmly("topic", { name: topic, limit: 1 })];
     const [record, { may }] = await Promise.all(asked);
-    const onward = h("a.button", { href: address("records", { topic, partition, from: "offset", offset }) }, "Read on");
+    const onward = link("Read on", "records", { topic, partition, from: "offset", offset }, "button");
     // With a key of its own, a new answer replaces the old one.
     content = h("div.body", { "data-key": performance.now() }, details(topic, record, may, onward));
     return card("", content);

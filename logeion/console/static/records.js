@@ -82,7 +82,7 @@ function form(parameters, searchFor) {
 function results(found, topic, live, goOn) {
   const open = ({ partition, offset }) => openRecord({ topic, partition, offset }, found.may);
   const rows = table(found.records, (record) => `${record.partition} ${record.offset}`, [
-    ["Partition", (record) => record.partition, "number.wide"],
+    ["Partition", "partition", "number.wide"],
     ["Offset", (record) => button(String(record.offset), null, "link"), "number"],
     ["Time", (record) => moment(record.timestamp), "wide.muted"],
     ["Key", (record) => !record.note && preview(record.key), "key"],

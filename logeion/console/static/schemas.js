@@ -3,7 +3,7 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
-import { card, choice, empty, filter, link, listing, noneSeen, pager, table, tiles } from "./parts.js";
+import { card, choice, detail, empty, link, listing, noneSeen, pager, table, tiles } from "./parts.js";
 
 const TYPES = { AVRO: "Avro", JSON: "JSON Schema", PROTOBUF: "Protobuf" };
 const TONES = { "+": "good", "-": "bad", "@": "muted" };
@@ -16,21 +16,19 @@ export function schemasPage(visit) {
   async function draw() {
     const list = await get("subjects", listing(visit));
     if (list.off) return off();
-    const none = visit.parameters.match
-      ? ["No subject has this in its name."]
-      : ["There are no schemas yet.", "logeion schema register SUBJECT FILE"];
-    if (!list.total) return card("", await noneSeen("subjects", ...none));
-    const rows = table(list.rows, (row) => row.subject, [
+    const command = "logeion schema register SUBJECT FILE";
+    if (!list.total) return card("", await noneSeen(visit, "subject", "There are no schemas yet.", command));
+    const rows = table(list.rows, "subject", [
       ["Subject", (row) => link(row.subject, "subject", { name: row.subject }), "name"],
       ["Type", (row) => TYPES[row.type] ?? row.type],
-      ["Compatibility", (row) => row.level, "wide"],
-      ["Versions", (row) => count(row.versions), "number.wide"],
-      ["Latest", (row) => row.version, "number"],
-      ["Id", (row) => row.id, "number.wide"],
+      ["Compatibility", "level", "wide"],
+      detail("Versions", "versions"),
+      ["Latest", "version", "number"],
+      ["Id", "id", "number.wide"],
     ]);
     return card("", [rows, pager(visit, list)]);
   }
-  return { title: "Schemas", tools: filter(visit, "Filter subjects"), draw };
+  return { filter: "Filter subjects", draw };
 }
 
 export function subjectPage(visit) {
@@ -44,10 +42,10 @@ export function subjectPage(visit) {
     view.found ??= await get("subject", { name, version, against });
     if (view.found.off) return off();
     const { found } = view;
-    const references = table(found.references, (row) => row.name, [
-      ["Name", (row) => row.name, "name"],
+    const references = table(found.references, "name", [
+      ["Name", "name", "name"],
       ["Subject", (row) => link(row.subject, "subject", { name: row.subject, version: row.version }), "name"],
-      ["Version", (row) => row.version, "number"],
+      ["Version", "version", "number"],
     ]);
     const type = TYPES[found.type] ?? found.type;
     const level = found.level.replace("_", " ");
@@ -62,7 +60,7 @@ export function subjectPage(visit) {
     last = undefined;
     visit.change(parameters);
   }
-  return { title: name ?? "", trail: [["Schemas", "schemas"]], draw, forget: () => (last = undefined) };
+  return { title: name ?? "", draw, forget: () => (last = undefined) };
 }
 
 function chooser(found, show) {

@@ -12,7 +12,7 @@ export function settingsTable(rows, own, change) {
     h(isOwn(row) ? "b" : "span", shown(row.name, row.value)),
     isOwn(row) && row.inherited !== null && h("div.muted", "instead of ", shown(row.name, row.inherited)),
   ];
-  return table(rows, (row) => row.name, [
+  return table(rows, "name", [
     ["Name", name, "setting"],
     ["Value", value, "name"],
     ["Set by", (row) => (isOwn(row) ? badge(row.source, "color0") : h("span.muted", row.source)), "wide"],

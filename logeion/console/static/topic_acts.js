@@ -5,17 +5,17 @@ import { post } from "./api.js";
 import { h } from "./dom.js";
 import { count, plural, sentence } from "./format.js";
 import { pairs } from "./forms.js";
-import { address, notice } from "./parts.js";
+import { address, bold, figure, notice } from "./parts.js";
 
 export function createTopic() {
   const settings = (text) => pairs(text).map(([key, value]) => [key.trim(), value?.trim() ?? ""]);
   act({
     title: "Create a topic",
     fields: [
-      { name: "name", label: "Name", required: true, maxlength: 249, placeholder: "orders" },
-      { name: "partitions", label: "Partitions", type: "number", min: 1, placeholder: "default", half: true },
-      { name: "replicas", label: "Replicas", type: "number", min: 1, placeholder: "default", half: true },
-      { name: "settings", label: "Settings", type: "lines", hint: "One on each line, such as retention.ms=86400000" },
+      { name: "name", required: true, maxlength: 249, placeholder: "orders" },
+      { name: "partitions", type: "number", min: 1, placeholder: "default", half: true },
+      { name: "replicas", type: "number", min: 1, placeholder: "default", half: true },
+      { name: "settings", type: "lines", hint: "One on each line, such as retention.ms=86400000" },
     ],
     verb: "Create",
     command: (logeion, values) => logeion("topic create", [values.name || "NAME"], {
@@ -39,7 +39,7 @@ export function configureTopic(name, setting, destroys) {
     intro: [setting.doc && h("p", sentence(setting.doc)), destroys && notice("warn", "A change can delete records.")],
     fields: [
       { ...inherit, when: () => setting.source === "topic" },
-      { name: "value", label: "Value", value: setting.value, when: (values) => !values.inherit },
+      { name: "value", value: setting.value, when: (values) => !values.inherit },
     ],
     confirm: destroys ? name : undefined,
     verb: "Change",
@@ -56,7 +56,7 @@ export function configureTopic(name, setting, destroys) {
 export function growTopic({ name, partitions: now }) {
   act({
     title: `Add partitions to ${name}`,
-    intro: h("p", `It has ${count(now)}. New records of a key may then go to another partition. Old records stay.`),
+    intro: `It has ${count(now)}. New records of a key may then go to another partition. Old records stay.`,
     fields: [
       { name: "partitions", label: "Partitions in all", type: "number", min: now + 1, value: now + 1, required: true },
     ],
@@ -71,12 +71,12 @@ export function growTopic({ name, partitions: now }) {
 
 /** The fields for the offset or the time that a field named "to" asks for. */
 export const PLACE_FIELDS = [
-  { name: "offset", label: "Offset", type: "number", required: true, half: true, when: ({ to }) => to === "offset" },
+  { name: "offset", type: "number", required: true, half: true, when: ({ to }) => to === "offset" },
   { name: "time_ms", label: "Local time", type: "time", required: true, half: true, when: ({ to }) => to === "time" },
 ];
 
 export function partitionField({ partitions }, placeholder) {
-  return { name: "partition", label: "Partition", type: "number", max: partitions - 1, placeholder, half: true };
+  return { name: "partition", type: "number", max: partitions - 1, placeholder, half: true };
 }
 
 /** A time for a command. It names its zone, because the command may run in another one. */
@@ -90,17 +90,17 @@ export function trimTopic(topic) {
   async function preview({ confirm, ...values }) {
     const { rows } = await post("topic/trim", { name, ...values, dry_run: true });
     const columns = [
-      ["Partition", (row) => row.partition],
-      ["First offset", (row) => count(row.start), "number"],
-      ["New first", (row) => count(row.new), "number"],
-      ["Deleted", (row) => h("b", count(row.new - row.start)), "number"],
+      ["Partition", "partition"],
+      figure("First offset", "start"),
+      figure("New first", "new"),
+      ["Deleted", (row) => bold(row.new - row.start), "number"],
     ];
     return { rows, columns };
   }
   act({
     title: `Trim ${name}`,
-    intro: h("p", "This deletes the oldest records for good. The other records keep their offsets."),
-    fields: [{ name: "to", label: "Delete", type: "select", options }, ...PLACE_FIELDS, partitionField(topic, "all")],
+    intro: "This deletes the oldest records for good. The other records keep their offsets.",
+    fields: [{ name: "to", label: "Delete", options }, ...PLACE_FIELDS, partitionField(topic, "all")],
     preview,
     confirm: name,
     verb: "Delete records",
@@ -122,7 +122,7 @@ export function trimTopic(topic) {
 export function deleteTopic({ name, partitions }) {
   act({
     title: `Delete ${name}`,
-    intro: h("p", `This deletes the topic with its ${plural(partitions, "partition")} and all records, for good.`),
+    intro: `This deletes the topic with its ${plural(partitions, "partition")} and all records, for good.`,
     confirm: name,
     verb: "Delete topic",
     command: (logeion) => logeion("topic delete", [name]),

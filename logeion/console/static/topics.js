@@ -5,20 +5,16 @@ import { chart, rates, sparkline } from "./charts.js";
 import { h, show } from "./dom.js";
 import { bytes, count, sentence, short } from "./format.js";
 import {
-  address, badge, button, card, empty, filter, link, listing, noneSeen, offered, onDemand, pager, PROBLEMS, rowButton,
-  table, tiles,
+  badge, button, card, detail, empty, figure, filter, link, linkTo, listing, noneSeen, offered, onDemand, pager,
+  PROBLEMS, rowButton, table, tiles,
 } from "./parts.js";
 import { settingsTable } from "./settings.js";
 
 // These settings are shown even if the topic inherits them.
 const MAIN_SETTINGS = ["cleanup.policy", "max.message.bytes", "min.insync.replicas", "retention.bytes", "retention.ms"];
 
-const publish = onDemand("./record_acts.js", "publish");
-const configureTopic = onDemand("./topic_acts.js", "configureTopic");
-const createTopic = onDemand("./topic_acts.js", "createTopic");
-const deleteTopic = onDemand("./topic_acts.js", "deleteTopic");
-const growTopic = onDemand("./topic_acts.js", "growTopic");
-const trimTopic = onDemand("./topic_acts.js", "trimTopic");
+const { publish } = onDemand("./record_acts.js");
+const { configureTopic, createTopic, deleteTopic, growTopic, trimTopic } = onDemand("./topic_acts.js");
 
 const health = ({ problem }) => badge(...(PROBLEMS[problem] ?? ["in sync", "good"]));
 const written = (topic, at) => rates(`topic ${topic.name}`, at, topic.written);
@@ -28,24 +24,23 @@ export function topicsPage(visit) {
   async function draw() {
     const [list, { may }] = await Promise.all([get("topics", listing(visit)), getCalmly("access")]);
     show(actions, offered(may, ["create_topic", "Create topic", createTopic, "primary"]));
-    const none = visit.parameters.match
-      ? ["No topic has this in its name."]
-      : ["There are no topics yet.", "logeion topic create orders"];
-    if (!list.total) return card("", await noneSeen("topics", ...none));
-    const rows = table(list.rows, (topic) => topic.name, [
-      ["Topic", (topic) => link(topic.name, "topic", { name: topic.name }), "name"],
+    if (!list.total) {
+      return card("", await noneSeen(visit, "topic", "There are no topics yet.", "logeion topic create orders"));
+    }
+    const rows = table(list.rows, "name", [
+      ["Topic", linkTo("topic"), "name"],
       ["State", health],
-      ["Partitions", (topic) => count(topic.partitions), "number.wide"],
-      ["Replicas", (topic) => topic.replicas, "number.wide"],
+      detail("Partitions", "partitions"),
+      ["Replicas", "replicas", "number.wide"],
       ["Leaders", (topic) => topic.leaders.map((node) => h("span.chip", node)), "wide"],
-      ["Offsets", (topic) => count(topic.records), "number"],
-      ["Size", (topic) => bytes(topic.size), "number.wide"],
+      figure("Offsets", "records"),
+      detail("Size", "size", bytes),
       ["Records/s", (topic) => short(written(topic, list.at_ms).last), "number.wide"],
       ["Trend", (topic) => sparkline(written(topic, list.at_ms)), "trend.wide"],
     ]);
     return card("", [rows, pager(visit, list)]);
   }
-  return { title: "Topics", tools: h("div.row", filter(visit, "Filter topics"), actions), draw };
+  return { tools: h("div.row", filter(visit, "Filter topics"), actions), draw };
 }
 
 export function topicPage(visit) {
@@ -72,14 +67,14 @@ export function topicPage(visit) {
       topic.may.includes("see_settings") && settings && settingsCard(visit, topic, settings),
     ];
   }
-  return { title: name, trail: [["Topics", "topics"]], tools, draw };
+  return { title: name, tools, draw };
 }
 
 function topicTools(topic) {
   const { name, may } = topic;
   return [
-    may.includes("read") && h("a.button.primary", { href: address("records", { topic: name }) }, "Browse records"),
-    h("a.button", { href: address("groups", { topic: name }) }, "Show groups"),
+    may.includes("read") && link("Browse records", "records", { topic: name }, "button.primary"),
+    link("Show groups", "groups", { topic: name }, "button"),
     offered(may,
       ["write", "Publish", () => publish(topic)],
       ["grow", "Grow", () => growTopic(topic)],
@@ -104,15 +99,15 @@ function partitionTable(topic) {
   const records = ({ partition }) => (topic.may.includes("read")
     ? link(`Partition ${partition}`, "records", { topic: topic.name, partition })
     : `Partition ${partition}`);
-  return table(topic.rows, (row) => row.partition, [
+  return table(topic.rows, "partition", [
     ["Partition", records],
     ["State", health],
     ["Leader", (row) => (row.leader === null ? "none" : `node ${row.leader}`), "leader.wide"],
     ["Replicas", (row) => row.replicas.map((node) => replica(row, node))],
-    ["Epoch", (row) => row.epoch, "epoch.number.wide"],
-    ["First offset", (row) => count(row.start), "number.wide"],
-    ["End offset", (row) => count(row.end), "number.wide"],
-    ["Size", (row) => bytes(row.size), "number.wide"],
+    ["Epoch", "epoch", "epoch.number.wide"],
+    detail("First offset", "start"),
+    detail("End offset", "end"),
+    detail("Size", "size", bytes),
   ]);
 }
 
