@@ -101,6 +101,7 @@ class LocalMirror:
             self.target,
             active=lambda: self.fits(self._cluster.image.mirrors.get(self.name)),
             stopped=lambda: shares.stopped(self._cluster.image),
+            confirm=lambda: self._cluster.confirmation.confirm(REQUEST_S),
         )
 
     def report(self) -> MirrorDescription:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 
 from logeion.client.acls import Acl
 from logeion.client.admin import mirror_reads as reads
@@ -18,13 +18,14 @@ from logeion.client.admin.admin import Admin
 from logeion.client.admin.copies import until_marked
 from logeion.client.admin.groups import GroupListing
 from logeion.client.admin.mirror_rules import TopicState, some
-from logeion.client.consumer.group_offsets import CommittedOffset, GroupOffsets
+from logeion.client.consumer.group_offsets import OFFSET_COMMIT, CommittedOffset, GroupOffsets, R
 from logeion.client.consumer.scan import for_each
 from logeion.client.errors import ClientError, refusal, said
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.wire import errors
 from logeion.wire.copies import MARK, SOURCE_ID
+from logeion.wire.fields import Struct
 from logeion.wire.mirrors import MirrorDefinition
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -38,11 +39,28 @@ PROBLEMS_MAX = 50
 Offsets = dict[TopicPartition, CommittedOffset]
 
 
+class _CheckedOffsets(GroupOffsets):
+    """Awaits ``check`` before each attempt to commit. A retry may come long after a promotion."""
+
+    def __init__(self, cluster: Cluster, check: Callable[[], Awaitable[None]]) -> None:
+        super().__init__(cluster)
+        self._check = check
+
+    async def ask_once(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
+        if api_key == OFFSET_COMMIT:
+            # All that may take long comes before the check.
+            node = self.coordinators.pop(group) if group in self.coordinators else await self._find(group)
+            await self._cluster.connection(node)
+            self.coordinators[group] = node
+            await self._check()
+        return await super().ask_once(group, api_key, request, kind)
+
+
 class Sync:
     """``problems`` says what did not follow in the last round, and ``notes`` what differs without harm.
 
     ``active`` is false once the mirror is promoted. Group offsets do not follow in ``stopped`` partitions: the same
-    offset may name another record at the source.
+    offset may name another record at the source. ``confirm`` waits until both are current, and is false if that fails.
     """
 
     def __init__(
@@ -53,13 +71,14 @@ class Sync:
         *,
         active: Callable[[], bool] = lambda: True,
         stopped: Callable[[], Collection[tuple[str, int]]] = tuple,
+        confirm: Callable[[], Awaitable[bool]] | None = None,
     ) -> None:
         self.problems: list[str] = []
         self.notes: list[str] = []
         self._definition, self._name = definition, definition.name
         self._source, self._target, self._admin = source, target, Admin(target)
-        self._source_groups, self._groups = GroupOffsets(source), GroupOffsets(target)
-        self._active, self._stopped = active, stopped
+        self._source_groups, self._groups = GroupOffsets(source), _CheckedOffsets(target, self._check_current)
+        self._active, self._stopped, self._confirm = active, stopped, confirm
         self._one_round = asyncio.Lock()
         # The findings of the present round. Each note has the names that it is about.
         self._problems: list[str] = []
@@ -120,6 +139,11 @@ class Sync:
     def _check_active(self) -> None:
         if not self._active():
             raise ClientError("the mirror has ended")
+
+    async def _check_current(self) -> None:
+        if self._confirm is not None and not await self._confirm():
+            raise ClientError("the metadata quorum does not answer, so the mirror may have been promoted")
+        self._check_active()
 
     # Topics
 

@@ -16,9 +16,9 @@ from tests.sim.test_scenarios_transactions import TransactionStage
 class MirrorStage(TransactionStage, MirrorWorld):
     """One partition whose source begins at offset 10. Its first two batches, up to offset 12, are copied."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: Plan, nodes: int) -> None:
         self.plan = plan
-        super().__init__(partitions=1)
+        super().__init__(partitions=1, nodes=nodes, voters=nodes, replicas=nodes, min_isr=max(nodes - 1, 1))
         self.log = self.source.grow(10)
         self.log.write(b"a", IDEMPOTENT)
         self.log.write(b"b", IDEMPOTENT)
@@ -43,8 +43,8 @@ class MirrorStage(TransactionStage, MirrorWorld):
 
 
 @contextmanager
-def mirrored(**plan: Any) -> Iterator[MirrorStage]:
-    with MirrorStage.patched(), closing(MirrorStage(Plan(**plan))) as stage:
+def mirrored(nodes: int = 1, **plan: Any) -> Iterator[MirrorStage]:
+    with MirrorStage.patched(), closing(MirrorStage(Plan(**plan), nodes)) as stage:
         yield stage
         stage.finish()
 
@@ -141,6 +141,34 @@ def test_the_promotion_is_refused_while_the_source_gets_records() -> None:
             stage.log.write()
             stage.pause(0.05)
         assert promotion.result() is None
+
+
+def test_a_node_that_was_cut_off_during_the_promotion_commits_no_older_offset_afterwards() -> None:
+    with mirrored(nodes=3) as stage:
+        ledger, processes = stage.mirror.ledgers[0], stage.hosts[1].processes
+        stage.log.commit(10)
+        stage.wait(lambda: ledger.position == 10)
+        mirror = processes["mirror/1"].shell.mirrors.named(MIRROR)
+        mirror.target.deadline_s, commit = 15.0, mirror.sync._groups.commit
+
+        async def cut_off(group: str, offsets: Any, metadata: Any) -> None:
+            if offsets:
+                stage.isolate(1)
+                stage.cut(1, stage.operator.host)
+            await commit(group, offsets, metadata)
+
+        mirror.sync._groups.commit = cut_off
+        stage.log.commit(11)
+        stage.wait(lambda: 1 in stage.judge.image.fenced)
+        stage.log.commit(12)
+        stage.pause(1.0)
+        assert stage.promote() is not None
+        # The node reaches the group's coordinator before it hears of the promotion.
+        stage.hold(processes["controller"], processes["mirror/1"], 4.0)
+        stage.hold(processes["controller"], processes["node"], 4.0)
+        stage.network.heal()
+        stage.pause(4.0)
+    assert ledger.position == 12
 
 
 def test_an_open_transaction_needs_force_which_lists_and_aborts_it() -> None:
