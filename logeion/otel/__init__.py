@@ -12,8 +12,8 @@ from typing import Any
 try:
     from opentelemetry import metrics, trace
     from opentelemetry.instrumentation.instrumentor import BaseInstrumentor  # type: ignore[attr-defined]
-except ModuleNotFoundError as missing:
-    raise ModuleNotFoundError(f"{missing}: pip install 'logeion[otel]'", name=missing.name) from None
+except ModuleNotFoundError as _missing:
+    raise ModuleNotFoundError(f"{_missing}: pip install 'logeion[otel]'", name=_missing.name) from None
 
 from logeion.client import telemetry
 
