@@ -8,6 +8,7 @@ import httpx
 import pytest
 from playwright.sync_api import expect
 
+from logeion.wire.mirrors import COPYING, DELETED
 from tests.console.pages import row, watched
 from tests.harness.browser import address, chromium
 from tests.harness.command import run_logeion
@@ -35,6 +36,8 @@ def test_metrics_top_and_console_show_the_lag_and_the_cause_of_a_stop(pair):
     }
     with httpx.Client(base_url=address(pair.target), timeout=30) as http:
         until(lambda: http.get("/api/overview").json()["mirror_stops"], 60, pause_s=0.05)
+        # Once the stop is stored, the lag is unknown until the ends are read again.
+        pair.shows("shown", [(DELETED, 1, 3), (COPYING, 1, 0)])
         until(lambda: samples <= set(http.get("/metrics/cluster").text.splitlines()), 60, pause_s=0.05)
         assert http.get("/api/mirror?name=nothing").status_code == 404
     top = run_logeion("top", "--interval", "0.5s", "-b", pair.target.bootstrap)

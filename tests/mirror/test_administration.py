@@ -65,6 +65,12 @@ def admin(broker: Broker, east: MirrorDefinition) -> Iterator[logeion.Admin]:
         yield client
         for mirror in client.mirrors():
             client.delete_mirror(mirror.definition.name)
+    await_no_process(broker)
+
+
+def await_no_process(broker: Broker) -> None:
+    """The process of a deleted mirror could take a request about the next one, and then end."""
+    until(lambda: "mirror/1" not in broker.actors(), 60, "the mirror process ends")
 
 
 def as_bob(broker: Broker, protocol: str = "SASL_PLAINTEXT") -> dict[str, Any]:
@@ -117,7 +123,7 @@ def test_reading_needs_describe_and_each_change_needs_alter(
 
 
 def test_a_command_whose_answer_is_lost_succeeds(
-    admin: logeion.Admin, east: MirrorDefinition, monkeypatch: pytest.MonkeyPatch
+    broker: Broker, admin: logeion.Admin, east: MirrorDefinition, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     call_once, answers = Controller.call_once, []
 
@@ -129,6 +135,7 @@ def test_a_command_whose_answer_is_lost_succeeds(
 
     monkeypatch.setattr(Controller, "call_once", every_second)
     admin.delete_mirror("east")
+    await_no_process(broker)
     admin.create_mirror(east, SECRETS)
     assert "promoted before" in admin.promote_mirror("east", force=True).problems[0]
     assert "promoted before" in admin.promote_mirror("east").notes[0]

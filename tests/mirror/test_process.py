@@ -96,7 +96,10 @@ def test_a_paused_and_a_stopped_partition_show_their_lag_and_need_force(pair):
 
 
 def test_a_promotion_is_refused_while_records_come_or_a_transaction_is_open_and_force_aborts_it(pair):
-    pair.mirrored("busy")
+    pair.mirrored("busy", bytes_per_second=1_000)
+    # A backlog makes the check watch for longer. Without one, a stall of two seconds would pass for a quiet source.
+    for _ in range(2):
+        pair.source.produce("busy", os.urandom(200_000))
     with ThreadPoolExecutor(1) as thread:
         promotion = thread.submit(pair.admin.promote_mirror, "busy")
         while not promotion.done():
@@ -104,6 +107,7 @@ def test_a_promotion_is_refused_while_records_come_or_a_transaction_is_open_and_
     with pytest.raises(PolicyViolationError, match="still gets records in busy-0"):
         promotion.result()
 
+    pair.admin.alter_mirror("busy", bytes_per_second=0)
     with pair.there.producer(transactional_id="bank") as bank, bank.transaction():
         offset = bank.send("busy", b"undecided").result(30).offset
         with pytest.raises(PolicyViolationError, match=f"open at the source, in busy-0 from offset {offset};"):

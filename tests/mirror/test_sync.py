@@ -188,6 +188,7 @@ def test_a_group_with_members_here_is_left_alone_and_later_only_moved_forward(pa
         consumer = client.consume(pair.name, group_id=pair.name, enable_auto_commit=False)
         until(lambda: consumer.poll(timeout=0.05) or client.admin.group(pair.name).members, ANSWER_S)
         assert "with members here" in pair.round().notes[0]
+    until(lambda: not pair.run(Admin(pair.here).group(pair.name)).members, ANSWER_S, "the member leaves")
     pair.commit(pair.there, 3)
     assert "not moved back" in pair.round().notes[0]
     assert pair.committed() == CommittedOffset(5, "text")
@@ -219,6 +220,7 @@ def test_nothing_follows_after_a_promotion_or_from_another_cluster(pair: Pair) -
 
 def test_acls_follow_on_request_and_ours_are_kept(pair: Pair) -> None:
     name, source, target = pair.name, Admin(pair.there), Admin(pair.here)
+    pair.run(target.delete_acls(pair.run(target.acls())))  # those of other tests
     pair.source.topic(name=name)
     revoked, ours = Acl("ada", "write", "topic", name), Acl("bob", "read", "topic", name)
     lasting = {Acl("ada", "read", "group", name), Acl("eve", "all", "topic", name[:9], prefixed=True, deny=True)}
