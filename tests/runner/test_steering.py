@@ -86,9 +86,10 @@ def test_orders_reach_all_hosts_and_a_later_runner_obeys_only_those_that_still_h
             before = pids(b)
             (tmp_path / "broken").touch()
             assert "a: the restart was given up: instance 0 exited with 3" in job("restart two", 1)
-            assert pids(b) == before
-            assert "b: the restart was given up" in job("restart two --host b", 1)
             (tmp_path / "broken").unlink()
+            assert pids(b) == before
+            assert job("restart two --host b") == "restarted 1 instance on b\n"
+            assert pids(b).isdisjoint(before)
             assert "its hosts are a, b" in job("restart two --host c", 3)
 
             assert "--max-instances 3" in job("scale two 3", 2)
