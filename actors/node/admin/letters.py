@@ -14,7 +14,6 @@ from logeion.client.net.cluster import Cluster
 from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError
 from logeion.console.search import unpack
-from logeion.wire.acls import Operation, ResourceType
 
 from ...gateway.core.rights import DESCRIBE_CONFIGS, GROUP, READ, TOPIC, WRITE
 from ...rules.queue_settings import QueueSettings
@@ -42,19 +41,13 @@ class SendBack(Body, frozen=True, kw_only=True):
     dry_run: bool = False
 
 
-def _need(kafka: Kafka, call: Call, operation: Operation, kind: ResourceType, name: str) -> None:
-    """Raises ``HttpError`` without this right. The error has the name, because a request uses several resources."""
-    if denial := kafka.users.of(call).denial(operation, kind, name):
-        raise HttpError(403, f"{denial}: {name}")
-
-
 def _letters_topic(kafka: Kafka, call: Call, queue: str) -> str:
     """The topic of the queue's letters, which the caller may read. Raises ``HttpError``."""
-    _need(kafka, call, DESCRIBE_CONFIGS, GROUP, queue)
+    kafka.users.need_named(call, DESCRIBE_CONFIGS, GROUP, queue)
     topic = QueueSettings.of(kafka.monitor.node_state.image.configs_of("group", queue)).dead_letter_topic
     if not topic:
         raise HttpError(404, f"queue {queue} keeps no dead letters", "`logeion queue setup` changes that")
-    _need(kafka, call, READ, TOPIC, topic)
+    kafka.users.need_named(call, READ, TOPIC, topic)
     return topic
 
 
@@ -73,7 +66,7 @@ async def redrive(kafka: Kafka, call: Call) -> object:
     asked = call.body(SendBack)
     name, source = asked.name, _letters_topic(kafka, call, asked.name)
     # Without this right the first job would be sent, but not marked as sent.
-    _need(kafka, call, READ, GROUP, progress_group(name))
+    kafka.users.need_named(call, READ, GROUP, progress_group(name))
 
     async def send(cluster: Cluster, limit: int, *, dry_run: bool = False) -> Redriven:
         topics = {where.topic for where in await Admin(cluster).queue_backlog(name)}
@@ -81,7 +74,7 @@ async def redrive(kafka: Kafka, call: Call) -> object:
 
     result = await kafka.read(call, lambda cluster: send(cluster, asked.limit, dry_run=True))
     for topic in result.sent:
-        _need(kafka, call, WRITE, TOPIC, topic)
+        kafka.users.need_named(call, WRITE, TOPIC, topic)
     if not asked.force and (harms := await kafka.read(call, lambda cluster: harms_of(cluster, name, result.sent))):
         raise HttpError(409, "; ".join(harms), "force it, or name a topic that only this queue reads")
     planned = sum(result.sent.values()) + result.empty

@@ -70,9 +70,8 @@ async def scale(kafka: Kafka, call: Call) -> object:
 
 
 def _check_rights(kafka: Kafka, call: Call, name: str) -> None:
-    for right, topic in ((READ, jobs.STATUS_PREFIX + name), (WRITE, jobs.ORDERS_PREFIX + name)):
-        if denial := kafka.users.of(call).denial(right, TOPIC, topic):
-            raise HttpError(403, f"{denial}: {topic}")
+    kafka.users.need_named(call, READ, TOPIC, jobs.STATUS_PREFIX + name)
+    kafka.users.need_named(call, WRITE, TOPIC, jobs.ORDERS_PREFIX + name)
 
 
 async def _runners(kafka: Kafka, call: Call, name: str) -> list[jobs.RunnerStatus]:

@@ -78,6 +78,11 @@ class UserRights:
             raise HttpError(403, str(denial))
         return rights
 
+    def need_named(self, call: Call, operation: Operation, kind: ResourceType, name: str) -> None:
+        """Like ``need``, for a request that uses several resources: the error says which one is denied."""
+        if denial := self.of(call).denial(operation, kind, name):
+            raise HttpError(403, f"{denial}: {name}")
+
     def on_cluster(self, caller: Caller) -> list[str]:
         """What the caller may do with the cluster."""
         rights, changes = self._of(caller), Need.WRITE in caller.needs
