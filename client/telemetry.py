@@ -5,7 +5,6 @@ This module knows nothing of OpenTelemetry. ``logeion.otel`` sets ``tracer``, an
 
 from __future__ import annotations
 
-import abc
 import os
 import threading
 import weakref
@@ -52,11 +51,11 @@ class Tracer(Protocol):
 
 
 tracer: Tracer | None = None
-METRICS: list[Metric] = []
+METRICS: list[Counter | Gauge] = []
 
 
-class Metric(abc.ABC):
-    """A named figure, which adds itself to ``METRICS``."""
+class Counter:
+    """Totals since the start of this process, by labels. Any thread may add and read."""
 
     def __init__(self, name: str, unit: str, description: str, *labels: str) -> None:
         self.name: str = name
@@ -65,18 +64,6 @@ class Metric(abc.ABC):
         self.labels: Labels = labels
         self.reset()
         METRICS.append(self)
-
-    @abc.abstractmethod
-    def reset(self) -> None:
-        """Begins anew, as in a forked child."""
-
-    @abc.abstractmethod
-    def read(self) -> Samples:
-        """The values now."""
-
-
-class Counter(Metric):
-    """Totals since the start of this process, by labels. Any thread may add and read."""
 
     def reset(self) -> None:
         """Forgets all totals."""
@@ -96,8 +83,16 @@ class Counter(Metric):
         return self._totals.copy()
 
 
-class Gauge(Metric):
+class Gauge:
     """Values that their sources compute when somebody reads them."""
+
+    def __init__(self, name: str, unit: str, description: str, *labels: str) -> None:
+        self.name: str = name
+        self.unit: str = unit
+        self.description: str = description
+        self.labels: Labels = labels
+        self.reset()
+        METRICS.append(self)
 
     def reset(self) -> None:
         """Forgets all sources."""

@@ -48,7 +48,7 @@ class LogeionInstrumentor(BaseInstrumentor):  # type: ignore[misc]  # its module
         telemetry.tracer = None
 
 
-def _observe(metric: telemetry.Metric, options: object) -> Iterator[metrics.Observation]:
+def _observe(metric: telemetry.Counter | telemetry.Gauge, options: object) -> Iterator[metrics.Observation]:
     if telemetry.tracer is None:
         return  # OpenTelemetry cannot remove an instrument
     fixed = {**SYSTEM, "messaging.operation.name": OPERATIONS[metric.name]} if metric.name in OPERATIONS else {}
