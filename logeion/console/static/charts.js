@@ -108,7 +108,9 @@ export function topChart(title, { rows }, lineOf) {
   return top.length > 0 && chart(title, top.map((row) => [row.name, lineOf(row)]));
 }
 
-export function sparkline(line) {
+function sparkline(line) {
   const recent = { points: line.points.slice(-60) };
   return plot([recent], scaleOf([recent]), { class: "sparkline", "aria-hidden": "true" });
 }
+
+export const trend = (lineOf) => ["Trend", (row) => sparkline(lineOf(row)), "trend.wide"];

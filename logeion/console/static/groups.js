@@ -1,7 +1,7 @@
 // The consumer groups by lag, and one group with its partitions and members.
 
 import { get } from "./api.js";
-import { chart, rates, series, sparkline, topChart } from "./charts.js";
+import { chart, rates, series, topChart, trend } from "./charts.js";
 import { h, show } from "./dom.js";
 import { count, duration, short } from "./format.js";
 import {
@@ -55,7 +55,7 @@ function groupTable({ rows, at_ms }) {
     detail("Members", "members"),
     ["Committed/s", (group) => short(commits(group, at_ms).last), "number.wide"],
     figure("Lag", "lag", bold),
-    ["Trend", (group) => sparkline(lags(group, at_ms)), "trend.wide"],
+    trend((group) => lags(group, at_ms)),
   ]);
 }
 

@@ -1,7 +1,7 @@
 // The mirrors with their lag, and one mirror with its partitions.
 
 import { get } from "./api.js";
-import { chart, series, sparkline } from "./charts.js";
+import { chart, series, trend } from "./charts.js";
 import { h } from "./dom.js";
 import { bytes, count, sentence, unlessZero } from "./format.js";
 import {
@@ -36,7 +36,7 @@ export function mirrorsPage(visit) {
       detail("Topics", "topics", unlessZero),
       detail("Partitions", "partitions", unlessZero),
       figure("Lag", "lag", bold),
-      ["Trend", (mirror) => sparkline(lagOf(mirror, list.at_ms)), "trend.wide"],
+      trend((mirror) => lagOf(mirror, list.at_ms)),
     ]);
     const problem = (mirror) => notice(mirror.states.stopped ? "bad" : "warn", linked(mirror), mirror.problem);
     return [h("div.stack", failing.map(problem)), card("", [rows, pager(visit, list)])];

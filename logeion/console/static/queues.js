@@ -1,7 +1,7 @@
 // The queues (share groups) by their waiting records, and one queue with its partitions.
 
 import { get } from "./api.js";
-import { chart, series, sparkline, topChart } from "./charts.js";
+import { chart, series, topChart, trend } from "./charts.js";
 import { h, show } from "./dom.js";
 import { count } from "./format.js";
 import {
@@ -41,7 +41,7 @@ export function queuesPage(visit) {
       ["Topics", (queue) => queue.topics.join(", "), "name.wide"],
       detail("Workers", "members"),
       ...COUNTS,
-      ["Trend", (queue) => sparkline(waiting(queue)), "trend.wide"],
+      trend(waiting),
     ]);
     return [
       incomplete(list),

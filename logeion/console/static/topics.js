@@ -1,7 +1,7 @@
 // The list of topics, and one topic with its partitions.
 
 import { get, getCalmly } from "./api.js";
-import { chart, rates, sparkline } from "./charts.js";
+import { chart, rates, trend } from "./charts.js";
 import { h, show } from "./dom.js";
 import { bytes, count, sentence, short } from "./format.js";
 import {
@@ -36,7 +36,7 @@ export function topicsPage(visit) {
       figure("Offsets", "records"),
       detail("Size", "size", bytes),
       ["Records/s", (topic) => short(written(topic, list.at_ms).last), "number.wide"],
-      ["Trend", (topic) => sparkline(written(topic, list.at_ms)), "trend.wide"],
+      trend((topic) => written(topic, list.at_ms)),
     ]);
     return card("", [rows, pager(visit, list)]);
   }
