@@ -29,4 +29,5 @@ from .replication import *
 from .requests import *
 from .security import *
 from .steering import *
+from .tiering import *
 from .transactions import *

@@ -27,6 +27,7 @@ from .replication import AnyReplicationMessage
 from .requests import AnyControllerRequest
 from .security import AnySecurityMessage
 from .steering import AnySteeringMessage
+from .tiering import AnyTieringMessage
 from .transactions import AnyTransactionMessage
 
 AnyMessage = (
@@ -48,6 +49,7 @@ AnyMessage = (
     | AnyTransactionMessage
     | AnyQueueMessage
     | AnySteeringMessage
+    | AnyTieringMessage
     | Bundle
     | ContinueShareSession
     | LimitsUsed

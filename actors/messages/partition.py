@@ -107,6 +107,8 @@ class Advanced(Message, frozen=True, kw_only=True):
 
     A transaction may hold the last stable offset below the high watermark. Then ``unstable_from`` is that offset, and
     lies in ``stable_segment`` at ``stable_position``. ``last_abort`` is the offset of the newest abort marker.
+
+    The records from ``log_start`` up to ``local_start`` are only in the store; -1 if there are no such records.
     """
 
     epoch: int
@@ -120,6 +122,7 @@ class Advanced(Message, frozen=True, kw_only=True):
     stable_segment: int = -1
     stable_position: int = -1
     last_abort: int = -1
+    local_start: int = -1
 
     @property
     def last_stable(self) -> int:

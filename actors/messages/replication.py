@@ -116,7 +116,7 @@ class LogFetched(Message, frozen=True, kw_only=True):
 
     ``diverging_epoch`` >= 0: the two logs diverge at or before (``diverging_epoch``, ``diverging_end``). The follower
     cuts its log and ignores the rest of this answer. ``code`` 1 (OFFSET_OUT_OF_RANGE): the follower's end is not in
-    ``log_start``..``end``.
+    ``log_start``..``end``. ``code`` 109 (OFFSET_MOVED_TO_TIERED_STORAGE): it is below the leader's ``local_start``.
     """
 
     epoch: int
@@ -126,6 +126,7 @@ class LogFetched(Message, frozen=True, kw_only=True):
     diverging_epoch: int = -1
     diverging_end: int = -1
     code: int = 0
+    local_start: int = -1
 
 
 class Persisted(Message, frozen=True, kw_only=True):
