@@ -47,7 +47,7 @@ def salt_of(topic_id: str, partition: int) -> int:
 
 def stamp_of(salt: int, state: Advanced) -> int:
     """The stamp of this state. The hash of integers is the same in all processes of a node."""
-    return hash((salt, state.epoch, state.high_watermark, state.log_start, state.end))
+    return hash((salt, state.epoch, state.high_watermark, state.log_start, state.local_start, state.end))
 
 
 @final

@@ -23,10 +23,10 @@ from logeion.log.formats.names import LEADER_STATE
 from ..messages import Advanced
 
 # Version; then the fields of ``Advanced``, in their order; then a CRC-32C of all that.
-_STATE: Final = struct.Struct(">I11q")
+_STATE: Final = struct.Struct(">I12q")
 _CRC: Final = struct.Struct(">I")
 SIZE: Final = _STATE.size + _CRC.size
-VERSION: Final = 2
+VERSION: Final = 3
 
 # How often a reader tries: it may see half of a write that is under way, which has ended by the next try.
 LOOKS: Final = 5
@@ -42,7 +42,7 @@ def decode(data: bytes) -> Advanced | None:
     """The state from the file's content; None if that is half written, damaged or of another version."""
     if len(data) != SIZE or fastcrc.crc32.iscsi(data[: _STATE.size]) != _CRC.unpack_from(data, _STATE.size)[0]:
         return None
-    version, epoch, epoch_start, log_start, high_watermark, end, segment, position, *stable = _STATE.unpack_from(data)
+    version, epoch, epoch_start, log_start, high_watermark, end, segment, position, *rest = _STATE.unpack_from(data)
     if version != VERSION:
         return None
     return Advanced(
@@ -53,10 +53,11 @@ def decode(data: bytes) -> Advanced | None:
         end=end,
         segment=segment,
         position=position,
-        unstable_from=stable[0],
-        stable_segment=stable[1],
-        stable_position=stable[2],
-        last_abort=stable[3],
+        unstable_from=rest[0],
+        stable_segment=rest[1],
+        stable_position=rest[2],
+        last_abort=rest[3],
+        local_start=rest[4],
     )
 
 
