@@ -6,7 +6,7 @@ image. Operations and codes are Kafka's (KIP-226, KIP-339, KIP-714, KIP-848).
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from logeion.log.config import LIST, MIRROR_CONFIGS, TOPIC_CONFIGS, TopicConfig, validate
 from logeion.wire.errors import (
@@ -22,7 +22,7 @@ from ..messages import AlterConfigs, ConfigChange
 from ..metadata.image import CORDONED, THROTTLED, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged, Topic
 from ..metadata.safety import MIN_ISR, UNCLEAN
 from ..settings.resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, LOSSES, TABLES, TOPIC
-from . import elections, features, losses, mirrors
+from . import elections, features, losses, mirrors, tiers
 
 LEAST_LAG, MOST_LAG = "min.compaction.lag.ms", "max.compaction.lag.ms"
 
@@ -33,7 +33,9 @@ NAME_MAX = 32_767
 GroupLimits = Mapping[str, tuple[int, int]]
 
 
-def alter(image: MetadataImage, request: AlterConfigs, limits: GroupLimits) -> list[MetadataRecord]:
+def alter(
+    image: MetadataImage, request: AlterConfigs, limits: GroupLimits, new_id: Callable[[], str]
+) -> list[MetadataRecord]:
     """The records of the keys whose value really changes, and of the partitions that this concerns."""
     match request.resource:
         case "topic":
@@ -50,6 +52,8 @@ def alter(image: MetadataImage, request: AlterConfigs, limits: GroupLimits) -> l
             raise InvalidRequestError(f"resources of the kind {request.resource} cannot be altered here")
     levels = features.needed_by(image, records)
     mirrors.check_marks(image, records)
+    if request.resource == TOPIC and (topic := image.topic(request.name)) is not None:
+        records += tiers.switched(image, topic.topic_id, records, new_id)
     return [*levels, *records]
 
 
@@ -90,6 +94,7 @@ def _alter_broker(image: MetadataImage, request: AlterConfigs) -> list[MetadataR
     if not request.name and any(change.key == CORDONED for change in request.changes):
         raise InvalidConfigError(f"{CORDONED} is a setting of one broker: give the broker's number")
     changes = _changes(image, request, image.configs_of(BROKER, request.name))
+    tiers.check_defaults(image, changes)
     return [*changes, *under_defaults(image, image.defaults_with(changes))]
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from logeion.log.config import MIRROR_CONFIGS, TOPIC_CONFIGS, VALIDATION_CONFIGS
+from logeion.log.config import COPY_LAG, MIRROR_CONFIGS, TIERED, TOPIC_CONFIGS, VALIDATION_CONFIGS, is_on
 from logeion.wire import errors
 
 from ..messages import FeatureChange, UpdateFeatures
@@ -20,12 +20,14 @@ from ..metadata.features import (
     SETTINGS,
     SHARE_VERSION,
     SUPPORTED,
+    TIERING_VERSION,
     TRANSACTION_VERSION,
     VALIDATION,
     named,
     supports,
 )
 from ..metadata.image import METADATA_VERSION, ConfigChanged, FeatureLevelSet, MetadataImage, MetadataRecord
+from ..metadata.tiers import TierRemoved
 from ..rules.queues_topic import QUEUES_TOPIC
 from ..settings.resources import BROKER, FIRST_OF_BROKERS, GROUP, TABLES, TOPIC
 
@@ -48,7 +50,7 @@ def needed_by(image: MetadataImage, changes: Sequence[MetadataRecord]) -> list[F
     Raises ``InvalidConfigError`` as long as a registered node would not obey the changes.
     """
     for change in changes:
-        for name in (SHARE_VERSION, MIRROR_VERSION):
+        for name in (SHARE_VERSION, MIRROR_VERSION, TIERING_VERSION):
             if isinstance(change, ConfigChanged) and (level := _NEEDS[name](change)) > image.features.get(name, 0):
                 raise errors.InvalidConfigError(
                     f"{change.key} cannot be set yet: upgrade all nodes, then finalise {name}={level}"
@@ -90,7 +92,17 @@ def _mirror_level(change: ConfigChanged) -> int:
     return int(change.value is not None and change.key in MIRROR_CONFIGS)
 
 
-_NEEDS = {SETTINGS: _settings_level, SHARE_VERSION: _share_level, MIRROR_VERSION: _mirror_level}
+def _tiering_level(change: ConfigChanged) -> int:
+    """The level of ``tiering.version`` that this setting needs. Older releases accept the switch while it is off."""
+    return int(is_on(change.value) if change.key == TIERED else change.key == COPY_LAG and change.value is not None)
+
+
+_NEEDS = {
+    SETTINGS: _settings_level,
+    SHARE_VERSION: _share_level,
+    MIRROR_VERSION: _mirror_level,
+    TIERING_VERSION: _tiering_level,
+}
 
 
 def update(image: MetadataImage, request: UpdateFeatures) -> list[MetadataRecord]:
@@ -101,6 +113,9 @@ def update(image: MetadataImage, request: UpdateFeatures) -> list[MetadataRecord
     records: list[MetadataRecord] = []
     for change in request.changes:
         _check(image, change)
+        if change.name == TIERING_VERSION and not change.level:
+            # This is the way out for a cluster whose store is gone for good. The objects stay.
+            records += (TierRemoved(tier_id=tier_id) for tier_id in image.tier_removals)
         if change.level != image.features.get(change.name, 0):
             records.append(FeatureLevelSet(name=change.name, level=change.level))
     return records
@@ -128,6 +143,11 @@ def _check(image: MetadataImage, change: FeatureChange) -> None:
         if image.mirrors:
             raise errors.InvalidUpdateVersionError(f"{at}: mirror {min(image.mirrors)!r} needs that level")
         has_records = image.last_deleted_mirror is not None
+    if name == TIERING_VERSION and level < present:
+        if image.tiers:
+            tiered = image.topics[min(image.tiers)].name
+            raise errors.InvalidUpdateVersionError(f"{at}: the tiered topic {tiered!r} needs that level")
+        has_records = bool(image.tier_removals) or image.last_removed_tier is not None
     loses = name in (METADATA_VERSION, SECURITY) or (has_records and not level)
     if loses and level < present and change.upgrade != UNSAFE_DOWNGRADE:
         raise errors.InvalidUpdateVersionError(

@@ -22,6 +22,7 @@ from ..metadata.features import (
     MIRROR_VERSION,
     SHARE_VERSION,
     SUPPORTED,
+    TIERING_VERSION,
     TRANSACTION_VERSION,
     all_support,
 )
@@ -49,6 +50,7 @@ from . import (
     reassignments,
     safety,
     security,
+    tiers,
     topics,
     voters,
 )
@@ -70,6 +72,7 @@ Request = (
     | m.ChangeMirror
     | m.StopCopies
     | m.CommitPromotion
+    | m.FinishRemoval
     | m.AllocateProducerIds
     | m.ElectLeaders
     | m.ReassignPartitions
@@ -138,7 +141,7 @@ class ControllerMachine:
             several = len(self.image.brokers) > 1 or self.defaults.voters > 1
             return self._apply(history.next_part(self.image, self.next_offset, self.new_id()) if several else [])
         _, level = SUPPORTED[METADATA_VERSION]
-        names = (TRANSACTION_VERSION, JOURNAL, SHARE_VERSION, SAFETY_VERSION, MIRROR_VERSION)
+        names = (TRANSACTION_VERSION, JOURNAL, SHARE_VERSION, SAFETY_VERSION, MIRROR_VERSION, TIERING_VERSION)
         others = {name: SUPPORTED[name][1] for name in names}
         created = ClusterCreated(cluster_id=cluster_id, metadata_version=level, features=others)
         return self._apply([created, *safety.founded(self.defaults.voters)])
@@ -215,6 +218,8 @@ class ControllerMachine:
                     return self._recorded(mirrors.stop(self.image, request))
                 case m.CommitPromotion():
                     return self._recorded(mirrors.promote(self.image, request))
+                case m.FinishRemoval():
+                    return self._recorded(tiers.removed(self.image, request.tier_id))
                 case m.AllocateProducerIds():
                     return self._allocate(request)
                 case m.ElectLeaders():
@@ -507,7 +512,7 @@ class ControllerMachine:
         )
 
     def _alter(self, request: m.AlterConfigs) -> Decision:
-        records = configs.alter(self.image, request, self.defaults.groups)
+        records = configs.alter(self.image, request, self.defaults.groups, self.new_id)
         if request.validate_only:
             records = []
         return Decision(self._apply(records), m.ConfigsAltered(committed=self.next_offset))

@@ -32,7 +32,7 @@ from ..metadata.image import (
 from ..rules.topic_names import INTERNAL_TOPICS, REPLICAS, check_name
 from ..settings.config import GroupsSection
 from ..settings.group_settings import group_ranges
-from . import features, mirrors
+from . import features, mirrors, tiers
 from .configs import GroupLimits, checked
 from .placement import place
 
@@ -95,6 +95,7 @@ def create(
     records: list[MetadataRecord] = [*features.needed_by(image, set_on_it)]
     mirrors.check_marks(image, set_on_it)
     records += [TopicCreated(topic_id=topic_id, name=wanted.name, internal=internal), *set_on_it]
+    records += tiers.switched(image, topic_id, set_on_it, new_id)
     return records + _new_partitions(image, topic_id, 0, replicas)
 
 
@@ -112,7 +113,7 @@ def _factor(defaults: Defaults, wanted: TopicToCreate, internal: bool) -> int | 
 
 
 def delete(image: MetadataImage, name: str, topic_id: str) -> list[MetadataRecord]:
-    """The record that deletes this topic, found by name, or by id if the name is empty."""
+    """The records that delete this topic, found by name, or by id if the name is empty."""
     topic = image.topic(name) if name else image.topic_by_id(topic_id)
     if topic is None:
         if name:
@@ -120,7 +121,7 @@ def delete(image: MetadataImage, name: str, topic_id: str) -> list[MetadataRecor
         raise UnknownTopicIdError(f"there is no topic with id {topic_id}")
     if topic.internal:
         raise InvalidTopicError(f"{topic.name} is internal: its records are the cluster's own, it cannot be deleted")
-    return [TopicDeleted(topic_id=topic.topic_id)]
+    return [TopicDeleted(topic_id=topic.topic_id), *tiers.ended(image, topic)]
 
 
 def grow(image: MetadataImage, defaults: Defaults, wanted: GrowTopic) -> list[MetadataRecord]:

@@ -152,6 +152,12 @@ class ReplicasDown(Message, frozen=True, kw_only=True):
     logs: list[LogReport] = []
 
 
+class FinishRemoval(Message, frozen=True, kw_only=True):
+    """Tiering to Controller: the objects of this pending removal are gone. It may be repeated."""
+
+    tier_id: str
+
+
 class Recorded(Message, frozen=True, kw_only=True):
     """Controller to the sender of a request: done; the change is visible once ``committed`` is applied."""
 
@@ -170,5 +176,6 @@ AnyControllerMessage = (
     | EpochsGranted
     | LogReport
     | ReplicasDown
+    | FinishRemoval
     | Recorded
 )

@@ -34,7 +34,7 @@ class Slice(Message, frozen=True, kw_only=True):
     outside the ISR, in bytes a second; 0: no limit. ``recovering``: the leader was elected uncleanly, and has not yet
     reported that it serves. ``report_end``: the Controller waits for this replica's ``LogReport``. ``report_loss``:
     the Controller must hear of it before this replica cuts committed records. ``epoch_gap``: see ``PartitionChanged``.
-    ``journal``: the log may use its worker's journal.
+    ``journal``: the log may use its worker's journal. ``tier_id`` is empty unless the topic is tiered.
     """
 
     topic_id: str
@@ -54,6 +54,7 @@ class Slice(Message, frozen=True, kw_only=True):
     report_loss: bool = False
     epoch_gap: tuple[int, int] | None = None
     journal: bool = False
+    tier_id: str = ""
 
 
 class WantedLeader(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -36,6 +36,9 @@ JOURNAL = "journal.version"
 # Level 1: share groups are served, and logs may hold their records. Level 2: dead letters (KIP-1191).
 SHARE_VERSION, QUEUES, DEAD_LETTERS = "share.version", 1, 2
 
+# Level 1: topics may be tiered, which is data format 6.
+TIERING_VERSION = "tiering.version"
+
 # What this release supports, each from the lowest to the highest level.
 SUPPORTED: dict[str, list[int]] = {
     METADATA_VERSION: [ALONE, REPLICATED],
@@ -47,11 +50,16 @@ SUPPORTED: dict[str, list[int]] = {
     SHARE_VERSION: [0, DEAD_LETTERS],
     SAFETY_VERSION: [0, 1],
     MIRROR_VERSION: [0, 1],
+    TIERING_VERSION: [0, 1],
 }
 
 # A node reports the ends of its logs and their losses. This is never finalised: it is used while all nodes offer it.
 LOG_REPORTS = "log.reports"
 OFFERED: dict[str, list[int]] = {**SUPPORTED, LOG_REPORTS: [0, 1]}
+
+# A node with ``tiering.url`` offers this. An older Controller records a new feature, but would drop a new field.
+STORE = "tiering.store"
+OFFERED_WITH_STORE: dict[str, list[int]] = {**OFFERED, STORE: [0, 1]}
 
 # No operator needs to finalise these features. They work as soon as every node supports them.
 ON_DEMAND = frozenset((SETTINGS, SECURITY, GROUP_VERSION))
@@ -99,6 +107,11 @@ def check_security(image: MetadataImage) -> None:
 def writes_kafka_format(image: MetadataImage) -> bool:
     """Whether ``__consumer_offsets`` gets Kafka's records. Every node that supports transactions can read them."""
     return image.features.get(TRANSACTION_VERSION, 0) > 0
+
+
+def without_store(image: MetadataImage) -> list[int]:
+    """The registered nodes that have no ``tiering.url``."""
+    return sorted(node for node, broker in image.brokers.items() if STORE not in broker.features)
 
 
 def all_support(image: MetadataImage, name: str, level: int) -> bool:

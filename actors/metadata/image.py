@@ -18,6 +18,7 @@ from .entry import MetadataEntry
 from .mirrors import MirrorChanged, MirrorDeleted, MirrorStop
 from .safety import SAFETY, SAFETY_VERSION, Adopted, adopted, by_node
 from .security import AclChanged, CredentialChanged, QuotaChanged, SecurityImage, SecurityRecord
+from .tiers import TierEnded, TierRecord, TierRemoved, TierStarted
 
 METADATA_VERSION = "metadata.version"
 CORDONED = "cordoned.log.dirs"
@@ -191,6 +192,7 @@ MetadataRecord = (
     | MirrorChanged
     | MirrorDeleted
     | MirrorStop
+    | TierRecord
 )
 
 # The fields of a partition that are lists of nodes.
@@ -249,6 +251,11 @@ class MetadataImage:
         self.mirror_stops: dict[Key, MirrorStop] = {}
         # Snapshots keep this, because a voter's log may still have that mirror's records.
         self.last_deleted_mirror: MirrorDeleted | None = None
+        # The tier ids by the ids of the tiered topics, and the pending removals by their tier ids.
+        self.tiers: dict[str, str] = {}
+        self.tier_removals: dict[str, TierEnded] = {}
+        # Snapshots keep this, because a voter's log may still have the records of that tier id.
+        self.last_removed_tier: TierRemoved | None = None
         self.own_defaults: dict[str, str] = dict(defaults)
         self.defaults: dict[str, str] = self.own_defaults
         # The cluster's safety settings; empty below ``safety.version`` 1.
@@ -306,6 +313,7 @@ class MetadataImage:
                 self.deleted[record.topic_id] = None
                 if len(self.deleted) > DELETED_MAX:
                     del self.deleted[next(iter(self.deleted))]
+                self.tiers.pop(record.topic_id, None)
                 gone = self.topics.pop(record.topic_id, None)
                 if gone is not None:
                     self.partition_count -= len(gone.partitions)
@@ -333,6 +341,20 @@ class MetadataImage:
                 self.mirror_stops.pop((record.topic_id, record.partition), None)
             case MirrorStop():
                 self.mirror_stops[record.topic_id, record.partition] = record
+            case TierStarted() | TierEnded() | TierRemoved():
+                self._apply_tier(record)
+
+    def _apply_tier(self, record: TierRecord) -> None:
+        match record:
+            case TierStarted() if record.topic_id in self.topics:
+                self.tiers[record.topic_id] = record.tier_id
+            case TierEnded():
+                self.tier_removals[record.tier_id] = record
+                if self.tier_id(record.topic_id) == record.tier_id:
+                    del self.tiers[record.topic_id]
+            case TierRemoved():
+                self.tier_removals.pop(record.tier_id, None)
+                self.last_removed_tier = record
 
     def put(self, state: PartitionChanged) -> PartitionChanged | None:
         """``apply`` without ``share_lists``, which takes most of the time. Returns the partition's state before."""
@@ -442,6 +464,10 @@ class MetadataImage:
     def topic_by_id(self, topic_id: str) -> Topic | None:
         """The topic of this id (32 hex digits)."""
         return self.topics.get(topic_id)
+
+    def tier_id(self, topic_id: str) -> str:
+        """The id under which the topic's objects lie in the store; "" if the topic is not tiered."""
+        return self.tiers.get(topic_id, "")
 
     def partition(self, topic_id: str, partition: int) -> PartitionChanged | None:
         """The current state of this partition."""
@@ -566,6 +592,10 @@ class MetadataImage:
             found.append(self.last_deleted_mirror)
         found += self.mirrors.values()
         found += self.mirror_stops.values()
+        if self.last_removed_tier is not None:
+            found.append(self.last_removed_tier)
+        found += self.tier_removals.values()
+        found += (TierStarted(topic_id=topic_id, tier_id=tier_id) for topic_id, tier_id in self.tiers.items())
         if self.next_producer_id:
             found.append(ProducerIdsReserved(next_id=self.next_producer_id))
         return found

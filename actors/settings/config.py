@@ -24,7 +24,7 @@ from msgspec import Meta
 
 from logeion import host as this_host
 from logeion.addresses import canonical
-from logeion.log.config import MIRROR_CONFIGS, validate
+from logeion.log.config import MIRROR_CONFIGS, TIERED, is_on, validate
 from logeion.wire.errors import ConfigError
 
 from ..kinds import KINDS
@@ -644,7 +644,7 @@ def _check_meaning(config: Config, origins: Mapping[str, str]) -> None:
     for key, value in config.topics.configs.items():
         try:
             validate(key, value)
-            if key in MIRROR_CONFIGS:
+            if key in MIRROR_CONFIGS or (key == TIERED and is_on(value)):
                 raise ConfigError(f"{key} belongs to one topic, and cannot be a default: remove it")
         except ConfigError as error:
             raise ConfigError(f"{origins['topics.configs']}: topics.configs: {error}") from error

@@ -33,7 +33,7 @@ BROKERS_TOPICS = (
 OURS = (
     *("min.insync.replicas", "unclean.leader.election.enable", "flush.", "logeion.flush", "write.caching"),
     *("leader.replication.", "follower.replication.", "confluent.placement."),
-    *("remote.", "local.retention.", "confluent.tier.", "redpanda.remote."),
+    *("remote.", "logeion.remote.", "local.retention.", "confluent.tier.", "redpanda.remote."),
     MARK,
 )
 # The registry creates its topic with these settings.

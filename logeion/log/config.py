@@ -117,8 +117,9 @@ def _or(special: float, check: Callable[[Value], str]) -> Callable[[Value], str]
     return lambda value: "" if value == special else f"{check(value)}, or {special}" if check(value) else ""
 
 
-def _disabled(value: Value) -> str:
-    return "this broker has no tiered storage" if value else ""
+def is_on(text: str | None) -> bool:
+    """Whether a valid boolean setting is set, and true."""
+    return text is not None and _boolean(text)
 
 
 def _never(_value: Value) -> bool:
@@ -152,7 +153,10 @@ def _at_least(low: int) -> Callable[[Value], bool]:
 
 
 _ANY = (0, LONG_MAX)
-_TIERED = "kept for Kafka's tools: there is no tiered storage"
+
+TIERED, COPY_LAG = "remote.storage.enable", "logeion.remote.copy.max.lag.ms"
+# The local retention that means the same as the total retention.
+SAME_AS_TOTAL = -2
 
 TOPIC_NAME, RECORD_NAME, TOPIC_RECORD_NAME = "TopicNameStrategy", "RecordNameStrategy", "TopicRecordNameStrategy"
 _JAVA_PACKAGE = "io.confluent.kafka.serializers.subject."
@@ -184,8 +188,11 @@ MIRROR_CONFIGS: dict[str, TopicConfig] = _table(
     (SOURCE_ID, STRING, "", anything, "the id of the topic from which a mirror has copied this one", "", _never),
 )
 
+_COPY_LAG_DOC = "in a tiered topic, the age at which a segment is closed so that it can be uploaded"
+_TIERING_CONFIGS = _table((COPY_LAG, LONG, "3600000", between(1, LONG_MAX), _COPY_LAG_DOC, "", _never))
+
 # A topic's description has these keys only where they are set.
-RARE_CONFIGS: dict[str, TopicConfig] = VALIDATION_CONFIGS | MIRROR_CONFIGS
+RARE_CONFIGS: dict[str, TopicConfig] = VALIDATION_CONFIGS | MIRROR_CONFIGS | _TIERING_CONFIGS
 
 TOPIC_CONFIGS: dict[str, TopicConfig] = RARE_CONFIGS | _table(
     (
@@ -295,8 +302,24 @@ TOPIC_CONFIGS: dict[str, TopicConfig] = RARE_CONFIGS | _table(
         _replicas,
         "replicas that are throttled on the leader's side (KIP-73)",
     ),
-    ("local.retention.bytes", LONG, "-2", between(-2, LONG_MAX), _TIERED, "log.local.retention.bytes", _never),
-    ("local.retention.ms", LONG, "-2", between(-2, LONG_MAX), _TIERED, "log.local.retention.ms", _never),
+    (
+        "local.retention.bytes",
+        LONG,
+        "-2",
+        between(-2, LONG_MAX),
+        "the size of a tiered partition on disk; -1 is no limit, -2 is retention.bytes",
+        "log.local.retention.bytes",
+        _never,
+    ),
+    (
+        "local.retention.ms",
+        LONG,
+        "-2",
+        between(-2, LONG_MAX),
+        "the age at which an uploaded segment leaves the disk; -1 is never, -2 is retention.ms",
+        "log.local.retention.ms",
+        _never,
+    ),
     (
         "max.compaction.lag.ms",
         LONG,
@@ -370,9 +393,25 @@ TOPIC_CONFIGS: dict[str, TopicConfig] = RARE_CONFIGS | _table(
         "log.preallocate",
         _never,
     ),
-    ("remote.log.copy.disable", BOOLEAN, "false", anything, _TIERED, "", _never),
-    ("remote.log.delete.on.disable", BOOLEAN, "false", anything, _TIERED, "", _never),
-    ("remote.storage.enable", BOOLEAN, "false", _disabled, _TIERED, "", _never),
+    (
+        "remote.log.copy.disable",
+        BOOLEAN,
+        "false",
+        anything,
+        "stops the uploads of a tiered topic; its remote records stay readable",
+        "",
+        _never,
+    ),
+    (
+        "remote.log.delete.on.disable",
+        BOOLEAN,
+        "false",
+        anything,
+        "allows switching remote.storage.enable off, which deletes the remote records",
+        "",
+        _never,
+    ),
+    (TIERED, BOOLEAN, "false", anything, "whether closed segments are uploaded to the store (KIP-405)", "", _never),
     (
         "retention.bytes",
         LONG,
@@ -475,6 +514,8 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     flush_messages: int = LONG_MAX
     flush_ms: int = 1_000
     index_interval_bytes: int = 4_096
+    local_retention_bytes: int = SAME_AS_TOTAL
+    local_retention_ms: int = SAME_AS_TOTAL
     max_compaction_lag_ms: int = LONG_MAX
     max_message_bytes: int = 1_048_588
     timestamp_after_max_ms: int = 3_600_000
@@ -484,6 +525,8 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     min_compaction_lag_ms: int = 0
     min_insync_replicas: int = 1
     mirror: str = ""
+    remote_copy_max_lag_ms: int = 3_600_000
+    remote_log_copy_disable: bool = False
     retention_bytes: int = -1
     retention_ms: int = 604_800_000
     segment_bytes: int = 1_073_741_824
@@ -511,6 +554,13 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
         level, default = levels.get(self.compression_type, (0, 0))
         return None if level == default else level
 
+    def local_retention(self) -> tuple[int, int]:
+        """The milliseconds and the bytes that a tiered log keeps on disk; a negative value is no limit."""
+        return (
+            self.retention_ms if self.local_retention_ms == SAME_AS_TOTAL else self.local_retention_ms,
+            self.retention_bytes if self.local_retention_bytes == SAME_AS_TOTAL else self.local_retention_bytes,
+        )
+
     @classmethod
     def from_topic(cls, configs: Mapping[str, str]) -> LogConfig:
         """From a topic's effective configuration (absent keys have Kafka's default); raises ``ConfigError``."""
@@ -524,8 +574,8 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
                 fields["compact"], fields["delete"] = "compact" in value, "delete" in value
             elif name == "message.timestamp.type":
                 fields["log_append_time"] = value == "LogAppendTime"
-            elif name in ("logeion.flush", MARK):
-                fields[name.removeprefix("logeion.")] = value
+            elif name in ("logeion.flush", MARK, COPY_LAG):
+                fields[name.removeprefix("logeion.").replace(".", "_")] = value
             elif name == "segment.index.bytes":
                 # Kafka accepts a value too small for two entries; each segment then gets room for two.
                 assert isinstance(value, int)
@@ -538,6 +588,9 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
                 field = name.replace(".", "_")
                 if field in cls.__struct_fields__:
                     fields[field] = value
+        if is_on(configs.get(TIERED)):
+            # The Controller refuses both together, but it does not see the defaults in another node's file.
+            fields["compact"] = False
         return msgspec.convert(fields, cls)
 
 

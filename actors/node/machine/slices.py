@@ -19,6 +19,7 @@ from ...metadata.image import (
     MetadataRecord,
     PartitionChanged,
 )
+from ...metadata.tiers import TierEnded, TierStarted
 from .throttles import FOLLOWER_RATE, FOLLOWERS, LEADER_RATE, LEADERS, Shares, throttle_of
 
 _THROTTLES = frozenset((LEADERS, LEADER_RATE, FOLLOWERS, FOLLOWER_RATE))
@@ -78,6 +79,7 @@ def make_slice(
         report_loss=topic is not None and peers.all_report and f"{topic.name}-{state.partition}" not in image.losses,
         epoch_gap=state.epoch_gap,
         journal=bool(image.features.get(JOURNAL)),
+        tier_id=image.tier_id(state.topic_id),
     )
 
 
@@ -94,6 +96,7 @@ class Dirty:
         self._keys: dict[Key, None] = {}
         self._brokers: set[int] = set()
         self._losses: list[str] = []
+        self._topics: list[str] = []
 
     def note(self, record: MetadataRecord) -> None:
         """This record has been applied."""
@@ -108,6 +111,8 @@ class Dirty:
                 self.everything = True
             case FeatureLevelSet() if record.name == JOURNAL:
                 self.everything = True
+            case TierStarted() | TierEnded():
+                self._topics.append(record.topic_id)
             case _:
                 pass
 
@@ -117,6 +122,9 @@ class Dirty:
             name, _, partition = self._losses.pop().rpartition("-")
             if (topic := image.topic(name)) is not None:
                 self._keys[topic.topic_id, int(partition)] = None
+        while self._topics:
+            if (topic := image.topic_by_id(self._topics.pop())) is not None:
+                self._keys.update(((topic.topic_id, number), None) for number in topic.partitions)
         found = list(self._keys)
         if self.everything:
             found = list(keys)

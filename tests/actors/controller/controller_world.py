@@ -78,7 +78,7 @@ class World:
         """As a cluster that 0.1.0 has founded."""
         changes = [
             m.FeatureChange(name=f"{name}.version", level=0, upgrade=3)
-            for name in ("transaction", "journal", "share", "safety", "mirror")
+            for name in ("transaction", "journal", "share", "safety", "mirror", "tiering")
         ]
         assert isinstance(self.ask(m.UpdateFeatures(changes=changes)), m.Recorded)
         return self

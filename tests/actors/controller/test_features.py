@@ -39,6 +39,7 @@ def test_a_new_cluster_begins_at_the_newest_level_and_an_old_one_where_it_was() 
         "journal.version": 1,
         "safety.version": 1,
         "mirror.version": 1,
+        "tiering.version": 1,
         "share.version": 2,
     }
     image = MetadataImage()
