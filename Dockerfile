@@ -5,7 +5,7 @@ ARG BASE=python:3.13-slim
 FROM ${BASE} AS build
 RUN command -v cc || (apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev)
 COPY . /src
-RUN python3 -m venv /opt/logeion && LOGEION_BUILD=compiled /opt/logeion/bin/pip install --no-cache-dir '/src[schemas]'
+RUN python3 -m venv /opt/logeion && LOGEION_BUILD=compiled /opt/logeion/bin/pip install --no-cache-dir '/src[schemas,s3]'
 
 FROM ${BASE}
 COPY --from=build /opt/logeion /opt/logeion

@@ -15,6 +15,7 @@ from typing import ClassVar, NoReturn
 
 from logeion.host import activity, parent_start, set_title
 from logeion.log.disk.files import Files
+from logeion.tiering.stores import ObjectStore
 
 from ..lanes import cluster_port
 from ..lanes.cluster_tls import ClusterTls
@@ -127,6 +128,12 @@ class System:
     def threads(self, most: int, name: str) -> Executor:
         """Threads for calls that block."""
         return ThreadPoolExecutor(most, thread_name_prefix=name)
+
+    def object_store(self) -> ObjectStore:
+        """A new client of the store that ``tiering.url`` names. A process that uses it must never fork."""
+        from .object_store import open_store
+
+        return open_store(self._config.tiering)
 
     @cached_property
     def pacer(self) -> Pacer:

@@ -31,6 +31,7 @@ from ..kinds import KINDS
 from . import as_typed
 from .listeners import Listener, ListenersSection, SaslSection, TlsSection
 from .section import INT_MAX, Bytes, Count, Milliseconds, NodeId, Port, Section
+from .tiering import TieringSection
 
 PREFIX = "LOGEION_"
 VOTERS_MAX = 9
@@ -352,6 +353,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     tls: TlsSection = TlsSection()
     sasl: SaslSection = SaslSection()
     storage: StorageSection = StorageSection()
+    tiering: TieringSection = TieringSection()
     scrub: ScrubSection = ScrubSection()
     cluster: ClusterSection = ClusterSection()
     controller: ControllerSection = ControllerSection()
@@ -658,6 +660,8 @@ def _check_meaning(config: Config, origins: Mapping[str, str]) -> None:
             f"{origins['sasl.jwks_url']}: sasl.jwks_url may have neither a query nor a password, because settings are "
             "shown and logged; download such an address into sasl.jwks_file"
         )
+    for key, remedy in config.tiering.faults():
+        raise ConfigError(f"{origins[f'tiering.{key}']}: tiering.{key}: {remedy}")
     if config.limits.first_frame_bytes > config.limits.frame_bytes:
         raise ConfigError(
             f"{origins['limits.first_frame_bytes']}: limits.first_frame_bytes is above limits.frame_bytes"

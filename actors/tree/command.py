@@ -30,6 +30,7 @@ from ..lanes.tls import flaws
 from ..messages.exit_codes import EXIT_FAILED
 from ..node.http.access import console_address, shared_token, with_token
 from ..runtime import node_faults, reserve, signals, stdio
+from ..runtime.object_store import check_store, check_store_settings
 from ..runtime.processes import reap
 from ..runtime.shell import FAILURE, shell_class
 from ..runtime.specs import ActorSpec
@@ -115,7 +116,7 @@ def run(
 
 
 def check(options: Options, defaults: Mapping[str, object]) -> int:
-    """Refuse what a start or the node's peers would refuse. Changes nothing; returns the exit code."""
+    """Refuse what a start, the node's peers or its store would refuse. Leaves no change; returns the exit code."""
     from .inspection import inspect
     from .peer_check import check_peers
 
@@ -131,6 +132,8 @@ def check(options: Options, defaults: Mapping[str, object]) -> int:
             inspect(directory, config.node.id)
         if held_by(directory):
             generation.check(directory, config.cluster.generation)
+        if config.tiering.on:
+            check_store(config.tiering)
         warnings = [*doubts(config), *check_peers(config, directory, node_runs=node_runs)]
     except (ConfigError, StartError) as error:
         return complain(error, config_file=options.config_file)
@@ -150,6 +153,7 @@ def _checked_settings(options: Options, defaults: Mapping[str, object] | None) -
         raise ConfigError("node.id is not set; each node of a cluster needs its own number")
     check_listeners(config)
     check_cluster(config)
+    check_store_settings(config.tiering)
     shared_token(config)
     if options.guarded:
         check_guarded(config)

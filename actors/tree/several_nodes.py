@@ -29,6 +29,7 @@ from logeion.wire.errors import ConfigError
 from ..messages.exit_codes import EXIT_FAILED
 from ..metadata.safety import defaults_for
 from ..runtime import stdio
+from ..runtime.object_store import check_store_settings
 from ..runtime.processes import end_descendants, reap
 from ..runtime.thespian_traps import keep_open, own_logging
 from ..settings.config import Config, parse_address, show_address
@@ -98,6 +99,7 @@ def plan(base: Config, directory: Path, count: int, ports: Ports, options: Optio
     options = options or Options()
     known = _known(directory, count, options)
     check_listeners(base)
+    check_store_settings(base.tiering)
     listeners, http = base.listeners, base.http
     kafka = ports.row(listeners.bind, listeners.port, count, set(), "--port")
     admin = ports.row(http.bind, http.port, count, set(kafka), "--admin-port")

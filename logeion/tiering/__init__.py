@@ -1,0 +1,1 @@
+"""Tiered storage: the object stores, and the format of the objects."""
