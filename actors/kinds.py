@@ -72,6 +72,7 @@ _ROWS = (
     Kind("controller", "logeion.actors.controller.actor:ControllerShell", EACH_NODE),
     Kind("node", "logeion.actors.node.actor:NodeShell", EACH_NODE),
     Kind("worker", "logeion.actors.tree.worker:WorkerShell", POOL, logger="logeion.actors.tree.worker"),
+    Kind("tiering", "logeion.actors.tiering.actor:TieringShell", WHILE_NEEDED, preloaded=False),
     Kind("gateway", "logeion.actors.gateway.actor:GatewayShell", EACH_NODE),
     Kind("registry", "logeion.actors.registry.actor:RegistryShell", EACH_NODE, optional=True),
     Kind("mirror", "logeion.actors.mirror.actor:MirrorShell", WHILE_NEEDED, preloaded=False),

@@ -25,7 +25,7 @@ from ..lanes.lane import Lane, socket_path
 from ..lanes.port_file import PortFile
 from ..lanes.stream import Frame
 from ..lanes.tls import http_context
-from ..metadata.features import OFFERED
+from ..metadata.features import OFFERED, OFFERED_WITH_STORE
 from ..metadata.image import MetadataImage
 from ..runtime.shell import Shell
 from ..settings import log_levels
@@ -274,8 +274,10 @@ class NodeShell(Shell):
                     lane.tell(message)
 
     def _note_needed(self) -> None:
-        mirrors = self.machine.image.mirrors.values()
-        needed = [m.MIRROR] if any(mirror.state != PROMOTED for mirror in mirrors) else []
+        image = self.machine.image
+        needed = [m.MIRROR] if any(mirror.state != PROMOTED for mirror in image.mirrors.values()) else []
+        if self.config.tiering.on and (image.tiers or image.tier_removals):
+            needed.append(m.TIERING)
         if needed != self._needed:
             self._needed = needed
             self.tell_supervisor(m.KeepActors(kinds=needed))
@@ -373,7 +375,7 @@ class NodeShell(Shell):
             cluster_host=cluster_host,
             cluster_port=cluster_port,
             boot_id=self._boot_id,
-            features=OFFERED,
+            features=OFFERED_WITH_STORE if self.config.tiering.on else OFFERED,
             listener=self.config.listeners.label,
             more_listeners={
                 listener.label: parse_address(advertised(listener), 0) for listener in self.config.listeners.more

@@ -2,7 +2,7 @@
 
 It is simple on purpose, and has no threads and no asyncio, because it forks. It notices an exit by SIGCHLD and by
 Thespian's ChildActorExited, and reports it to Node. The Supervisor itself restarts only the fixed actors, which each
-node has: Controller, Node and Gateways. The mirror process counts as fixed while Node says that it is needed. Node
+node has: Controller, Node and Gateways. Mirror and Tiering count as fixed while Node says they are needed. Node
 decides about the workers. SIGTERM stops all actors in order: the Gateways stop before the actors that they talk to.
 From then on nothing is restarted.
 

@@ -87,6 +87,7 @@ def test_the_loggers_keep_their_names_which_the_metadata_log_stores() -> None:
         "registry",
         "replica",
         "supervisor",
+        "tiering",
         "transactions",
         "tree.worker",
     ]
