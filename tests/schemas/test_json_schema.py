@@ -305,7 +305,7 @@ def test_alternatives_that_multiply_are_refused_by_the_limit_of_steps() -> None:
     [
         (b'{"lines": [{"sku": "a"}, {"sku": 1}]}', r'field lines\[1\].sku: 1 is not of type "string"'),
         (b'{"lines": [{}]}', r"field lines\[0\].sku: .* required"),
-        (b'{"lines": [{"sku": "' + b"a" * 40 + b'!"}]}', r"field lines\[0\].sku"),
+        (b'{"lines": [{"sku": "a!"}]}', r"field lines\[0\].sku: .* does not match"),
         (b'{"lines": NaN}', "not JSON"),
         (b'"\xff"', "not JSON"),
         (b"[" * 101 + b"]" * 101, "nested more than 100"),
@@ -317,6 +317,15 @@ def test_a_wrong_payload_is_refused_with_its_field(payload: bytes, words: str) -
     line = opened(sku=STRING | {"pattern": r"^(a+)+\1?$"}) | {"required": ["sku"]}
     with pytest.raises(PayloadError, match=words):
         schema(opened(lines={"items": {"anyOf": [{"type": "null"}, line]}})).check(payload)
+
+
+def test_a_value_for_which_a_pattern_backtracks_too_much_is_refused() -> None:
+    line, payload = opened(sku=STRING | {"pattern": r"^(a+)+\1?$"}), b'{"line": {"sku": "' + b"a" * 40 + b'!"}}'
+    with pytest.raises(PayloadError, match=r"field line\.sku: .*backtracking"):
+        schema(opened(line=line)).check(payload)
+    # From 0.68 on, jsonschema-rs names only the field that has the alternatives.
+    with pytest.raises(PayloadError, match=r"field line(\.sku)?: .*backtracking"):
+        schema(opened(line={"anyOf": [{"type": "null"}, line]})).check(payload)
 
 
 def test_a_value_is_checked_when_it_is_written_and_shown_even_if_it_does_not_fit() -> None:
