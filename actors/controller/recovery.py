@@ -12,11 +12,14 @@ from typing import NamedTuple
 
 import msgspec
 
+from logeion.log.config import TIERED
 from logeion.log.formats.epochs import EpochCache
 from logeion.wire.errors import ConfigError
 
+from ..metadata.features import TIERING_VERSION
 from ..metadata.image import (
     ConfigChanged,
+    FeatureLevelSet,
     Key,
     LogEnd,
     MetadataImage,
@@ -26,6 +29,7 @@ from ..metadata.image import (
 )
 from ..metadata.leaps import EPOCH_LEAP, ID_LEAP
 from ..metadata.safety import UNCLEAN
+from ..metadata.tiers import TierStarted
 from . import brokers, comparison, voters
 from .elections import NOBODY
 
@@ -47,6 +51,7 @@ class Copy(msgspec.Struct, frozen=True):
     readable_end: int = 0
     committed: int = 0
     epochs: list[tuple[int, int]] = []
+    tier_id: str = ""
 
 
 class SurvivorReport(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -92,6 +97,8 @@ def rewrite(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Findings
     # The old quorum may never have committed the last deletions in this image.
     image.deleted.clear()
     _adopt(image, copies, findings)
+    _adopt_tiers(image, copies, findings)
+    image.tier_removals.clear()
     # One node's value becomes the cluster's when the lost nodes with a safer value are removed.
     on_a_node = "true" in image.safety_by_node(UNCLEAN).values()
     for topic in image.topics.values():
@@ -171,10 +178,8 @@ def _adopt(image: MetadataImage, copies: dict[Key, dict[int, Copy]], findings: F
             if name.startswith("__") or image.topic(name) is not None:
                 findings.strays.append(f"{name}-{number}")
                 continue
-            findings.adopted.append(name)
             image.apply(TopicCreated(topic_id=topic_id, name=name))
-            for key, value in (("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")):
-                image.apply(ConfigChanged(resource="topic", name=name, key=key, value=value))
+            _keep_all(image, name, findings)
         for index in range(len(image.topics[topic_id].partitions), number + 1):
             image.apply(
                 PartitionChanged(
@@ -182,3 +187,28 @@ def _adopt(image: MetadataImage, copies: dict[Key, dict[int, Copy]], findings: F
                     leader_epoch=0, partition_epoch=0,
                 )
             )  # fmt: skip
+
+
+def _adopt_tiers(image: MetadataImage, copies: dict[Key, dict[int, Copy]], findings: Findings) -> None:
+    """Add the tier ids that are newer than the metadata. Without its tier id, a log would give up its remote part."""
+    ended = {"", *image.tier_removals, image.last_removed_tier.tier_id if image.last_removed_tier else ""}
+    found: dict[str, set[str]] = defaultdict(set)
+    for (topic_id, _), held in copies.items():
+        # A copy that is behind may have missed the end of its tier id.
+        newest = max((copy.epoch, copy.end) for copy in held.values())
+        found[topic_id] |= {copy.tier_id for copy in held.values() if (copy.epoch, copy.end) == newest} - ended
+    for topic_id, tier_ids in sorted(found.items()):
+        if topic_id in image.topics and tier_ids and image.tier_id(topic_id) not in tier_ids:
+            name = image.topics[topic_id].name
+            image.apply(FeatureLevelSet(name=TIERING_VERSION, level=1))
+            image.apply(TierStarted(topic_id=topic_id, tier_id=min(tier_ids)))
+            image.apply(ConfigChanged(resource="topic", name=name, key=TIERED, value="true"))
+            _keep_all(image, name, findings)
+
+
+def _keep_all(image: MetadataImage, name: str, findings: Findings) -> None:
+    """The topic's newest settings are lost, so it must delete nothing until the operator has set them again."""
+    if name not in findings.adopted:
+        findings.adopted.append(name)
+    for key, value in (("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")):
+        image.apply(ConfigChanged(resource="topic", name=name, key=key, value=value))

@@ -145,4 +145,5 @@ def _copy(found: Found, journals: Journals) -> Copy:
         readable_end=extent.readable_end,
         committed=extent.committed,
         epochs=extent.epochs.entries,
+        tier_id=extent.tier_id,
     )

@@ -24,8 +24,9 @@ from .disk.segment import Segment
 from .disk.segments import Segments
 from .disk.store import Store
 from .disk.sync import SyncHandle
-from .formats import checkpoints, names
+from .formats import checkpoints, names, producer_snapshot
 from .formats.epochs import EpochCache
+from .formats.tier_state import TierState
 from .restart.durability import Durability
 from .restart.opening import Opened, make_directory, recover, take_lock
 from .restart.replay import ProducerStateManager
@@ -36,6 +37,7 @@ from .writer.appender import Appender, AppendInfo
 from .writer.journal_links import JournalLinks
 from .writer.retention import Retention
 from .writer.state_files import StateFiles
+from .writer.tier import Tier
 from .writer.truncation import Truncation
 from .writer.watermark import Watermark
 from .writer.writer_lock import WriterLock
@@ -49,6 +51,9 @@ class Log:
     ``start_offset`` ≤ ``last_stable_offset`` ≤ ``high_watermark`` ≤ ``end_offset``. A power cut loses no record below
     ``synced_end``. ``failed`` is set, for good, once a sync has failed. ``warnings`` lists the faults that the log
     could tolerate.
+
+    In a tiered log the records from ``start_offset`` up to ``local_start`` are only in the store. The last stable
+    offset may lie among them, but the high watermark never does.
     """
 
     def __init__(
@@ -58,7 +63,7 @@ class Log:
         saved = found.state or checkpoints.State(epoch=-1, high_watermark=0, log_start=0)
         self.store = store
         self.config: LogConfig = config
-        segments = Segments(store, found.segments, found.log_start, found.next_offset, found.synced)
+        segments = Segments(store, found.segments, found.log_start, found.next_offset, found.synced, found.floor)
         self.segment_files: Segments = segments
         durability = Durability(
             store,
@@ -77,9 +82,20 @@ class Log:
         self.watermark: Watermark = Watermark(segments, self.producer_state, saved.high_watermark)
         self.state: StateFiles = StateFiles(segments, durability, self.lock, self.watermark, found.epochs, saved.epoch)
         self._appender = Appender(segments, durability, self.links, self.producer_state, self.watermark, self.state)
-        self._truncation = Truncation(segments, durability, self.links, self.producer_state, self.watermark, self.state)
+        self.tier: Tier = Tier(segments, durability, self.state, found.tier)
+        self._truncation = Truncation(
+            segments, durability, self.links, self.producer_state, self.watermark, self.state, self.tier
+        )
         self.retention: Retention = Retention(
-            segments, durability, self.lock, self.snapshots, self.watermark, self.state, self._appender
+            segments,
+            durability,
+            self.lock,
+            self.snapshots,
+            self.watermark,
+            self.state,
+            self._appender,
+            self.tier,
+            segments.active.size > 0,
         )
         self.was_clean: bool = found.clean
         # Whether compaction must keep all markers, because a replica that is out of sync may still need them.
@@ -101,12 +117,14 @@ class Log:
         accept_cut: bool = False,
         replicated: bool = False,
         journals: Journals | None = None,
+        tier_id: str | None = None,
     ) -> Log:
         """Take the directory's lock, recover, and be ready to append.
 
         ``topic_id`` (32 hex digits) is written into a new directory and compared with that of an old one.
         ``accept_cut``: the operator allows a log whose sync failed to go on; see ``note_sync_failed``.
         ``replicated``: a log that has lost its first or last records is refused, for peers can restore them.
+        ``tier_id``: see ``set_tier``; None leaves the log as it is.
         ``journals`` makes it quicker to open many logs. Raises ``StorageError`` that names the file: locked, damaged,
         foreign, of another topic, or failed before.
         """
@@ -121,6 +139,7 @@ class Log:
                 topic_id=topic_id,
                 accept_cut=accept_cut,
                 replicated=replicated,
+                tiered=bool(tier_id),
                 journals=journals,
             )
             log = cls(store, config, lock_fd, opened, journals, now_ms)
@@ -129,10 +148,12 @@ class Log:
             raise
         try:
             log._settle(opened)
+            store.is_blank = False
+            if tier_id is not None:
+                log.set_tier(tier_id)
         except BaseException:
             log.close(clean=False)
             raise
-        store.is_blank = False
         return log
 
     def _settle(self, opened: Opened) -> None:
@@ -149,7 +170,7 @@ class Log:
         if failure is not None:
             # A marker that a power cut has torn does not say which records were acknowledged, so all of them stay.
             if failure.boot_id and failure.synced_end < self.end_offset:
-                self.truncate(max(failure.synced_end, self.start_offset))
+                self.truncate(max(failure.synced_end, self.local_start))
                 if self.end_offset <= (gaps.recorded(store) or 0):
                     self.roll()  # the log may end in a gap now, and then only a segment's name tells its end
             self.durability.dispel(self.segment_files)
@@ -195,6 +216,14 @@ class Log:
     @property
     def start_offset(self) -> int:
         return self.segment_files.start
+
+    @property
+    def local_start(self) -> int:
+        return self.segment_files.local_start
+
+    @property
+    def tier_id(self) -> str:
+        return self.tier.saved.tier_id
 
     @property
     def end_offset(self) -> int:
@@ -448,7 +477,10 @@ class Log:
         return self._truncation.set_aside(offset)
 
     def truncate(self, offset: int) -> None:
-        """Cut off everything from ``offset`` on, and the epochs that began there. Raises ``StorageError``."""
+        """Cut off everything from ``offset`` on, and the epochs that began there. Raises ``StorageError``.
+
+        A cut below the local start leaves an empty log at the log start.
+        """
         with self._cutting():
             self._truncation.truncate(offset, self.config, self._now_ms)
 
@@ -457,9 +489,49 @@ class Log:
         with self._cutting():
             self._truncation.reset(offset, self._now_ms)
 
+    def reset_to_remote(
+        self,
+        offset: int,
+        *,
+        log_start: int,
+        epochs: list[tuple[int, int]],
+        snapshot: bytes,
+        newest_ms: int | None = None,
+    ) -> None:
+        """Empty a tiered log, and go on at the remote end ``offset`` with the store's state, in one step.
+
+        ``newest_ms`` is the largest remote timestamp. Raises ``MalformedError`` (nothing changes), ``StorageError``.
+        """
+        assert self.tier.is_on
+        if log_start > offset:
+            self.reset(log_start)
+            return
+        producer_snapshot.check(snapshot)
+        known = EpochCache.decode(EpochCache(epochs).encode())
+        known.truncate_start(log_start)
+        known.truncate_end(offset)
+        to = TierState(log_start=log_start, floor=offset, epochs=known.entries, snapshot=snapshot, newest_ms=newest_ms)
+        with self._cutting():
+            self._truncation.reset_tiered(to, self._now_ms)
+
+    def set_tier(self, tier_id: str) -> None:
+        """Take the topic's tier id from the current metadata; "" if it is not tiered. Raises ``StorageError``.
+
+        If the log had another tier id, its remote records are gone: the log start moves to the local start.
+        """
+        if tier_id == self.tier_id and bool(tier_id) == self.tier.is_on:
+            return
+        with self._cutting():
+            if self.tier_id or not tier_id:
+                self.retention.delete_before(self.local_start)
+                self.tier.end()
+            if tier_id:
+                self.tier.begin(tier_id)
+
     @contextmanager
     def _cutting(self) -> Iterator[None]:
         self.lock.check_usable()  # a log that cannot wake is as good as before
+        self.tier.permit(-1)
         try:
             yield
         except StorageError as error:

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 FINDINGS = {
     "without_copy": "no survivor has a copy",
     "out_of_sync": "no survivor is known to have been in sync, so records may be missing",
-    "adopted": "unknown to the metadata, and kept without retention; check settings, partitions and replicas",
+    "adopted": "newer than the metadata, and kept without retention; check settings, partitions and replicas",
     "strays": "unknown to the metadata, and will be set aside as *.stray",
     "damaged": "torn or damaged on the node after the @; see `logeion log verify` there before you go on",
     "unclean": "unclean.leader.election.enable is turned off; turn it on again when the cluster is healthy",

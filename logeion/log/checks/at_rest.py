@@ -38,6 +38,7 @@ class Extent(NamedTuple):
     committed: int
     epochs: EpochCache
     damaged: bool
+    tier_id: str
 
 
 class OfflineSegment(msgspec.Struct, frozen=True):
@@ -103,7 +104,9 @@ class LogAtRest:
                 torn_at = found.start
         end = max(survey.start, max(readable_end, last) if torn_at is None else torn_at)
         epochs.truncate_end(end)
-        return Extent(survey.start, end, readable_end, survey.committed, epochs, damaged or readable_end > end)
+        damaged |= readable_end > end
+        tier_id = survey.tier.tier_id if survey.tier else ""
+        return Extent(survey.log_start, end, readable_end, survey.committed, epochs, damaged, tier_id)
 
     def size(self, name: str) -> int:
         """The size of a file; -1 if it is missing."""

@@ -52,6 +52,8 @@ class Scrub:
         self.holes: list[Hole] = survey.head()
         self.stale: list[str] = []
         self.epochs: EpochCache = EpochCache()
+        if survey.tier is not None and survey.log_start < survey.tier.floor:
+            self.epochs = EpochCache(survey.tier.epochs)
         self.bytes: int = 0
         self._replicated = replicated
         self._aborts = AbortsCheck()
@@ -134,6 +136,8 @@ class Scrub:
         survey, store = self.survey, self.survey.store
         if survey.epochs_wrong:
             self.stale.append(names.EPOCHS)
+        if survey.tiered and survey.tier is None:
+            self.stale.append(names.TIER)
         if survey.start_wrong:
             self.stale.append(names.LOG_START)
         for name in (names.stem(offset) + names.SNAPSHOT for offset in survey.snapshots):

@@ -17,12 +17,13 @@ from logeion.wire.batch import HEADER_SIZE, LENGTH_OVERHEAD, BatchHeader
 from logeion.wire.errors import StorageError
 
 from ..config import LONG_MAX, LogConfig
-from ..disk import gaps
+from ..disk import gaps, tier_file
 from ..disk.store import Store, failed
 from ..disk.walk import Walk
 from ..formats import checkpoints, names
 from ..formats import index as indexes
 from ..formats.epochs import UNKNOWN, EpochCache
+from ..formats.tier_state import TierState
 
 INDEX_MAX = 1 << 30
 _DELTA = slice(23, 27)
@@ -52,7 +53,10 @@ class Hole(NamedTuple):
 
 
 class Survey:
-    """The log has had all offsets from ``start`` to ``certain``. All methods raise ``StorageError``."""
+    """The log has had all offsets from ``start`` to ``certain``. All methods raise ``StorageError``.
+
+    A ``tiered`` log has the offsets from ``log_start`` up to ``start`` in the store.
+    """
 
     def __init__(self, store: Store, config: LogConfig, *, searches: bool = False) -> None:
         """``searches``: look at every byte behind damage where no index helps. It is slow, and for operators."""
@@ -61,6 +65,7 @@ class Survey:
         self.config: LogConfig = config
         # A writer appends first, and tells of it later. So the small files are read first.
         self.state: checkpoints.State | None = store.decoded(names.STATE, checkpoints.State.decode)
+        self.tier: TierState | None = tier_file.read(store)
         saved_end = store.decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0
         point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
         self.sizes: dict[str, int] = {entry.name: entry.size for entry in store.list()}
@@ -81,7 +86,15 @@ class Survey:
         self.start_wrong: bool = names.LOG_START in self.sizes and self.state is not None
         self.start_wrong &= deleted is None or deleted > stated
         self.epochs: EpochCache | None = store.decoded(names.EPOCHS, EpochCache.decode, 1 << 24)
-        if bases and self.state is None:
+        starts = tier_file.starts(self.tier, self.state)
+        self.tiered: bool = starts is not None
+        if starts is not None:
+            self.start = max(starts)
+            bases = [base for base in bases if base >= starts[1]]
+            if self.tier is not None and self.tier.resetting:
+                bases, self.epochs, self.start_wrong = [], EpochCache(self.tier.epochs), False
+                self.certain = self.committed = self.start
+        elif bases and self.state is None:
             # A power cut can take the state file. The first leader epoch then tells where the log began.
             began = bases[0]
             if self.epochs and self.epochs.entries and (point or saved_end):
@@ -89,6 +102,7 @@ class Survey:
             elif self.recovery_point > began and config.flush == "ack":
                 began = 0  # the epochs were synced before the recovery point, so no power cut has taken them
             self.start = max(self.start, began)
+        self.log_start: int = self.start if starts is None else starts[0]
         self.bases: list[int] = bases[max(bisect_right(bases, self.start) - 1, 0) :]
         self.gaps_end: int = gaps.end(store, compact=config.compact)
         # Whether batches have shown that the file of the leader epochs is wrong.

@@ -88,7 +88,19 @@ class Verifier:
         self._check_epochs(end)
         self._check_small_files(end)
         self._check_journal()
+        self._check_tier()
         return report
+
+    def _check_tier(self) -> None:
+        survey = self._survey
+        if survey.tier is None and (survey.tiered or names.TIER in survey.sizes):
+            self._problem(names.TIER, -1, "the file is missing or damaged; the next start writes it again")
+        for hole in survey.head() if survey.tiered else ():
+            self._problem(names.stem(hole.segment) + names.LOG, -1, hole.what)
+        if survey.log_start < survey.start:
+            self._report.notes.append(
+                f"offsets {survey.log_start} to {survey.start - 1} are only in the store, and were not checked"
+            )
 
     def _check_journal(self) -> None:
         files, notes = self._log.files, self._report.notes

@@ -55,7 +55,7 @@ def compaction(log: Log, now_ms: int) -> Steps[None]:
     A truncation, a reset or retention between two steps ends the compaction early. Raises ``StorageError``.
     """
     log.lock.check_usable()
-    if not log.config.compact:
+    if not log.config.compact or log.tier.is_on:
         return
     close_overdue(log, now_ms)
     if log.durability.stored_end > log.durability.recovery_point:
@@ -72,7 +72,7 @@ def compaction(log: Log, now_ms: int) -> Steps[None]:
     with closing(_rounds(log, begin, end, now_ms)) as steps:
         for need in steps:
             yield need
-            if log.generation != generation or log.start_offset != start or first not in log.segments:
+            if log.generation != generation or log.start_offset != start or first not in log.segments or log.tier.is_on:
                 return
 
 

@@ -25,16 +25,20 @@ class Segments:
     """The segments ``by_base``, oldest first. Only the newest one, ``active``, grows. ``size`` is that of all together.
 
     The log has the offsets from ``start`` up to ``end``; the first segments may hold deleted records below ``start``.
+    In a tiered log the records below ``floor``, the base of a segment, are only in the store. In other logs it is -1.
     ``unsynced`` are the sealed segments whose bytes or indexes may not be on the device yet, oldest first.
     ``generation`` rises when bytes are replaced or removed on which a sync or a compaction under way relies: the result
     of that work must not count then.
     """
 
-    def __init__(self, store: Store, found: SortedDict[int, Segment], start: int, end: int, synced: int) -> None:
+    def __init__(
+        self, store: Store, found: SortedDict[int, Segment], start: int, end: int, synced: int, floor: int
+    ) -> None:
         """All records below ``synced`` are on the device."""
         self.store: Store = store
         self.start: int = min(start, end)
         self.end: int = end
+        self.floor: int = floor
         self.by_base: SortedDict[int, Segment] = found
         self.active: Segment = found.peekitem(-1)[1]
         self.size: int = sum(segment.size for segment in found.values())
@@ -45,6 +49,11 @@ class Segments:
         self._aside: list[tuple[int | None, str]] = []
         self._half_made: Segment | None = None
 
+    @property
+    def local_start(self) -> int:
+        """The first offset that can be read from the segments."""
+        return self.start if self.floor < self.start else self.floor
+
     def end_of(self, segment: Segment) -> int:
         """The offset at which the next segment begins; the log's end for the last one."""
         number = self.by_base.bisect_right(segment.base)
@@ -54,8 +63,8 @@ class Segments:
         """See ``Log.position_of``."""
         if offset == self.end:
             return self.active.base, self.active.size
-        if not self.start <= offset < self.end:
-            raise OffsetOutOfRangeError(f"offset {offset} is not in {self.start}..{self.end}")
+        if not self.local_start <= offset < self.end:
+            raise OffsetOutOfRangeError(f"offset {offset} is not in {self.local_start}..{self.end}")
         for number in range(self.by_base.bisect_right(offset) - 1, len(self.by_base)):
             segment = self.by_base.peekitem(number)[1]
             found = segment.locate(offset)

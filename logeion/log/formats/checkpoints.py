@@ -19,9 +19,9 @@ from logeion.wire.errors import MalformedError
 LIMIT = 1 << 20
 
 _STATE = struct.Struct(">Iqqq")
+_TIERED_STATE = struct.Struct(">Iqqqq")
 _STATE_CRC = struct.Struct(">I")
 _SYNCED_END = struct.Struct(">Iq")
-STATE_SIZE = _STATE.size + _STATE_CRC.size
 
 
 class RecoveryPoint(msgspec.Struct, frozen=True, kw_only=True):
@@ -54,26 +54,35 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class State(msgspec.Struct, frozen=True, kw_only=True):
-    """The leader epoch, the high watermark and the log start, as of the last advance."""
+    """The leader epoch, the high watermark and the log start, as of the last advance.
+
+    Only version 2, of a tiered log, has a ``floor``: the segments below that offset are only in the store.
+    """
 
     epoch: int
     high_watermark: int
     log_start: int
+    floor: int = -1
 
     @classmethod
     def decode(cls, data: bytes) -> State:
         """The state from the file's bytes; raises ``MalformedError`` for a torn or foreign file."""
-        if len(data) != STATE_SIZE or fastcrc.crc32.iscsi(data[: _STATE.size]) != _STATE_CRC.unpack_from(data, 28)[0]:
+        body = data[: -_STATE_CRC.size]
+        layout = _TIERED_STATE if len(body) == _TIERED_STATE.size else _STATE
+        if len(body) != layout.size or fastcrc.crc32.iscsi(body) != _STATE_CRC.unpack_from(data, len(body))[0]:
             raise MalformedError("the partition state is torn")
-        version, epoch, high_watermark, log_start = _STATE.unpack_from(data)
-        if version != 1:
+        version, epoch, high_watermark, log_start, *floor = layout.unpack(body)
+        if version != (2 if floor else 1):
             raise MalformedError(f"partition state of version {version}")
-        return cls(epoch=epoch, high_watermark=high_watermark, log_start=log_start)
+        return cls(epoch=epoch, high_watermark=high_watermark, log_start=log_start, floor=floor[0] if floor else -1)
 
 
-def encode_state(epoch: int, high_watermark: int, log_start: int) -> bytes:
+def encode_state(epoch: int, high_watermark: int, log_start: int, floor: int) -> bytes:
     """The bytes of ``partition-state``: of fixed size, with a CRC-32C at the end."""
-    body = _STATE.pack(1, epoch, high_watermark, log_start)
+    if floor < 0:
+        body = _STATE.pack(1, epoch, high_watermark, log_start)
+    else:
+        body = _TIERED_STATE.pack(2, epoch, high_watermark, log_start, floor)
     return body + _STATE_CRC.pack(fastcrc.crc32.iscsi(body))
 
 

@@ -34,6 +34,8 @@ LEADER_STATE = "leader-state"
 FAILED = "storage-failed"
 DAMAGED = "damaged"
 GAPS_END = "gaps-end"
+# The name resembles a segment's. So a release without tiered storage refuses the log, instead of moving its start.
+TIER = "remote.log.state"
 LOCK = ".lock"
 QUORUM_STATE = "quorum-state"
 # ``logeion recover rejoin --discard`` marks each log until it is opened: it may have records that the cluster lacks.
@@ -54,6 +56,7 @@ SINGLE = frozenset(
         FAILED,
         DAMAGED,
         GAPS_END,
+        TIER,
         LOCK,
         QUORUM_STATE,
     )

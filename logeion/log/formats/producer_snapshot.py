@@ -74,8 +74,8 @@ def encode(producers: dict[int, Producer]) -> bytes:
     return _HEAD.pack(1, fastcrc.crc32.iscsi(body), count) + entries
 
 
-def decode(data: bytes) -> dict[int, Producer]:
-    """The states of a snapshot file; raises ``MalformedError`` if length, version or CRC are wrong."""
+def check(data: bytes) -> None:
+    """Raises ``MalformedError`` if length, version or CRC of a snapshot file are wrong."""
     if len(data) < _HEAD.size:
         raise MalformedError(f"a producer snapshot has at least {_HEAD.size} bytes, not {len(data)}")
     version, crc, count = _HEAD.unpack_from(data)
@@ -83,6 +83,11 @@ def decode(data: bytes) -> dict[int, Producer]:
         raise MalformedError(f"a producer snapshot of version {version} with {count} entries in {len(data)} bytes")
     if fastcrc.crc32.iscsi(memoryview(data)[_CRC_FROM:]) != crc:
         raise MalformedError("the CRC of the producer snapshot is wrong")
+
+
+def decode(data: bytes) -> dict[int, Producer]:
+    """The states of a snapshot file. Raises like ``check``."""
+    check(data)
     producers: dict[int, Producer] = {}
     for row in _ENTRY.iter_unpack(memoryview(data)[_HEAD.size :]):
         producer_id, epoch, last_sequence, last_offset, delta, timestamp, coordinator_epoch, start = row

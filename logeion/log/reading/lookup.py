@@ -32,14 +32,15 @@ Found = tuple[int, int, int]
 def search(log: Log, timestamp: int) -> Steps[Found | None]:
     """(offset, timestamp, leader epoch) of the first record not older than ``timestamp``; None if there is none.
 
-    Only records below the high watermark count. Special values: -1 the high watermark, -2 and -4 the log start, -3 the
-    newest record; -5 and -6 (tiered storage) find nothing (KIP-33, KIP-79, KIP-734). Between the steps the log may
+    Only local records below the high watermark count. Special values: -1 the high watermark, -2 the log start, -3 the
+    newest record, -4 the local start; -5 and -6 find nothing (KIP-33, KIP-79, KIP-734). Between the steps the log may
     grow, rest, lose old records and be compacted. Raises ``StorageError``.
     """
     if timestamp == LATEST:
         return log.high_watermark, -1, log.epochs.epoch_at(log.high_watermark)
     if timestamp in (EARLIEST, EARLIEST_LOCAL):
-        return log.start_offset, -1, log.epochs.epoch_at(log.start_offset)
+        start = log.start_offset if timestamp == EARLIEST else log.local_start
+        return start, -1, log.epochs.epoch_at(start)
     if timestamp == MAX_TIMESTAMP:
         return (yield from _newest(log))
     return None if timestamp < 0 else (yield from _first(log, timestamp))
@@ -92,7 +93,7 @@ def _batches(log: Log, timestamp: int, offset: int) -> Iterator[tuple[Segment, i
     The log may change between two items, so no file stays open, and a segment that was replaced is found again.
     """
     end = log.high_watermark
-    while (offset := max(offset, log.start_offset)) < end:
+    while (offset := max(offset, log.local_start)) < end:
         segment = log.segments.peekitem(max(log.segments.bisect_right(offset) - 1, 0))[1]
         after = end if segment is log.active else log.segment_files.end_of(segment)
         for position, header in _headers(segment, timestamp, offset):

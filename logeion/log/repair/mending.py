@@ -16,7 +16,7 @@ from logeion.wire.errors import CorruptMessageError, MalformedError, StorageErro
 from ..checks.scrub import STEP_BYTES, Scrub
 from ..checks.survey import INDEX_MAX, Hole, Survey
 from ..config import LONG_MAX, LogConfig
-from ..disk import gaps, redo
+from ..disk import gaps, redo, tier_file
 from ..disk.files import Data
 from ..disk.segment import Segment
 from ..disk.store import DamageError, Store
@@ -138,6 +138,7 @@ def begin(store: Store, config: LogConfig, cause: str) -> None:
     if not store.files.exists(store.path(names.DAMAGED)):
         store.replace(names.DAMAGED, cause.encode() + b"\n", durable=True)
         store.sync_names()
+    tier_file.finish_reset(store, tier_file.read(store))
     redo.detach(store)
     survey = Survey(store, config)
     for base in survey.swaps:
@@ -233,7 +234,8 @@ def unusable_files(store: Store) -> list[str]:
         if not entry.regular or not (name in names.SINGLE or (parts and parts.kind != names.LOG)):
             continue
         try:
-            data = store.read(name, INDEX_MAX if parts else 1 << 24 if name == names.EPOCHS else checkpoints.LIMIT)
+            large = parts is not None or name == names.TIER
+            data = store.read(name, INDEX_MAX if large else 1 << 24 if name == names.EPOCHS else checkpoints.LIMIT)
             if name == names.LOG_START and data is not None:
                 checkpoints.decode_offset(data)
             elif name == names.METADATA and data and not checkpoints.is_torn_topic_id(data):

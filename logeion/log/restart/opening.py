@@ -8,7 +8,7 @@ from logeion.wire.errors import MalformedError, StorageError
 
 from ..checks.survey import Hole, Survey, damage_at_start
 from ..config import LogConfig
-from ..disk import redo
+from ..disk import redo, tier_file
 from ..disk.files import Entry, Files
 from ..disk.store import DamageError, Store, failed
 from ..formats import checkpoints, names
@@ -32,6 +32,7 @@ def recover(
     topic_id: str | None,
     accept_cut: bool,
     replicated: bool,
+    tiered: bool,
     journals: redo.Journals,
 ) -> Opened:
     """See ``Log.open``. The caller has the lock."""
@@ -53,11 +54,13 @@ def recover(
     except OSError as error:
         raise failed(error, "read the boot id for", store.directory) from error
     _refuse_marked(store)
+    tier = tier_file.finish_reset(store, tier_file.read(store))
     links, listed = _apply_journal(store, config, journals, failure, replicated=replicated)
     failure = failure and _failure(store)
     if replicated and failure is None and not store.is_blank and (damage := damage_at_start(store, config)):
         raise DamageError(store.path(damage), store.directory)
-    found = Recovery(store, config, boot_id=boot_id, now_ms=now_ms).run(listed, sync_failed=failure is not None)
+    recovery = Recovery(store, config, boot_id=boot_id, now_ms=now_ms)
+    found = recovery.run(listed, tier, tiered=tiered, sync_failed=failure is not None)
     if not found.synced and found.saved_end <= 0 and not found.clean:
         # No sync is known. The process that made this log may have crashed before its first one.
         store.is_new = store.names_dirty = True

@@ -24,6 +24,7 @@ from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import MalformedError, StorageError
 
 from ..config import LogConfig
+from ..disk import tier_file
 from ..disk.files import Entry
 from ..disk.segment import Segment
 from ..disk.store import DamageError, Store, T, failed
@@ -32,7 +33,9 @@ from ..disk.walk import Walk
 from ..formats import checkpoints, names, txn_index
 from ..formats import index as indexes
 from ..formats.epochs import EpochCache
+from ..formats.tier_state import TierState
 from .replay import Replayed, replay
+from .tier import restore_snapshot, with_remote_epochs
 
 
 @dataclass
@@ -52,6 +55,9 @@ class Recovered:
     # The offset in ``synced-end`` (-1 without the file), and the offset from which on data is in doubt.
     saved_end: int
     certain: int
+    # -1 unless the log is tiered.
+    floor: int
+    tier: TierState
 
 
 @dataclass
@@ -72,8 +78,11 @@ class Recovery:
         self._now_ms = now_ms
         self._epochs_seen: list[tuple[int, int]] = []
 
-    def run(self, listed: list[Entry], *, sync_failed: bool = False) -> Recovered:
-        """Recover the log, whose directory has these entries. Raises ``StorageError`` that names the file at fault."""
+    def run(self, listed: list[Entry], tier: TierState | None, *, tiered: bool, sync_failed: bool) -> Recovered:
+        """Recover the log, whose directory has these entries. Raises ``StorageError`` that names the file at fault.
+
+        ``tiered``: the metadata says so. That counts only if the log's own files are lost.
+        """
         store = self._store
         listing = self._look(listed)
         if listing.swaps:
@@ -84,11 +93,21 @@ class Recovery:
             store.unlink(name)
         start_checkpoint = self._log_start()
         state = self._state()
+        starts = tier_file.starts(tier, state)
+        if starts is not None:
+            self._drop_below(listing, starts[1])
         segments = self._segments(listing)
+        if starts is None and state is None and segments and (tiered or store.files.exists(store.path(names.TIER))):
+            starts = 0, segments.peekitem(0)[0]  # the store or the leader knows the log start
         if not segments:
-            segment = Segment(store, start_checkpoint)
+            segment = Segment(store, start_checkpoint if starts is None else max(starts))
             segment.open_for_append(create=True)
-            segments[start_checkpoint] = segment
+            segments[segment.base] = segment
+        first = segments.peekitem(0)[0]
+        log_start, floor = starts or (max(first, start_checkpoint, state.log_start if state else 0), -1)
+        if first > max(log_start, floor):
+            path = store.path(names.stem(max(log_start, floor)) + names.LOG)
+            raise DamageError(f"{path} is missing, and the store may lack its records: restore it from a replica", path)
         point = self._recovery_point()
         last: Segment = segments.peekitem(-1)[1]
         clean = self._clean(last)
@@ -109,8 +128,7 @@ class Recovery:
         for base in listing.snapshots:
             if base > next_offset:
                 store.unlink(names.stem(base) + names.SNAPSHOT)
-        log_start = max(segments.peekitem(0)[0], start_checkpoint, state.log_start if state else 0)
-        suspect_from = trusted if host_crash and not clean else None
+        suspect_from = max(trusted, floor) if host_crash and not clean else None
         if point is None or point.boot_id == self._boot_id:
             # ``synced-end`` is missing if an older release wrote the log, or if Logeion has never opened it. Then only
             # data above the recovery point of a log that was not closed cleanly is in doubt.
@@ -122,6 +140,9 @@ class Recovery:
             # The failed sync may have lost any page of its segments, for example if they were just copied here.
             certain = min(certain, segments.peekitem(max(segments.bisect_right(trusted) - 1, 0))[0])
         epochs = self._epochs(segments, next_offset, suspect_from)
+        if tier is not None:
+            epochs = with_remote_epochs(epochs, tier, log_start)
+            restore_snapshot(store, tier, first, snapshots)
         replayed = replay(store, segments, snapshots, next_offset, state.high_watermark if state else 0, self._now_ms)
         return Recovered(
             segments=segments,
@@ -136,6 +157,8 @@ class Recovery:
             saved_end=saved_end,
             certain=certain,
             replayed=replayed,
+            floor=floor,
+            tier=tier or TierState(),
         )
 
     # The directory -------------------------------------------------------------------------------------------------
@@ -183,6 +206,14 @@ class Recovery:
             )
         else:
             self._store.warn(f"foreign file {path} is ignored")
+
+    def _drop_below(self, listing: _Listing, floor: int) -> None:
+        """Remove what local retention has given up. A power cut may have brought it back, even torn."""
+        for base in [base for base in listing.segments if base < floor]:
+            for kind in listing.segments.pop(base):
+                self._store.unlink(names.stem(base) + kind)
+        while listing.snapshots and listing.snapshots[0] < floor:
+            self._store.unlink(names.stem(listing.snapshots.pop(0)) + names.SNAPSHOT)
 
     def _segments(self, listing: _Listing) -> SortedDict[int, Segment]:
         segments: SortedDict[int, Segment] = SortedDict()

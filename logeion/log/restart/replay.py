@@ -77,6 +77,11 @@ def replay(
     return Replayed(producers, aborts, stability, batches)
 
 
+def advance(producers: ProducerStates, segments: SortedDict[int, Segment], start: int, end: int, now_ms: int) -> None:
+    """Bring the state as of ``start`` to ``end``, and change no file. Raises ``StorageError``."""
+    _apply(producers, _headers(segments, start, end), end, now_ms)
+
+
 def _newest_snapshot(store: Store, snapshots: list[int], end: int) -> tuple[int, ProducerStates]:
     for offset in sorted((snapshot for snapshot in snapshots if snapshot <= end), reverse=True):
         name = names.stem(offset) + names.SNAPSHOT

@@ -1,4 +1,7 @@
-"""Removal of the oldest records: by retention time, by retention size and by DeleteRecords."""
+"""Removal of the oldest records: by retention time, by retention size and by DeleteRecords.
+
+A tiered log also has local retention, which removes uploaded segments and leaves the log start where it is.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +22,7 @@ from ..restart.durability import Durability
 from ..restart.snapshots import Snapshots
 from .appender import Appender
 from .state_files import StateFiles
+from .tier import Tier
 from .watermark import Watermark
 from .writer_lock import WriterLock
 
@@ -34,8 +38,13 @@ class Retention:
     _watermark: Watermark
     _state: StateFiles
     _appender: Appender
+    _tier: Tier
+    # Whether the active segment had records when the log was opened.
+    _was_filled: bool
     # Whether a call has reached ``REMOVALS_MAX``: retention should be applied again soon.
     unfinished: bool = False
+    # The active segment of a tiered log, and since when it has records.
+    _filling: tuple[Segment, int] | None = None
 
     def delete_before(self, offset: int) -> int:
         """See ``Log.delete_before``."""
@@ -47,33 +56,46 @@ class Retention:
                 f"cannot delete records before {offset}: the high watermark is {high_watermark}"
             )
         if offset > self._segments.start:
-            self._state.announce_start(offset)
-            store.replace(names.LOG_START, checkpoints.encode_offset(offset), durable=True)
-            store.sync_names()
+            if self._tier.is_on:
+                self._tier.raise_start(offset)
+            else:
+                self._state.announce_start(offset)
+                store.replace(names.LOG_START, checkpoints.encode_offset(offset), durable=True)
+                store.sync_names()
             self._move_start(offset)
             self._remove_below_start()
         return self._segments.start
 
     def is_due(self, config: LogConfig, now_ms: int) -> bool:
-        """Whether ``apply`` would have files to remove. A log at rest stays at rest."""
+        """Whether ``apply`` would remove files or roll. A log at rest stays at rest."""
         if self._segments.has_aside or self._first_is_deleted():
             return True
-        return config.delete and bool(self._too_many(config) or self._too_old(config, now_ms))
+        if self._tier.is_on and (self._must_roll(config, now_ms) or self._next_floor(config, now_ms) is not None):
+            return True
+        return bool(self._expired(config, now_ms))
+
+    def local_due(self, config: LogConfig, now_ms: int) -> int:
+        """Where the local start would be after ``apply``, if the store had all. A log at rest stays at rest."""
+        segments, (retention_ms, retention_bytes) = self._segments, config.local_retention()
+        number = max(self._too_many(retention_bytes), self._too_old(retention_ms, now_ms))
+        stable = segments.by_base.bisect_right(self._watermark.last_stable) - 1
+        return max(int(segments.by_base.peekitem(max(min(number, stable), 0))[0]), segments.local_start)
 
     def apply(self, config: LogConfig, now_ms: int) -> int:
         """See ``Log.apply_retention``."""
         segments, before = self._segments, self._segments.size
-        if config.delete:
-            number = max(self._too_many(config), self._too_old(config, now_ms))
-            if number == len(segments.by_base):
+        number = self._expired(config, now_ms)
+        if number == len(segments.by_base):
+            self._roll()
+            number = len(segments.by_base) - 1
+        if number:
+            self._expire_before(max(segments.by_base.peekitem(number)[0], segments.start))
+        if self._tier.is_on:
+            if self._must_roll(config, now_ms):
                 self._roll()
-                number = len(segments.by_base) - 1
-            if number:
-                # Retention must be able to make room on a disk that takes no write.
-                with contextlib.suppress(StorageError):
-                    self._move_start(max(segments.by_base.peekitem(number)[0], segments.start))
-                with contextlib.suppress(StorageError):
-                    self._state.announce_start(segments.start)
+            if (floor := self._next_floor(config, now_ms)) is not None:
+                self._tier.raise_floor(floor, now_ms)
+                self._watermark.forget_positions()
         self._remove_below_start()
         self.unfinished |= segments.purge(now_ms, config.file_delete_delay_ms)
         return before - segments.size
@@ -88,6 +110,49 @@ class Retention:
     def forget_unfinished(self) -> None:
         """The caller is about to apply retention again."""
         self.unfinished = False
+
+    def _expired(self, config: LogConfig, now_ms: int) -> int:
+        """How many segments are past the total retention, together with all remote records before them."""
+        if not config.delete:
+            return 0
+        newest = self._tier.newest_ms
+        remote_is_old = newest is not None and (newest < 0 or now_ms - newest > config.retention_ms)
+        too_old = self._too_old(config.retention_ms, now_ms) if remote_is_old else 0
+        return max(self._too_many(config.retention_bytes), too_old)
+
+    def _expire_before(self, offset: int) -> None:
+        if self._tier.is_on:
+            self._tier.raise_start(offset)
+        # Retention must be able to make room on a disk that takes no write.
+        with contextlib.suppress(StorageError):
+            self._move_start(offset)
+        if not self._tier.is_on:
+            with contextlib.suppress(StorageError):
+                self._state.announce_start(offset)
+
+    def _next_floor(self, config: LogConfig, now_ms: int) -> int | None:
+        """The first segment that local retention keeps; None if it removes nothing."""
+        segments, permitted = self._segments, self._tier.permitted
+        if permitted <= segments.local_start:
+            return None
+        limit = min(permitted, self.local_due(config, now_ms))
+        base: int = next(segments.by_base.irange(maximum=limit, reverse=True))
+        return base if base > segments.local_start else None
+
+    def _must_roll(self, config: LogConfig, now_ms: int) -> bool:
+        """Whether the active segment has waited long enough for its upload, or is past the local retention."""
+        active, retention_ms = self._segments.active, config.local_retention()[0]
+        if not active.size or config.remote_log_copy_disable:
+            return False
+        if self._filling is None:
+            # Restarts must not put off the upload. Later segments are timed here, or old records would roll each one.
+            self._filling = active, min(active.first_timestamp(), now_ms) if self._was_filled else now_ms
+        elif self._filling[0] is not active:
+            self._filling = active, now_ms
+        since_ms = self._filling[1]
+        if now_ms - since_ms >= config.remote_copy_max_lag_ms:
+            return True
+        return 0 <= retention_ms < now_ms - since_ms and retention_ms < now_ms - active.youngest_ms()
 
     def _move_start(self, offset: int) -> None:
         self._segments.set_range(offset, self._segments.end)
@@ -105,9 +170,9 @@ class Retention:
                 raise
 
     def _first_is_deleted(self) -> bool:
-        """Whether the oldest segment lies wholly below the log start, and is not the active one."""
+        """Whether the oldest segment lies wholly below the local start, and is not the active one."""
         by_base = self._segments.by_base
-        return len(by_base) > 1 and by_base.peekitem(1)[0] <= self._segments.start
+        return len(by_base) > 1 and by_base.peekitem(1)[0] <= self._segments.local_start
 
     def _remove_below_start(self) -> None:
         for _ in range(REMOVALS_MAX):
@@ -124,10 +189,10 @@ class Retention:
                 return
             yield segment
 
-    def _too_many(self, config: LogConfig) -> int:
-        if config.retention_bytes < 0:
+    def _too_many(self, retention_bytes: int) -> int:
+        if retention_bytes < 0:
             return 0
-        excess = self._segments.size - config.retention_bytes
+        excess = self._segments.size - retention_bytes
         number = 0
         for segment in self._removable():
             if segment is self._segments.active or excess < segment.size:
@@ -136,13 +201,13 @@ class Retention:
             number += 1
         return number
 
-    def _too_old(self, config: LogConfig, now_ms: int) -> int:
-        if config.retention_ms < 0:
+    def _too_old(self, retention_ms: int, now_ms: int) -> int:
+        if retention_ms < 0:
             return 0
         number = 0
         for segment in self._removable():
             # An empty segment has no age, and must not protect the segments after it.
-            if segment.size and now_ms - segment.youngest_ms() <= config.retention_ms:
+            if segment.size and now_ms - segment.youngest_ms() <= retention_ms:
                 break
             number += 1
         return number

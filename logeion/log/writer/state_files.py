@@ -60,7 +60,7 @@ class StateFiles:
         offsets are lower, which does no harm. Only after a cut they may be higher: see ``write_lower``.
         """
         try:
-            self._put(self._segments.start)
+            self._put(self._segments.start, self._segments.floor)
         except StorageError as error:
             # The file then has an older state, which a start can handle.
             self._store.warn(str(error))
@@ -75,13 +75,25 @@ class StateFiles:
 
     def announce_start(self, offset: int) -> None:
         """Sync a higher log start before records go: a log that begins later is damaged. Raises ``StorageError``."""
-        self._put(offset)
+        self._put(offset, self._segments.floor)
         self._store.sync(self._fd, names.STATE)
 
-    def _put(self, start: int) -> None:
+    def announce_floor(self, floor: int) -> None:
+        """Sync a higher floor before segments go. Raises ``StorageError``."""
+        self._put(self._segments.start, floor)
+        self._store.sync(self._fd, names.STATE)
+
+    def replace(self) -> None:
+        """Write the state as a new file, because its size changes. Raises ``StorageError``."""
+        self.close()
+        state = checkpoints.encode_state(self.epoch, self._watermark.offset, self._segments.start, self._segments.floor)
+        self._store.replace(names.STATE, state, durable=True)
+        self._store.sync_names()
+
+    def _put(self, start: int, floor: int) -> None:
         if self._lock.resting:
             self._lock.check_usable()
-        state = checkpoints.encode_state(self.epoch, self._watermark.offset, start)
+        state = checkpoints.encode_state(self.epoch, self._watermark.offset, start, floor)
         if self._fd < 0:
             self._fd = self._store.open_write(names.STATE, create=True)
         try:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from logeion.wire.errors import StorageError
 
 from ..config import LogConfig
@@ -11,11 +13,14 @@ from ..disk.segment import Segment
 from ..disk.segments import Segments
 from ..disk.store import failed
 from ..formats import checkpoints, names
+from ..formats.tier_state import TierState
 from ..restart.durability import Durability
 from ..restart.recovery import walk_tail
 from ..restart.replay import ProducerStateManager
+from ..restart.tier import restore_snapshot
 from .journal_links import JournalLinks
 from .state_files import StateFiles
+from .tier import Tier
 from .watermark import Watermark
 
 
@@ -29,6 +34,7 @@ class Truncation:
     _producer_state: ProducerStateManager
     _watermark: Watermark
     _state: StateFiles
+    _tier: Tier
     # Whether the next cut meets a file that has a second name, and so must not be cut in place.
     _kept: bool = False
 
@@ -53,8 +59,9 @@ class Truncation:
             if self._state.epochs.truncate_end(offset):
                 self._state.write_epochs()
             return
-        if offset <= segments.start or offset <= segments.by_base.peekitem(0)[0]:
-            self.reset(offset, now_ms)
+        if offset <= segments.start or offset < segments.floor:
+            # The producers' state below the floor is not known here, so the log cannot end there.
+            self.reset(min(offset, segments.start), now_ms)
             return
         segment: Segment = segments.by_base.peekitem(segments.by_base.bisect_right(offset) - 1)[1]
         found = segment.locate(offset)
@@ -93,6 +100,9 @@ class Truncation:
 
     def reset(self, offset: int, now_ms: int) -> None:
         """See ``Log.reset``. The log start is written first: a crash then ends in the same empty log (KAFKA-9491)."""
+        if self._tier.is_on:
+            self.reset_tiered(TierState(log_start=offset, floor=offset), now_ms)
+            return
         segments, store, durability = self._segments, self._segments.store, self._durability
         self._links.void()
         durability.lower_saved_end(offset)
@@ -114,6 +124,24 @@ class Truncation:
         self._end_at(offset, offset, -1, now_ms)
         store.sync_names()
 
+    def reset_tiered(self, to: TierState, now_ms: int) -> None:
+        """Empty a tiered log. The reset counts once its state is saved: after a crash, the next start completes it."""
+        segments, durability, tier, state = self._segments, self._durability, self._tier, self._state
+        self._links.void()
+        durability.lower_saved_end(to.floor)
+        durability.write_recovery_point(min(to.floor, durability.recovery_point))
+        segments.store.sync_names()
+        tier.save(replace(to, tier_id=tier.saved.tier_id, resetting=True))
+        segments.outdate()
+        self._producer_state.snapshots.drop_above(-1)
+        while segments.by_base:
+            self._drop_last()
+        tier.finish_reset()
+        segments.begin_anew(to.floor)
+        state.epochs.entries = list(to.epochs)
+        state.note_epoch(max(state.epoch, state.epochs.latest))
+        self._end_at(to.log_start, to.floor, to.floor, now_ms)
+
     def _end_at(self, start: int, end: int, epochs_end: int, now_ms: int) -> None:
         """Bring the memory and the small files in line with the segments that are left."""
         self._kept = False
@@ -122,6 +150,8 @@ class Truncation:
         self._durability.cut(end)
         if self._state.epochs.truncate_end(epochs_end) or epochs_end < 0:
             self._state.write_epochs()
+        first = self._segments.by_base.peekitem(0)[0]
+        restore_snapshot(self._segments.store, self._tier.saved, first, self._producer_state.snapshots.offsets)
         self._producer_state.rebuild(self._watermark.offset, now_ms)
         if lower:
             self._state.write_lower()

@@ -18,7 +18,7 @@ class Watermark:
     def __init__(self, segments: Segments, producer_state: ProducerStateManager, offset: int) -> None:
         self._segments = segments
         self._producer_state = producer_state
-        self.offset: int = min(max(offset, segments.start), segments.end)
+        self.offset: int = min(max(offset, segments.local_start), segments.end)
         self._position: tuple[int, int] | None = None
         self._ends: list[tuple[int, int, int]] = []
         # Only a leader asks for the watermark's position, and only that question empties ``_ends``.
@@ -47,7 +47,7 @@ class Watermark:
 
     def cut(self) -> bool:
         """Come back between the log's start and end, after a truncation or a reset. Returns whether the offset fell."""
-        before, self.offset = self.offset, min(max(self.offset, self._segments.start), self._segments.end)
+        before, self.offset = self.offset, min(max(self.offset, self._segments.local_start), self._segments.end)
         self.forget_positions()
         return self.offset < before
 
@@ -73,8 +73,8 @@ class Watermark:
         return max(state.stability.offset(state.producers.first_open(), self.offset), self._segments.start)
 
     def stable_position(self) -> tuple[int, int]:
-        """The position of the last stable offset. Raises ``StorageError``."""
-        offset = self.last_stable
+        """The position of the last stable offset, or of the local start if that is higher. Raises ``StorageError``."""
+        offset = max(self.last_stable, self._segments.floor)
         if offset != self._stable_at[0]:
             self._stable_at = (offset, self._segments.position_of(offset))
         return self._stable_at[1]

@@ -1,0 +1,135 @@
+"""What a tiered log knows of its remote part (docs/decisions/0099-a-tiered-log-has-two-starts.md)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from logeion.wire.errors import StorageError
+
+from ..disk import tier_file
+from ..disk.segments import Segments
+from ..disk.store import is_full
+from ..formats import checkpoints, names, tier_state
+from ..formats.tier_state import TierState
+from ..restart.durability import Durability
+from ..restart.tier import snapshot_at, sound_snapshot
+from .state_files import StateFiles
+
+_NONE = TierState()
+
+
+@dataclass
+class Tier:
+    """Keeps the file ``remote.log.state``, which has ``saved``. The methods that write raise ``StorageError``."""
+
+    _segments: Segments
+    _durability: Durability
+    _state: StateFiles
+    saved: TierState
+    # Local retention may remove the segments below this offset.
+    permitted: int = -1
+
+    @property
+    def is_on(self) -> bool:
+        """Whether the log is tiered, even if its tier id is lost."""
+        return self._segments.floor >= 0
+
+    @property
+    def newest_ms(self) -> int | None:
+        """No record that is only in the store has a larger timestamp. -1 without such records, None if unknown."""
+        if self._segments.start >= self._segments.floor:
+            return -1
+        return self.saved.newest_ms if self.saved.floor == self._segments.floor else None
+
+    def permit(self, offset: int) -> None:
+        """The store has this log's records below ``offset``. A truncation, a reset or a new tier id voids this."""
+        self.permitted = offset
+
+    def begin(self, tier_id: str) -> None:
+        """Make the log a tiered one, or write its lost file again."""
+        segments = self._segments
+        floor = segments.by_base.peekitem(0)[0]
+        self._durability.before_roll()
+        self.save(self._as_of(floor, tier_id, sound_snapshot(segments.store, floor), None))
+        segments.floor = floor
+        self._state.replace()
+
+    def end(self) -> None:
+        """Make the log an ordinary one. The caller has moved the log start to the local start."""
+        store = self._segments.store
+        store.replace(names.LOG_START, checkpoints.encode_offset(self._segments.start), durable=True)
+        self._segments.floor, self.saved, self.permitted = -1, _NONE, -1
+        self._state.replace()
+        store.unlink(names.TIER)
+        store.sync_names()
+
+    def raise_start(self, offset: int) -> None:
+        """Record a higher log start, before records go."""
+        self._state.announce_start(offset)
+        self._save_if_room(replace(self.saved, log_start=offset))
+
+    def raise_floor(self, base: int, now_ms: int) -> None:
+        """Record that the segments before this one are only in the store, before they go."""
+        segments, newest = self._segments, self.newest_ms
+        if newest is not None:
+            going = (segments.by_base[old] for old in segments.by_base.irange(maximum=base - 1))
+            newest = max([newest, *(segment.youngest_ms() for segment in going if segment.size)])
+        snapshot = snapshot_at(segments.store, base, now_ms)
+        state = self._as_of(base, self.saved.tier_id, snapshot, newest)
+        self._sync_names()  # no power cut may keep the floor and lose its segment
+        if not self._save_if_room(state):
+            self._sync_snapshot(base, snapshot)
+            self._state.announce_floor(base)
+        segments.floor = base
+        self._state.write()
+
+    def finish_reset(self) -> None:
+        """Write the files of the empty log that ``saved`` describes."""
+        self._state.close()
+        self.saved = tier_file.finish_reset(self._segments.store, self.saved) or self.saved
+        self._segments.floor = self.saved.floor
+
+    def save(self, state: TierState) -> None:
+        """Write the file durably."""
+        self._segments.store.replace(names.TIER, tier_state.encode(state), durable=True)
+        self.saved = state
+        self._sync_names()
+
+    def _sync_names(self) -> None:
+        try:
+            self._segments.store.sync_names()
+        except StorageError as error:
+            self._durability.fail(error)
+            raise
+
+    def _save_if_room(self, state: TierState) -> bool:
+        """Retention must be able to make room on a disk that takes no new file."""
+        try:
+            self.save(state)
+        except StorageError as error:
+            if self._durability.failed is not None or not is_full(error):
+                raise
+            return False
+        return True
+
+    def _sync_snapshot(self, base: int, snapshot: bytes) -> None:
+        store, name = self._segments.store, names.stem(base) + names.SNAPSHOT
+        fd = store.open_write(name)
+        try:
+            store.write(fd, name, [snapshot], 0)
+            store.cut(fd, name, len(snapshot))
+            store.sync(fd, name)
+        finally:
+            store.files.close(fd)
+
+    def _as_of(self, floor: int, tier_id: str, snapshot: bytes, newest_ms: int | None) -> TierState:
+        return TierState(
+            tier_id=tier_id,
+            log_start=self._segments.start,
+            floor=floor,
+            epochs=[entry for entry in self._state.epochs.entries if entry[1] < floor],
+            snapshot=snapshot,
+            newest_ms=newest_ms,
+        )
