@@ -130,6 +130,8 @@ class FetchSettings(TypedDict, total=False):
     isolation_level: Literal["read_uncommitted", "read_committed"]
     """With ``"read_committed"`` the records of open and aborted transactions are left out. Default:
     ``"read_uncommitted"``."""
+    client_rack: str
+    """The consumer's rack. If the cluster allows it, the consumer reads from a replica in this rack."""
 
 
 class ConsumerSettings(FetchSettings, total=False):

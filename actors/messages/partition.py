@@ -87,6 +87,8 @@ class Watch(Message, frozen=True, kw_only=True):
 
     A ``standing`` watch asks for the current state too. After the answer the Partition tells each new state, until
     ``WatchEnded``. ``only_gateway``: the node has no other Gateway.
+
+    A Replica answers at any change of its log's offsets, and has no standing watches (``replica/readers.py``).
     """
 
     epoch: int

@@ -32,6 +32,7 @@ from ..messages import (
     Pong,
     Refused,
     Slice,
+    Watch,
     Watermark,
 )
 from ..runtime.system import System
@@ -53,6 +54,7 @@ from .machine import (
     Trim,
     Truncate,
 )
+from .readers import Readers
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -108,6 +110,8 @@ class FollowerService:
         self._lane: Lane | None = None
         self._dialling: asyncio.Task[None] | None = None
         self._dialled = 0
+        # None until a consumer reads from this follower.
+        self._readers: Readers | None = None
         self._alarm: Alarm = Alarm(loop, self._tick)
         self._room_alarm: Alarm = Alarm(loop, self._look_for_room)
         self._internal = internal
@@ -195,6 +199,10 @@ class FollowerService:
                     synced_end=self.log.synced_end,
                     producers=len(self.log.producers),
                 )
+            case Watch():
+                self._readers = self._readers or Readers(self.log, self.machine)
+                self._readers.watch(lane, request, message)
+                return
             case Ping():
                 answer = Pong()
             case _:
@@ -254,6 +262,8 @@ class FollowerService:
         for effect in effects:
             self._do(effect)
         self._alarm.set(self.machine.deadline)
+        if self._readers is not None:
+            self._readers.publish()
 
     def _tick(self) -> None:
         self._run(self.machine.tick(self._time()))
@@ -384,6 +394,8 @@ class FollowerService:
         log.error(words, self.name, self.log.high_watermark, self.log.set_aside(offset))
 
     def _was_cut(self) -> None:
+        if self._readers is not None:
+            self._readers.dismiss()
         of = self.log
         self._run(self.machine.cut(of.end_offset, of.high_watermark, of.start_offset, self._time()))
 

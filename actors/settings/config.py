@@ -132,7 +132,7 @@ class ControllerSection(Section, frozen=True, kw_only=True):
 
 
 class ReplicaSection(Section, frozen=True, kw_only=True):
-    """How followers fetch from leaders."""
+    """How followers fetch from leaders, and whether they serve consumers."""
 
     lag_time_max_ms: Annotated[int, Meta(ge=100, le=INT_MAX)] = 1_500
     """How long a follower may delay ``acks=all`` before it leaves the ISR (Kafka's ``replica.lag.time.max.ms``). A
@@ -142,6 +142,9 @@ class ReplicaSection(Section, frozen=True, kw_only=True):
     (``replica.fetch.wait.max.ms``)."""
     fetch_max_bytes: Annotated[int, Meta(ge=1, le=2**30)] = 4_194_304
     """The size limit of one response to a follower."""
+    selector: Literal["leader", "rack"] = "leader"
+    """Which replica serves a consumer (``replica.selector.class``). With ``"rack"``, a consumer that names its rack
+    reads from an in-sync replica with that ``node.rack``. Set it on all nodes."""
 
 
 class TopicsSection(Section, frozen=True, kw_only=True):

@@ -12,6 +12,7 @@ from logeion.wire.errors import (
     FencedLeaderEpochError,
     KafkaError,
     LogeionError,
+    NotLeaderOrFollowerError,
     OffsetOutOfRangeError,
     UnknownTopicOrPartitionError,
     for_code,
@@ -26,6 +27,7 @@ from ..net.cluster import Cluster
 from ..net.retries import advise
 from ..positions import Position, Start, TopicPartition, are_ids
 from .fetch_session import FetchSession
+from .read_replicas import ReadReplicas
 from .resets import EARLIEST as EARLIEST
 from .resets import LATEST as LATEST
 from .resets import Resets
@@ -56,12 +58,13 @@ class Consumer:
         buffer_bytes: int = 32 * 1024 * 1024,
         auto_offset_reset: str = "latest",
         isolation_level: str = "read_uncommitted",
+        client_rack: str = "",
     ) -> None:
         """Sizes are in bytes, times in milliseconds.
 
         ``auto_offset_reset`` says where to continue if the position is no longer in the log: "earliest", "latest" or
         "none" (raise an error). ``isolation_level="read_committed"`` leaves out records of aborted and unfinished
-        transactions.
+        transactions. With ``client_rack``, a leader may send the consumer to a follower in that rack.
         """
         self._cluster = cluster
         self._purpose = cluster.own_purpose("fetch")
@@ -72,6 +75,8 @@ class Consumer:
         self._buffer_bytes = buffer_bytes
         self._resets = Resets(cluster, auto_offset_reset, self.offsets)
         self._isolation = ISOLATION[isolation_level]
+        self._rack = client_rack
+        self._read_replicas = ReadReplicas()
         # Partitions whose records are not handed out yet, because a rebalance callback may still seek in them.
         self.held: set[TopicPartition] = set()
         self._positions: dict[TopicPartition, Position] = {}
@@ -341,12 +346,13 @@ class Consumer:
         await asyncio.gather(*tasks, return_exceptions=True)
         self._cluster.release(self._purpose)
 
-    # Fetching: one task keeps one fetch in flight at every leader of a partition that can be fetched
+    # Fetching: one task keeps one fetch in flight at every node that serves a partition that can be fetched
 
     async def _keep_fetching(self) -> None:
         while True:
             leaderless = False
-            by_leader: dict[int, list[Position]] = {}
+            by_node: dict[int, list[Position]] = {}
+            at_followers: set[TopicPartition] = set()
             now = clock.now()
             for position in self._positions.values():
                 if not position.fetchable or position.buffered >= 2 * self._max_partition_fetch_bytes:
@@ -354,7 +360,7 @@ class Consumer:
                 if now < position.quiet_until:
                     continue
                 try:
-                    node, epoch, topic_id = self._cluster.metadata.leading(*position.tp)
+                    leader, epoch, topic_id = self._cluster.metadata.leading(*position.tp)
                 except KafkaError as error:
                     if advise(error).retry:
                         leaderless = True
@@ -362,11 +368,14 @@ class Consumer:
                         self._stop([position], error)
                     continue
                 position.led(topic_id, epoch)
-                by_leader.setdefault(node, []).append(position)
+                node = self._read_replicas.choose(position, leader, now) if self._rack else leader
+                if node != leader:
+                    at_followers.add(position.tp)
+                by_node.setdefault(node, []).append(position)
             if self._buffered < self._buffer_bytes:
-                for node, positions in by_leader.items():
+                for node, positions in by_node.items():
                     if node not in self._fetchers:
-                        self._begin(node, self._fetch(node, positions))
+                        self._begin(node, self._fetch(node, positions, at_followers))
             # In a task of its own, so that partitions with a leader are fetched meanwhile.
             if leaderless and NO_LEADER not in self._fetchers:
                 self._begin(NO_LEADER, self._find_leaders())
@@ -405,7 +414,7 @@ class Consumer:
             if not advise(error).retry:
                 self._stop(self._positions.values(), error)
 
-    async def _fetch(self, node: int, positions: list[Position]) -> None:
+    async def _fetch(self, node: int, positions: list[Position], at_followers: set[TopicPartition]) -> None:
         unsure = [position for position in positions if position.doubtful or position.remade]
         if unsure:
             await self._reset(self._resets.settle(node, unsure, self._purpose), unsure)
@@ -429,6 +438,7 @@ class Consumer:
             session_epoch=ask.session_epoch,
             topics=ask.topics,
             forgotten_topics_data=ask.forgotten,
+            rack_id=self._rack,
         )
         timeout_s = self._cluster.request_timeout_s + self._fetch_max_wait_ms / 1000
         asked_at = clock.now()
@@ -443,6 +453,7 @@ class Consumer:
                 raise for_code(answer.error_code)(f"broker {node} refused a fetch")
         except LogeionError as error:
             session.broken()
+            self._read_replicas.forget(asked)
             await self._after(error, positions)
             return
         trouble: KafkaError | None = None
@@ -458,14 +469,20 @@ class Consumer:
                 if entry.error_code:
                     del asked[tp]
                     refused = _about(*tp, entry.error_code)
-                    if isinstance(refused, OffsetOutOfRangeError):
+                    if tp in at_followers:
+                        # Only the leader's error counts. The pause keeps two nodes from passing us to and fro.
+                        self._read_replicas.forget([tp])
+                        trouble = _about(*tp, NotLeaderOrFollowerError.code)
+                    elif isinstance(refused, OffsetOutOfRangeError):
                         await self._reset(self._resets.out_of_range(position, refused), [position])
                     elif advise(refused).retry:
                         trouble = refused
                     else:
                         self._stop([position], refused)
                     continue
-                if entry.records is not None and len(cast(memoryview, entry.records)):
+                if entry.preferred_read_replica >= 0:
+                    self._read_replicas.name(position, entry.preferred_read_replica, clock.now())
+                elif entry.records is not None and len(cast(memoryview, entry.records)):
                     gone = [
                         (transaction.producer_id, transaction.first_offset)
                         for transaction in entry.aborted_transactions or ()

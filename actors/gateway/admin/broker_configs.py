@@ -121,6 +121,13 @@ def _kafkas(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
         ("node.id", "int", config.node.id, None, "this broker's number"),
         ("broker.id", "int", config.node.id, -1, "this broker's number"),
         ("broker.rack", "string", config.node.rack, None, "the rack of this broker"),
+        (
+            "replica.selector.class",
+            "string",
+            "org.apache.kafka.common.replica.RackAwareReplicaSelector" if replica.selector == "rack" else None,
+            None,
+            "which replica serves a consumer; by default the leader",
+        ),
         ("log.dirs", "list", str(cluster.data_dir), None, "the directory of the partitions' files"),
         ("log.dir", "list", str(cluster.data_dir), None, "the directory of the partitions' files"),
         (

@@ -42,6 +42,8 @@ class Confirmation:
         # When the last question that led to a confirmation was asked.
         self._confirmed_at = -1.0
         self._asked_at = -ASK_S
+        # When the first question since the last confirmation was asked.
+        self._wanted_at: float | None = None
         # Whether the last question was answered within PROMPT_S.
         self._prompt = True
         self._asking: asyncio.Task[bool] | None = None
@@ -50,6 +52,11 @@ class Confirmation:
     def confirmed(self) -> bool:
         """Whether a confirmation holds at this moment."""
         return self._alone or self._cluster.loop.time() < self._until
+
+    @property
+    def unanswered_s(self) -> float:
+        """For how long questions have brought no confirmation."""
+        return 0.0 if self._wanted_at is None else self._cluster.loop.time() - self._wanted_at
 
     def since(self, began: float) -> bool:
         """Whether a confirmation has held at some moment since ``began``."""
@@ -72,6 +79,8 @@ class Confirmation:
 
     def _ask_now(self, timeout_s: float) -> asyncio.Task[bool]:
         self._asked_at = self._cluster.loop.time()
+        if self._wanted_at is None:
+            self._wanted_at = self._asked_at
         self._asking = self._cluster.loop.create_task(self._ask(timeout_s))
         return self._asking
 
@@ -107,7 +116,7 @@ class Confirmation:
                 return False
             if not await cluster.wait_applied(quorum.committed, timeout_s):
                 return False
-            self._until, self._confirmed_at = began + self._lease_s, began
+            self._until, self._confirmed_at, self._wanted_at = began + self._lease_s, began, None
             prompt = cluster.loop.time() <= began + PROMPT_S
             return True
         except (LaneError, KafkaError):

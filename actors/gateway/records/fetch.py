@@ -96,6 +96,7 @@ class FetchCall(WaitingFetch):
         "heard",
         "partitions",
         "patient",
+        "rack",
         "request",
         "visit",
         "wait_lists",
@@ -113,6 +114,8 @@ class FetchCall(WaitingFetch):
         wait_ms = request.max_wait_ms if request.max_wait_ms > 0 else 0
         self.deadline_ms: int = int(self.began * 1000) + (wait_ms if wait_ms < LONGEST_MS else LONGEST_MS)
         self.by_id: bool = exchange.header.api_version >= IDS_SINCE
+        # The client's rack, if followers may serve it.
+        self.rack: str = request.rack_id if partitions.follower_reads.on else ""
         # Whether the client would wait for records.
         self.patient: bool = request.max_wait_ms > 0 and request.min_bytes > 0
         # The partitions whose leader this call has asked for its state, and whether the leader has answered.
@@ -381,6 +384,8 @@ class _Reading:
         call = self.call
         link = call.partitions.led(topic, asked.partition)
         if link is None:
+            if call.rack and (followed := call.partitions.follower_reads.source(topic, asked, call.rack)) is not None:
+                return self._read_followed(name, followed, asked, result)
             code = call.cluster.leader_code(topic.topic_id, asked.partition)
             raise errors.for_code(code)(f"partition {topic.name}-{asked.partition}")
         epoch = link.led_epoch
@@ -403,6 +408,8 @@ class _Reading:
         else:
             question = Question.ANSWERED if answered and link.lane is not None else Question.IMPOSSIBLE
         state, offset = source.state, asked.fetch_offset
+        if call.rack and self._redirects(source, offset, result):
+            return True
         action, watermark = decide(state, offset, epoch, freshness, question, self.leadership)
         if state is not None:
             result.high_watermark, result.last_stable_offset = state.high_watermark, state.last_stable
@@ -427,6 +434,33 @@ class _Reading:
                 result.high_watermark = result.last_stable_offset = -1
             else:
                 self.unconfirmed.append(result)
+        return True
+
+    def _redirects(self, source: Source, offset: int, result: PartitionData) -> bool:
+        """Whether the client is sent to a follower in its rack. The response then leaves at once, as after an error."""
+        call = self.call
+        node = call.partitions.follower_reads.redirect(call.exchange.connection, call.rack, source, offset, call.began)
+        if node >= 0:
+            result.preferred_read_replica, self.failed = node, True
+        return node >= 0
+
+    def _read_followed(self, name: str, source: Source, asked: FetchPartition, result: PartitionData) -> bool:
+        """``_read`` at a follower. A client that is ahead of the follower's high watermark is not told of it."""
+        call, state = self.call, source.state
+        if state is not None and asked.fetch_offset <= state.high_watermark:
+            result.high_watermark, result.last_stable_offset = state.high_watermark, state.last_stable
+            result.log_start_offset = state.log_start
+            if asked.fetch_offset < state.high_watermark:
+                try:
+                    self._take(source, state, asked, result)
+                except errors.KafkaError as error:
+                    raise errors.NotLeaderOrFollowerError(str(error)) from error
+            elif self.leadership is UNCONFIRMED:
+                self.unconfirmed.append(result)
+            elif call.visit.sleeps(name, result, source.waiters):
+                return False
+        source.waiters[call] = None
+        call.wait_lists.append(source.waiters)
         return True
 
     def _wait_at(self, source: Source) -> None:

@@ -57,7 +57,7 @@ class SessionPart:
 
     def tells(self, result: PartitionData) -> bool:
         """Remember this result as told to the client; False if it holds no news for the client."""
-        news = bool(result.records) or result.error_code != 0
+        news = bool(result.records) or result.error_code != 0 or result.preferred_read_replica >= 0
         high_watermark = -1 if result.error_code else result.high_watermark
         offsets = (high_watermark, result.log_start_offset, result.last_stable_offset)
         if offsets != (self.high_watermark, self.log_start, self.last_stable):

@@ -19,6 +19,7 @@ from ..core.requests import most_named
 from ..port.turn_end import TurnEnd
 from ..transactions.routing import Transactions
 from .fetch_sessions import Sessions
+from .follower_reads import FollowerReads
 from .links import Link
 from .parked_fetches import ParkedFetches
 from .produce_call import Outcomes
@@ -45,6 +46,7 @@ class Partitions:
         self.failover_wait_ms: int = cluster.config.gateway.failover_wait_ms
         self.links: dict[Key, Link] = {}
         self.sources: Sources = Sources(cluster)
+        self.follower_reads: FollowerReads = FollowerReads(self.sources)
         # The ids of deleted topics whose links wait for their end, by the topics' names.
         self._deleted: dict[str, list[str]] = {}
         self._ending = Line(system.pacer, loop)
@@ -61,6 +63,7 @@ class Partitions:
         for topic in deleted:
             self.traffic.pop(topic.topic_id, None)
             self._deleted.setdefault(topic.name, []).append(topic.topic_id)
+        self.follower_reads.follow(touched)
         for key in touched:
             link = self.links.get(key)
             if link is not None:
@@ -188,6 +191,7 @@ class Partitions:
         self.timers.close()
         self._ending.close()
         self.outcomes.close()
+        self.follower_reads.close()
         for link in self.links.values():
             link.close()
         self.sources.bell.close()

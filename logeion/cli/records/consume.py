@@ -64,6 +64,7 @@ def _is_format(word: str) -> bool:
     "-g", "--group", help="Read as a member of this group: go on from its offsets, commit, and wait for more."
 )
 @click.option("--committed", is_flag=True, help="Leave out the records of open and aborted transactions.")
+@click.option("--rack", default="", help="Read from replicas in this rack, if the cluster allows it.")
 @click.option(
     "--format", "form", metavar="TEXT",
     help="Print each record by TEXT, also as -f TEXT: %v value, %k key, %h headers, %t topic, %p partition, %o offset, "
@@ -81,6 +82,7 @@ def consume(
     partitions: tuple[int, ...],
     group: str | None,
     committed: bool,
+    rack: str,
     form: str | None,
     raw: bool,
     output: str,
@@ -105,9 +107,11 @@ def consume(
         for topic in topics:
             await existing_topic(cluster, topic)
         if group is not None:
-            await _print_as_member(cluster, topics, group, start, isolation, lines, count or sys.maxsize)
+            await _print_as_member(cluster, topics, group, start, isolation, rack, lines, count or sys.maxsize)
             return
-        async with Consumer(cluster, auto_offset_reset="earliest", isolation_level=isolation) as consumer:
+        async with Consumer(
+            cluster, auto_offset_reset="earliest", isolation_level=isolation, client_rack=rack
+        ) as consumer:
             for topic in dict.fromkeys(topics):
                 await consumer.assign(topic, start, partitions=partitions or None, to_end=not follow)
             _check_offset(consumer, ", ".join(topics), start)
@@ -175,7 +179,14 @@ async def _print(consumer: Consumer, follow: bool, lines: _Lines, most: int) -> 
 
 
 async def _print_as_member(
-    cluster: Cluster, topics: Sequence[str], group: str, start: Start, isolation: Isolation, lines: _Lines, left: int
+    cluster: Cluster,
+    topics: Sequence[str],
+    group: str,
+    start: Start,
+    isolation: Isolation,
+    rack: str,
+    lines: _Lines,
+    left: int,
 ) -> None:
     """Only records that were printed are committed. ``start`` applies where the group has no offset."""
     from logeion.client.aio.subscriber import Subscriber, typed
@@ -188,6 +199,7 @@ async def _print_as_member(
         group_id=group,
         auto_offset_reset="earliest" if start.kind == "start" else "latest",
         isolation_level=isolation,
+        client_rack=rack,
     ) as member:
         while left:
             if reader_gone():

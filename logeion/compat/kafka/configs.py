@@ -43,7 +43,6 @@ IGNORED = frozenset(
         "allow_auto_create_topics",
         "enable_incremental_fetch_sessions",
         "check_crcs",
-        "client_rack",
         "exclude_internal_topics",
         "default_offset_commit_callback",
         # These count only with the mechanism GSSAPI, which is refused.

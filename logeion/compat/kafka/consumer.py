@@ -40,6 +40,7 @@ FETCH = {
     "max_partition_fetch_bytes",
     "auto_offset_reset",
     "isolation_level",
+    "client_rack",
 }
 GROUP = {
     "group_id",

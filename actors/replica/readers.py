@@ -1,0 +1,82 @@
+"""How a follower tells its host's gateways what consumers may read of its log (decision 0102)."""
+
+from __future__ import annotations
+
+from logeion.log.log import Log
+from logeion.wire.errors import NotLeaderOrFollowerError, StorageError
+
+from ..lanes.lane import Lane
+from ..messages import Advanced, Refused, Watch
+from .machine import ReplicaMachine
+
+
+class Readers:
+    """The gateways that watch this follower. Each has at most one ``Watch`` outstanding, so no states queue up."""
+
+    def __init__(self, log: Log, machine: ReplicaMachine) -> None:
+        self._log = log
+        self._machine = machine
+        self._waiting: dict[Lane, tuple[int, Watch]] = {}
+        # The log's offsets as each gateway last heard them.
+        self._told: dict[Lane, tuple[int, int, int]] = {}
+
+    def watch(self, lane: Lane, request: int, message: Watch) -> None:
+        """Answer as soon as the log differs from the last answer on this lane; at once for the offset -1."""
+        lane.on_closed = self._parted
+        if message.offset < 0:
+            self._told.pop(lane, None)
+        self._waiting[lane] = (request, message)
+        self.publish()
+
+    def publish(self) -> None:
+        """Answer the watches for which there is news."""
+        log, machine = self._log, self._machine
+        offsets = (log.start_offset, log.high_watermark, log.end_offset)
+        follows = machine.connected_now and machine.node in machine.slice.isr
+        for lane, (request, watch) in list(self._waiting.items()):
+            if not follows or watch.epoch != machine.slice.leader_epoch:
+                self._answer(lane, request, _refusal(f"not in sync with the leader of epoch {watch.epoch}"))
+            elif self._told.get(lane) != offsets:
+                self._told[lane] = offsets
+                try:
+                    self._answer(lane, request, state_of(log, watch.epoch))
+                except StorageError as error:
+                    self._answer(lane, request, _refusal(str(error)))
+
+    def dismiss(self) -> None:
+        """End all watches, because the log was cut. What the gateways know of its files is void."""
+        for lane in list(self._told):
+            lane.close("the follower has cut its log")
+
+    def _answer(self, lane: Lane, request: int, answer: Advanced | Refused) -> None:
+        self._waiting.pop(lane, None)
+        lane.reply(request, answer)
+
+    def _parted(self, lane: Lane, reason: str) -> None:
+        self._waiting.pop(lane, None)
+        self._told.pop(lane, None)
+
+
+def state_of(log: Log, epoch: int) -> Advanced:
+    """The state of a follower's log. Raises ``StorageError``."""
+    # ``Watermark.position`` would make the log remember the end of each batch, also after the last reader has left.
+    segment, position = log.position_of(log.high_watermark)
+    unstable = log.last_stable_offset < log.high_watermark
+    stable_segment, stable_position = log.watermark.stable_position() if unstable else (-1, -1)
+    return Advanced(
+        epoch=epoch,
+        epoch_start=-1,
+        log_start=log.start_offset,
+        high_watermark=log.high_watermark,
+        end=log.end_offset,
+        segment=segment,
+        position=position,
+        unstable_from=log.last_stable_offset if unstable else -1,
+        stable_segment=stable_segment,
+        stable_position=stable_position,
+        last_abort=log.aborts.last_offset,
+    )
+
+
+def _refusal(reason: str) -> Refused:
+    return Refused(code=NotLeaderOrFollowerError.code, reason=reason)
