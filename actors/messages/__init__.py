@@ -30,4 +30,5 @@ from .requests import *
 from .security import *
 from .steering import *
 from .tiering import *
+from .tiering_status import *
 from .transactions import *

@@ -28,6 +28,7 @@ from .requests import AnyControllerRequest
 from .security import AnySecurityMessage
 from .steering import AnySteeringMessage
 from .tiering import AnyTieringMessage
+from .tiering_status import AnyTieringStatus
 from .transactions import AnyTransactionMessage
 
 AnyMessage = (
@@ -50,6 +51,7 @@ AnyMessage = (
     | AnyQueueMessage
     | AnySteeringMessage
     | AnyTieringMessage
+    | AnyTieringStatus
     | Bundle
     | ContinueShareSession
     | LimitsUsed
