@@ -10,7 +10,7 @@ from logeion.log.formats.txn_index import Ended
 
 from .objects import Ref
 
-# A chunk ends with the batch that reaches this size.
+# Only a chunk with a single batch is larger.
 CHUNK_BYTES = 4 << 20
 
 

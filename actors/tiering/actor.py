@@ -1,0 +1,90 @@
+"""The Tiering process: the only one of a node that talks to the object store (decision 0098)."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from pathlib import Path
+
+from logeion.wire.errors import InvalidRequestError
+
+from .. import messages as m
+from ..gateway.core.cluster_view import ClusterView
+from ..lanes.lane import Lane, socket_path
+from ..lanes.metadata_lane import MetadataLane
+from ..lanes.stream import Frame
+from ..runtime.shell import Shell
+from .context import Context
+from .partitions import Partitions
+from .removals import Removals
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# The longest pause between two attempts to dial the Controller.
+CONTROLLER_S = 0.05
+# Changes of the metadata within this time are looked at together, because each look visits all partitions.
+FOLLOW_S = 0.05
+PROBLEMS_MAX = 10
+
+
+class TieringShell(Shell):
+    """Follows the metadata log as a Gateway does. All its state is in the store, so it may end at any time."""
+
+    async def start(self) -> None:
+        """Begin once the metadata is current: an old image may have a shorter retention."""
+        spec = self.spec
+        cluster = self._cluster = ClusterView(spec.node, self.config, Path(spec.data_dir), self.loop, self.system)
+        self.context: Context = Context(cluster, self.system.object_store())
+        self.partitions: Partitions = Partitions(self.context)
+        self._removals = Removals(self.context)
+        self._will_follow = True
+        self._metadata = MetadataLane(
+            self.loop,
+            partial(self.system.dial, socket_path(spec.run_dir, "controller")),
+            image=lambda: cluster.image,
+            applied=lambda: cluster.applied,
+            take=self._apply,
+            on_open=cluster.controller_connected,
+            on_closed=partial(cluster.controller_connected, None),
+            longest_s=CONTROLLER_S,
+        )
+        while not await cluster.confirmation.catch_up():
+            log.warning("waiting for the leader of the metadata quorum, which knows the settings of the tiered topics")
+        self._follow()
+        self.system.listen(socket_path(spec.run_dir, m.TIERING), self._on_lane)
+
+    def _apply(self, message: m.Committed) -> None:
+        self._cluster.apply(message.offset, message.next_offset, message.records, message.snapshot)
+        self._cluster.changed()
+        if message.records and not self._will_follow:
+            self._will_follow = True
+            self.loop.call_later(FOLLOW_S, self._follow)
+
+    def _follow(self) -> None:
+        self._will_follow = False
+        self.partitions.follow()
+        self._removals.follow()
+
+    def _on_lane(self, lane: Lane) -> None:
+        lane.on_message = self._on_message
+        lane.on_closed = lambda lane, reason: self.partitions.drop(lane)
+
+    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        match message:
+            case m.LocalTier() if not lane.closed:
+                self.partitions.report(lane, message)
+            case m.FindRemoteState() if (follower := self.partitions.follower(lane)) is not None:
+                follower.find_state(request, message)
+            case m.DescribeTiering():
+                lane.reply(request, self._describe())
+            case _:
+                reason = f"{self.spec.actor} does not answer {type(message).__name__} on this lane"
+                lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=reason))
+
+    def _describe(self) -> m.TieringDescribed:
+        return m.TieringDescribed(
+            partitions=self.partitions.statuses(),
+            problems=[*self._removals.problems(), *self.partitions.problems()][:PROBLEMS_MAX],
+            uploaded_bytes=self.context.uploaded_bytes,
+            errors=self.context.errors,
+        )

@@ -1,0 +1,77 @@
+"""A leader's hold on its manifest. Each write is a compare-and-swap, so a newer claim fences it."""
+
+from __future__ import annotations
+
+import logging
+
+from msgspec.structs import replace
+
+from logeion.tiering import names, objects
+from logeion.tiering.manifest import Manifest, Source
+from logeion.tiering.remote_log import RemoteLog
+from logeion.tiering.stores import MissingObjectError, StoreError
+
+from ..messages import LocalTier
+from . import histories, machine
+from .context import Context
+from .uploads import Uploader
+
+log: logging.Logger = logging.getLogger(__name__)
+
+
+class Claim:
+    """``manifest`` is the last one that this leader is known to have written.
+
+    A write that fails may still take effect. So the claim is no longer ``held`` then, and a new one must replace it.
+    """
+
+    def __init__(self, context: Context, uploader: Uploader, manifest: Manifest, version: str | None) -> None:
+        self.uploader = uploader
+        self.remote: RemoteLog = uploader.remote
+        self.manifest = manifest
+        self.held: bool = False
+        self._context = context
+        self._version = version
+
+    async def write(self, manifest: Manifest, local: LocalTier) -> None:
+        """Replace the manifest. Raises ``StoreError``."""
+        manifest = replace(
+            manifest,
+            generation=self._context.generation,
+            epoch=local.epoch,
+            revision=self.manifest.revision + 1,
+            written_ms=self._context.system.true_ms(),
+            epochs=machine.epochs_for(manifest, local),
+        )
+        self.held = False
+        key = self.remote.prefix + names.MANIFEST
+        self._version = await self.remote.store.put_if(key, objects.encode(manifest), self._version)
+        self.manifest, self.held = manifest, True
+
+
+async def take_claim(context: Context, source: Source, local: LocalTier) -> Claim:
+    """Claim the manifest, or create it. Raises ``StoreError`` and ``StorageError``."""
+    uploader = Uploader(context, context.remote(source.prefix), local)
+    try:
+        found, version = await uploader.remote.manifest()
+    except MissingObjectError:
+        found, version = None, None
+    if found is not None and machine.is_fenced(found, uploader.writer):
+        raise StoreError(
+            f"leader epoch {found.epoch} of generation {found.generation} has claimed it, and this is leader epoch "
+            f"{local.epoch} of generation {context.generation}. If this lasts, another copy of this cluster uses the "
+            "store: stop one of them"
+        )
+    if found is None or found.removed:
+        # A node that is cut off must not bring back what a removal has deleted.
+        if not await context.cluster.confirmation.catch_up() or context.source(local) is None:
+            raise StoreError("the metadata quorum does not confirm that the topic is tiered")
+        found = Manifest(source=source, generation=context.generation, epoch=local.epoch)
+    claim = Claim(context, uploader, found, version)
+    await claim.write(replace(await histories.fitted(uploader, found, local), source=source), local)
+    for aside in claim.manifest.set_aside[len(found.set_aside) :]:
+        log.error(
+            "the leader's log differs from the store: remote offsets %d to %d are set aside partition=%s-%d object=%s",
+            *(aside.start, aside.end - 1, source.topic, source.partition, source.prefix + aside.ref.name),
+        )
+    return claim

@@ -1,0 +1,91 @@
+"""What all work of one Tiering process shares."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
+from typing import Any, TypeVar
+
+from logeion.log.disk.store import DamageError
+from logeion.tiering.manifest import Source
+from logeion.tiering.remote_log import Decoded, RemoteLog
+from logeion.tiering.stores import ObjectStore, StoreError
+from logeion.wire.errors import StorageError
+
+from ..gateway.core.cluster_view import ClusterView
+from ..lanes.kept_lane import raise_errors
+from ..messages import LocalTier
+from ..runtime.system import System
+from .machine import Backoff
+
+log: logging.Logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+# So many partitions have chunks in memory at once, and so many have other requests under way.
+UPLOADS_MAX, REQUESTS_MAX = 4, 32
+THREADS = 2
+# Each attempt uploads all that lies before the damage in a local segment. So the pause grows with the attempt's time.
+DAMAGE_FACTOR, DAMAGE_MAX_S = 10, 600.0
+
+
+class Context:
+    """The metadata, the store, the limits and the counters."""
+
+    def __init__(self, cluster: ClusterView, store: ObjectStore) -> None:
+        self.cluster = cluster
+        self.store = store
+        self.system: System = cluster.system
+        self.loop: asyncio.AbstractEventLoop = cluster.loop
+        self.generation: int = cluster.config.cluster.generation
+        self.uploads = asyncio.Semaphore(UPLOADS_MAX)
+        self.requests = asyncio.Semaphore(REQUESTS_MAX)
+        self.uploaded_bytes = self.errors = 0
+        self._decoded = Decoded()
+        self._threads = self.system.threads(THREADS, "upload")
+
+    def source(self, local: LocalTier) -> Source | None:
+        """A replica's partition; None unless the metadata has its tier id."""
+        image = self.cluster.image
+        topic = image.topic_by_id(local.topic_id)
+        if topic is None or image.tier_id(local.topic_id) != local.tier_id:
+            return None
+        return Source(
+            cluster_id=image.cluster_id,
+            topic=topic.name,
+            topic_id=local.topic_id,
+            tier_id=local.tier_id,
+            partition=local.partition,
+            partitions=len(topic.partitions),
+            settings=dict(image.configs_of("topic", topic.name)),
+        )
+
+    def remote(self, prefix: str) -> RemoteLog:
+        """The objects of a partition."""
+        return RemoteLog(self.store, prefix, self._decoded)
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """A task whose exception ends the process."""
+        task = self.loop.create_task(work)
+        task.add_done_callback(raise_errors)
+        return task
+
+    async def in_thread(self, call: Callable[[], T]) -> T:
+        """The result of a call that reads the disk."""
+        return await self.loop.run_in_executor(self._threads, call)
+
+    @contextmanager
+    def attempt(self, backoff: Backoff, doing: str) -> Iterator[None]:
+        """Note a failure of the store or the disk in ``backoff``. Only the first of a series is logged."""
+        began = self.loop.time()
+        try:
+            yield
+        except (StoreError, StorageError) as error:
+            if not backoff.error:
+                log.warning("cannot %s, and will try again: %s", doing, error)
+            self.errors += 1
+            backoff.delay(self.loop.time(), f"cannot {doing}: {error}")
+            if isinstance(error, DamageError):
+                backoff.at += min(DAMAGE_FACTOR * (self.loop.time() - began), DAMAGE_MAX_S)

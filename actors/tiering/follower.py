@@ -1,0 +1,93 @@
+"""The work for a follower. It deletes only what its own node has seen in the manifest."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+
+from logeion.tiering.manifest import Manifest, Source
+from logeion.tiering.stores import StoreError
+from logeion.wire.errors import KafkaStorageError
+
+from .. import messages as m
+from ..lanes.lane import Lane
+from . import machine
+from .context import Context
+from .machine import Backoff
+from .role import Role
+
+
+class Follower(Role):
+    """Reads the manifest while the follower's local retention waits, and when it needs the state at the remote end."""
+
+    def __init__(self, context: Context, lane: Lane, local: m.LocalTier) -> None:
+        super().__init__(context, lane, local)
+        self._polls, self._finds = Backoff(), Backoff()
+        self._finding: asyncio.Task[None] | None = None
+
+    @property
+    def error(self) -> str:
+        return self._finds.error or self._polls.error
+
+    def report(self, local: m.LocalTier) -> None:
+        if local.end != self.local.end:
+            self._finds.reset()
+        super().report(local)
+
+    def close(self) -> None:
+        super().close()
+        if self._finding is not None:
+            self._finding.cancel()
+
+    async def work(self, source: Source) -> float:
+        context, permitted = self.context, self.told.remote_end if self.told else -1
+        if self.local.wanted_end <= permitted:
+            self._polls.reset()
+            return math.inf
+        if context.loop.time() >= self._polls.at:
+            with context.attempt(self._polls, f"read the manifest of {source.topic}-{source.partition}"):
+                manifest = await self._manifest(source)
+                agreed = machine.agreed_end(manifest, self.local)
+                self.tell(manifest, manifest.log_start, agreed)
+                if agreed > permitted:
+                    self._polls.reset()
+                self._polls.delay(context.loop.time())
+        return self._polls.at
+
+    def find_state(self, request: int, message: m.FindRemoteState) -> None:
+        """Answer this request instead of an earlier one, which the follower has given up."""
+        if self._finding is not None:
+            self._finding.cancel()
+        self._finding = self.context.spawn(self._answer(request, message))
+
+    async def _answer(self, request: int, message: m.FindRemoteState) -> None:
+        if (source := self.context.source(self.local)) is not None:
+            with self.context.attempt(self._finds, f"start the follower of {source.topic}-{source.partition}"):
+                self.lane.reply(request, await self._state(source, message))
+                self._finds.reset()
+                return
+        reason = self._finds.error or "the metadata does not have the log's tier id"
+        self.lane.reply(request, m.Refused(code=KafkaStorageError.code, reason=reason))
+
+    async def _state(self, source: Source, message: m.FindRemoteState) -> m.RemoteStateFound:
+        manifest = await self._manifest(source)
+        if manifest.writer != (self.context.generation, message.epoch):
+            raise StoreError(f"the manifest is that of leader epoch {manifest.epoch}, not of {message.epoch}")
+        remote, end = self.context.remote(source.prefix), manifest.remote_end
+        async with self.context.requests:
+            last = await remote.find(manifest.spans, end - 1)
+            if last is None or end < message.offset:
+                raise StoreError(f"the manifest has no segment that reaches offset {message.offset}")
+            index = await remote.index(last)
+        return m.RemoteStateFound(
+            log_start=manifest.log_start, remote_end=end, epochs=manifest.epochs, snapshot=index.snapshot
+        )
+
+    async def _manifest(self, source: Source) -> Manifest:
+        async with self.context.requests:
+            manifest, _ = await self.context.remote(source.prefix).manifest()
+        if manifest.removed:
+            raise StoreError("the topic's objects are being removed")
+        if manifest.generation > self.context.generation:
+            raise StoreError(f"it belongs to generation {manifest.generation}: see `logeion recover rejoin`")
+        return manifest

@@ -1,0 +1,69 @@
+"""Makes a manifest fit the log of a new leader. After a clean election only the log start may differ."""
+
+from __future__ import annotations
+
+import contextlib
+
+from msgspec.structs import replace
+
+from logeion.tiering import names, objects
+from logeion.tiering.manifest import Manifest, SetAside, Span
+from logeion.tiering.remote_log import RemoteLog
+from logeion.tiering.stores import MissingObjectError, StoreError
+
+from ..messages import LocalTier
+from . import machine
+from .uploads import Uploader
+
+
+async def fitted(uploader: Uploader, found: Manifest, local: LocalTier) -> Manifest:
+    """A manifest that has the log's history, at least up to its local start.
+
+    Raises ``StoreError`` and ``StorageError``.
+    """
+    agreed = machine.agreed_end(found, local)
+    spans = await uploader.remote.unpacked(found.spans, agreed)
+    kept = [span for span in spans if span.end <= agreed]
+    manifest = await trimmed(uploader.remote, replace(found, spans=kept), machine.adopted_start(found, local))
+    while manifest.remote_end < local.local_start:
+        manifest = await _extended(uploader, manifest, found, local)
+    if cut := spans[len(kept) :]:
+        manifest = replace(manifest, set_aside=[*found.set_aside, await _set_aside(uploader, found, cut)])
+    return manifest
+
+
+async def trimmed(remote: RemoteLog, manifest: Manifest, log_start: int) -> Manifest:
+    """The manifest with this log start, and without the segments below it."""
+    spans = [span for span in await remote.unpacked(manifest.spans, log_start) if span.end > log_start]
+    return replace(manifest, log_start=log_start, highest_start=max(manifest.highest_start, log_start), spans=spans)
+
+
+async def _extended(uploader: Uploader, manifest: Manifest, found: Manifest, local: LocalTier) -> Manifest:
+    """Take back the next records that the log no longer has on disk. This claim or an earlier one has cut them off."""
+    start, histories = manifest.remote_end, [found]
+    for aside in reversed(found.set_aside):
+        if aside.start <= start < aside.end:
+            with contextlib.suppress(MissingObjectError):
+                histories.append(await uploader.remote.set_aside(aside))
+    for history in histories:
+        segment, agreed = await uploader.remote.find(history.spans, start), machine.agreed_end(history, local)
+        if segment is not None and segment.start <= start and agreed >= min(segment.end, local.local_start):
+            end = segment.end if agreed >= segment.end else local.local_start
+            if (start, end) != (segment.start, segment.end):
+                segment = await uploader.part(segment, start, end)
+            return replace(manifest, spans=await uploader.paged([*manifest.spans, segment]))
+    if start < found.highest_start:
+        # An earlier leader has deleted these records on purpose, and this log has not heard of it.
+        return replace(manifest, spans=[], log_start=min(found.highest_start, local.local_start))
+    raise StoreError(
+        f"offsets {start} to {local.local_start - 1} are no longer on disk, and {uploader.remote.store.url} has no "
+        f"record of them in {uploader.remote.prefix}{names.MANIFEST}. Check tiering.url, or restore the objects. If "
+        f"they are lost, delete the partition's records before offset {local.local_start}"
+    )
+
+
+async def _set_aside(uploader: Uploader, found: Manifest, cut: list[Span]) -> SetAside:
+    start, end = cut[0].start, cut[-1].end
+    rest = replace(found, spans=cut, log_start=max(found.log_start, start), set_aside=[])
+    ref = await uploader.put(f"{uploader.stem(start, end)}{names.ASIDE}", objects.encode(rest))
+    return SetAside(start, end, rest.size, found.writer, ref)

@@ -1,0 +1,179 @@
+"""The work for a leader: claim, total retention, uploads and sweeps.
+
+One task does all of it, so a sweep never meets an upload under way. Each kind of work has its own backoff, so one that
+keeps failing does not stop the others.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+from functools import lru_cache, partial
+
+from msgspec.structs import replace
+
+from logeion.log.config import LogConfig
+from logeion.tiering.manifest import Source
+from logeion.tiering.stores import MissingObjectError
+
+from ..lanes.lane import Lane
+from ..messages import LocalTier, TierStatus
+from . import histories, machine
+from .claim import Claim, take_claim
+from .context import Context
+from .machine import Backoff
+from .role import Role
+from .sweeps import Sweep
+
+
+@lru_cache(maxsize=256)
+def _parsed(settings: tuple[tuple[str, str], ...]) -> LogConfig:
+    return LogConfig.from_topic(dict(settings))
+
+
+class Leader(Role):
+    """``claim`` stays when it is no longer held: its manifest still serves reads and retention."""
+
+    def __init__(self, context: Context, lane: Lane, local: LocalTier) -> None:
+        super().__init__(context, lane, local)
+        self.claim: Claim | None = None
+        self._backoffs: defaultdict[str, Backoff] = defaultdict(Backoff)
+        self._waits_since = now = context.loop.time()
+        # The log start that total retention asks for, and when it asks for the next.
+        self._retained, self._expires_at = 0, math.inf
+        self._sweep: Sweep | None = None
+        # The log start when the last sweep began.
+        self._swept_start = 0
+        # The first sweeps of a node's leaders are spread out.
+        self._sweep_at = now + machine.GRACE_S * context.system.chance.random()
+        self._release_at = now
+
+    def report(self, local: LocalTier) -> None:
+        if not self.local.lag_segments:
+            self._waits_since = self.context.loop.time()
+        super().report(local)
+
+    def status(self) -> TierStatus:
+        local, manifest = self.local, self.claim.manifest if self.claim else None
+        return TierStatus(
+            topic_id=local.topic_id,
+            partition=local.partition,
+            log_start=local.log_start,
+            local_start=local.local_start,
+            local_bytes=local.size,
+            remote_end=manifest.remote_end if manifest else -1,
+            remote_bytes=manifest.size if manifest else 0,
+            remote_segments=manifest.segments if manifest else 0,
+            lag_segments=local.lag_segments,
+            lag_bytes=local.lag_bytes,
+            waiting_ms=int((self.context.loop.time() - self._waits_since) * 1000) if local.lag_segments else 0,
+            error=next((backoff.error for backoff in self._backoffs.values() if backoff.error), ""),
+            set_aside=[manifest.source.prefix + aside.ref.name for aside in manifest.set_aside] if manifest else [],
+        )
+
+    async def work(self, source: Source) -> float:
+        began = self.context.loop.time()
+        await self._try("claim the manifest", source, partial(self._take_claim, source))
+        if (claim := self.claim) is not None:
+            await self._try("apply the retention", source, partial(self._retain, claim))
+            for doing, job in (
+                ("update the manifest", partial(self._update, claim, source)),
+                ("upload a segment", partial(self._upload, claim)),
+                ("check the set-aside segments", partial(self._release, claim)),
+                ("delete old objects", partial(self._delete, claim)),
+            ):
+                if claim.held:
+                    await self._try(doing, source, job)
+        times = (self._expires_at, self._sweep_at, *(backoff.at for backoff in self._backoffs.values()))
+        return min(at for at in (*times, began + machine.IDLE_S) if at > began)
+
+    async def _try(self, doing: str, source: Source, job: Callable[[], Awaitable[None]]) -> None:
+        backoff, now = self._backoffs[doing], self.context.loop.time()
+        if now < backoff.at:
+            return
+        with self.context.attempt(backoff, f"{doing} of {source.topic}-{source.partition}"):
+            await job()
+            backoff.reset()
+        if backoff.error:
+            self._sweep_at = min(self._sweep_at, now + machine.GRACE_S)
+        if self.claim is not None:
+            manifest = self.claim.manifest
+            self.tell(manifest, max(manifest.log_start, self._retained), manifest.remote_end)
+
+    def _config(self, claim: Claim) -> LogConfig:
+        """The topic's present settings. Once its tier id has ended, they ask for nothing."""
+        image = self.context.cluster.image
+        if image.tier_id(self.local.topic_id) != self.local.tier_id:
+            return LogConfig(delete=False, remote_log_copy_disable=True)
+        return _parsed(tuple(image.topic_configs(claim.manifest.source.topic).items()))
+
+    async def _take_claim(self, source: Source) -> None:
+        claim, local = self.claim, self.local
+        if claim is None or not claim.held or max(claim.manifest.remote_end, local.log_start) < local.local_start:
+            async with self.context.requests:
+                self.claim = await take_claim(self.context, source, self.local)
+
+    async def _retain(self, claim: Claim) -> None:
+        spans, self._expires_at = claim.manifest.spans, math.inf
+        while True:
+            config, now_ms = self._config(claim), self.context.system.true_ms()
+            dropped = machine.first_kept(spans, self.local, config, now_ms)
+            if dropped:
+                self._retained, spans = spans[dropped - 1].end, spans[dropped:]
+            if not spans or not spans[0].level:
+                break
+            async with self.context.requests:
+                spans = [*await claim.remote.page(spans[0]), *spans[1:]]
+        if spans and config.delete and config.retention_ms >= 0:
+            left_ms = spans[0].youngest_ms + config.retention_ms + 1 - now_ms
+            self._expires_at = self.context.loop.time() + left_ms / 1000
+
+    async def _update(self, claim: Claim, source: Source) -> None:
+        local, manifest = self.local, claim.manifest
+        if local.log_start > manifest.log_start or source != manifest.source:
+            async with self.context.requests:
+                manifest = await histories.trimmed(claim.remote, manifest, max(local.log_start, manifest.log_start))
+                await claim.write(replace(manifest, source=source), local)
+
+    async def _upload(self, claim: Claim) -> None:
+        local, manifest = self.local, claim.manifest
+        if segment := machine.next_upload(manifest, local, self._config(claim)):
+            span = await claim.uploader.segment(segment, manifest.remote_end, local.epochs)
+            await claim.write(replace(manifest, spans=await claim.uploader.paged([*manifest.spans, span])), local)
+            self.context.uploaded_bytes += span.size
+            self._waits_since = self.context.loop.time()
+            self.wake()
+
+    async def _release(self, claim: Claim) -> None:
+        """Forget the set-aside manifests that an operator has deleted. A sweep then deletes their segments."""
+        now, manifest, kept = self.context.loop.time(), claim.manifest, []
+        if not manifest.set_aside or now < self._release_at:
+            return
+        async with self.context.requests:
+            for aside in manifest.set_aside:
+                with contextlib.suppress(MissingObjectError):
+                    await claim.remote.read(aside.ref)
+                    kept.append(aside)
+            if kept != manifest.set_aside:
+                await claim.write(replace(manifest, set_aside=kept), self.local)
+                self._sweep_at = now
+        self._release_at = now + machine.IDLE_S
+
+    async def _delete(self, claim: Claim) -> None:
+        now, log_start = self.context.loop.time(), claim.manifest.log_start
+        if self._sweep is None:
+            whole = now >= self._sweep_at
+            if not whole and log_start <= self._swept_start:
+                return
+            self._sweep, self._swept_start = Sweep(whole=whole), log_start
+            if whole:
+                self._sweep_at = now + machine.SWEEP_S
+        async with self.context.requests:
+            over = await self._sweep.step(claim, self.context.system.true_ms())
+        if self._sweep.found_young:
+            self._sweep_at = min(self._sweep_at, now + machine.GRACE_S)
+        if over:
+            self._sweep = None
+        self.wake()

@@ -1,0 +1,107 @@
+"""Deletes the objects of tier ids that have ended. One node does it; if two do, no harm is done."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from itertools import groupby
+
+from msgspec.structs import replace
+
+from logeion.tiering import names, objects, stores
+from logeion.tiering.objects import DamagedObjectError
+from logeion.tiering.stores import MissingObjectError, StoreError
+from logeion.wire.errors import KafkaError
+
+from ..lanes.lane import LaneError
+from ..messages import FinishRemoval
+from ..metadata.features import without_store
+from ..metadata.tiers import TierEnded
+from . import machine
+from .context import Context
+from .machine import Backoff
+
+log: logging.Logger = logging.getLogger(__name__)
+
+REMOVALS_MAX = 4
+FINISH_S = 5.0
+
+
+class Removals:
+    """A task for each pending removal, on the first unfenced node that has a store."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._running: dict[str, tuple[asyncio.Task[None], Backoff]] = {}
+        self._turns = asyncio.Semaphore(REMOVALS_MAX)
+
+    def follow(self) -> None:
+        """The metadata has changed."""
+        cluster = self._context.cluster
+        able = cluster.image.brokers.keys() - cluster.image.fenced - set(without_store(cluster.image))
+        pending = cluster.image.tier_removals if min(able, default=None) == cluster.node else {}
+        for tier_id in [tier_id for tier_id in self._running if tier_id not in pending]:
+            self._running.pop(tier_id)[0].cancel()
+        for tier_id, ended in pending.items():
+            if tier_id not in self._running:
+                backoff = Backoff()
+                self._running[tier_id] = self._context.spawn(self._run(ended, backoff)), backoff
+
+    def problems(self) -> list[str]:
+        return [backoff.error for _, backoff in self._running.values() if backoff.error]
+
+    async def _run(self, ended: TierEnded, backoff: Backoff) -> None:
+        """Ends by ``follow``, when the removal is no longer pending."""
+        context, first = self._context, True
+        prefix = names.tier_prefix(context.cluster.image.cluster_id, ended.name, ended.topic_id, ended.tier_id)
+        log.info("removing remote records topic=%s prefix=%s", ended.name, prefix)
+        while True:
+            with context.attempt(backoff, f"remove the objects of {ended.name}"):
+                async with self._turns:
+                    found = await remove(context, prefix)
+                backoff.reset()
+                # The first pass may run before the last requests of the leaders arrive.
+                if not found and not first:
+                    with contextlib.suppress(LaneError, KafkaError):
+                        await context.cluster.ask_controller(FinishRemoval(tier_id=ended.tier_id), FINISH_S)
+                first = False
+            await asyncio.sleep(backoff.pause_s or machine.SETTLE_S)
+
+
+async def remove(context: Context, prefix: str) -> bool:
+    """Delete what Logeion has written below a tier id's prefix; returns whether there was any.
+
+    Raises ``StoreError``.
+    """
+    after, found = "", False
+    while page := await context.store.list(prefix, after=after, limit=stores.PAGE_MAX):
+        for folder, listed in groupby(page, lambda listed: listed.key.rpartition("/")[0] + "/"):
+            keys = [key for key, _, _ in listed if _is_own(key.removeprefix(folder), context.generation)]
+            if keys and folder[len(prefix) : -1].isdigit():
+                await _fence(context, folder)
+                await context.store.delete(keys)
+                found = True
+        after = page[-1].key
+    return found
+
+
+def _is_own(name: str, generation: int) -> bool:
+    stem = names.parse(name)
+    return name == names.MANIFEST if stem is None else stem.generation <= generation
+
+
+async def _fence(context: Context, prefix: str) -> None:
+    """Empty a partition's manifest, so that no leader extends it and no restore reads half of it."""
+    try:
+        manifest, version = await context.remote(prefix).manifest()
+    except MissingObjectError:
+        return
+    except DamagedObjectError as error:
+        # It may be that of a newer generation.
+        raise StoreError(f"{error}, or delete it") from None
+    if manifest.generation > context.generation:
+        raise StoreError(f"generation {manifest.generation} of this cluster uses them: see `logeion recover rejoin`")
+    if not manifest.removed:
+        empty = replace(manifest, revision=manifest.revision + 1, spans=[], set_aside=[], removed=True)
+        await context.store.put_if(prefix + names.MANIFEST, objects.encode(empty), version)

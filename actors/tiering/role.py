@@ -1,0 +1,64 @@
+"""The task that works for one replica, as long as its lane is open."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from abc import ABC, abstractmethod
+
+from logeion.tiering.manifest import Manifest, Source
+
+from ..lanes.lane import Lane
+from ..messages import LocalTier, RemoteTier
+from .context import Context
+
+
+class Role(ABC):
+    """``local`` is the replica's newest report, and ``told`` the last message to it."""
+
+    def __init__(self, context: Context, lane: Lane, local: LocalTier) -> None:
+        self.context = context
+        self.lane = lane
+        self.local = local
+        self.told: RemoteTier | None = None
+        self._woken = asyncio.Event()
+        self._task = context.spawn(self._run())
+
+    @abstractmethod
+    async def work(self, source: Source) -> float:
+        """Do what is due. Returns the loop's time at which to look again."""
+
+    def report(self, local: LocalTier) -> None:
+        """Take the replica's next report."""
+        self.local = local
+        self.wake()
+
+    def wake(self) -> None:
+        """Have ``work`` called again."""
+        self._woken.set()
+
+    def close(self) -> None:
+        """Stop at once. Like a crash, that may leave objects for a sweep."""
+        self._task.cancel()
+
+    def tell(self, manifest: Manifest, log_start: int, remote_end: int) -> None:
+        """Tell the replica what the store has, if that is news."""
+        told = RemoteTier(
+            log_start=log_start, remote_end=remote_end, size=manifest.size, youngest_ms=manifest.youngest_ms
+        )
+        if told != self.told:
+            self.told = told
+            self.lane.tell(told)
+
+    async def _run(self) -> None:
+        loop = self.context.loop
+        while True:
+            self._woken.clear()
+            source = self.context.source(self.local)
+            at = math.inf if source is None else await self.work(source)
+            timer = loop.call_at(max(at, loop.time()), self.wake) if at < math.inf else None
+            try:
+                await self._woken.wait()
+            finally:
+                if timer is not None:
+                    timer.cancel()
