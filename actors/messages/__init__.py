@@ -24,6 +24,7 @@ from .processes import *
 from .queues import *
 from .quorum import Told as Told
 from .registry import *
+from .remote_reads import *
 from .repair import *
 from .replication import *
 from .requests import *

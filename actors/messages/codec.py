@@ -22,6 +22,7 @@ from .processes import AnyProcessMessage
 from .queues import AnyQueueMessage
 from .quorum import Told
 from .registry import AnyRegistryMessage
+from .remote_reads import AnyRemoteReadMessage
 from .repair import AnyRepairMessage
 from .replication import AnyReplicationMessage
 from .requests import AnyControllerRequest
@@ -44,6 +45,7 @@ AnyMessage = (
     | AnyGroupMessage
     | AnyMirrorMessage
     | AnyMonitorMessage
+    | AnyRemoteReadMessage
     | AnyRepairMessage
     | AnyRegistryMessage
     | AnyOffsetMessage

@@ -145,15 +145,11 @@ class FindOffset(Message, frozen=True, kw_only=True):
 
 
 class OffsetFound(Message, frozen=True, kw_only=True):
-    """Partition to Gateway: the offset that was searched, -1 if there is none.
-
-    A search by time has not looked at the records below ``local_start``, which are only in the store; -1 if it saw all.
-    """
+    """Partition to Gateway: the offset that was searched, -1 if there is none."""
 
     offset: int
     timestamp: int = -1
     leader_epoch: int = -1
-    local_start: int = -1
 
 
 class FindEpochEnd(Message, frozen=True, kw_only=True):

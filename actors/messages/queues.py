@@ -80,13 +80,17 @@ class Acquire(Message, frozen=True, kw_only=True):
 
 
 class FileSpan(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Whole batches in the file of a segment. ``identity`` tells that file from a compacted one of the same name."""
+    """Whole batches in the file of a segment. ``identity`` tells that file from a compacted one of the same name.
+
+    Remote batches are in the file ``chunk`` of the cache instead.
+    """
 
     segment: int
     identity: tuple[int, int]
     position: int
     size: int
     first_offset: int
+    chunk: str = ""
 
 
 class Acquired(Message, frozen=True, kw_only=True):

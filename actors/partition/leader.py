@@ -81,6 +81,7 @@ from .feeder import Feeder
 from .inspections import Inspections
 from .machine import ACKS_ALL, Machine
 from .publisher import Publisher
+from .remote_search import search_remote
 from .verification import Mailbox, Verification
 from .writer import Batch, Writer, as_kafka, checked
 
@@ -150,6 +151,8 @@ class LeaderService:
         self._pacer = system.pacer
         # None until the first search by time or DeleteRecords.
         self._slow: Line | None = None
+        key = hello.topic_id or "", hello.partition or 0
+        self._search_remote = partial(search_remote, system, path.parent, key, log)
         # None until the first transaction.
         self._verification: Verification | None = None
         self._records_end: RecordsEnd | None = None
@@ -467,10 +470,20 @@ class LeaderService:
         except (errors.KafkaError, errors.StorageError) as error:
             self._fail(ticket, error)
             return
-        if found is None or (message.read_committed and found[0] >= self.log.last_stable_offset):
+        offset, timestamp, epoch = found or (-1, -1, -1)
+        local = OffsetFound(offset=offset, timestamp=timestamp, leader_epoch=epoch)
+        if self.log.start_offset < self.log.local_start:
+            self._search_remote(message, local, partial(self._searched, ticket, message))
+        else:
+            self._searched(ticket, message, local)
+
+    def _searched(self, ticket: Ticket, message: FindOffset, found: OffsetFound | errors.KafkaError) -> None:
+        if isinstance(found, errors.KafkaError):
+            self._fail(ticket, found)
+        elif message.read_committed and found.offset >= self.log.last_stable_offset:
             _reply(ticket, OffsetFound(offset=-1))
         else:
-            _reply(ticket, OffsetFound(offset=found[0], timestamp=found[1], leader_epoch=found[2]))
+            _reply(ticket, found)
 
     def _epoch_at(self, offset: int) -> int:
         """The leader epoch of the record at this offset; at the log's end the epoch of the next record."""

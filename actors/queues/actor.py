@@ -23,6 +23,7 @@ from ..rules.queues_topic import queue_socket
 from ..runtime.companion import START_S, CompanionShell
 from ..runtime.specs import GroupSpec
 from ..runtime.system import System
+from ..storage.remote_view import RemoteReadError
 from ..storage.tail import WATCH_S
 from .batches import Batches, joined
 from .dead_letters import DeadLetters
@@ -38,6 +39,8 @@ AT_END, AT_START = -1, -2
 STEP_MS = 20
 # The pause before the leader is asked again for the first offset, and the time for the last messages to leave.
 AGAIN_S, GOODBYE_S = 0.02, 0.02
+# The pause after a search by time that the store has failed.
+STORE_AGAIN_S = 0.5
 
 
 class _Wish(NamedTuple):
@@ -87,8 +90,8 @@ class QueueShell(CompanionShell):
         spec = self.spec
         self._partition = await self.dial_partition()
         state = await self.ask(self._partition, m.Watch(epoch=self._epoch, offset=-1), m.Advanced)
-        directory = spec.directory
-        self._batches = Batches(self.system, directory, state, self._plan)
+        key = spec.topic_id, spec.partition
+        self._batches = Batches(self.system, spec.directory, spec.run_dir, key, state, self._plan)
         path = socket_path(spec.run_dir, queue_socket(spec.group, spec.topic_id, spec.partition))
         self.listener: LaneListener | None = self.system.listen(path, self._on_lane)
         self._end_if_idle()
@@ -141,9 +144,10 @@ class QueueShell(CompanionShell):
             try:
                 return await self._partition.request(message, timeout_s=START_S)
             except LaneError as error:
-                if not isinstance(error, RefusedError) or error.code != errors.OffsetNotAvailableError.code:
+                code = error.code if isinstance(error, RefusedError) else 0
+                if code not in (errors.OffsetNotAvailableError.code, RemoteReadError.code):
                     self.lost(f"{type(message).__name__} was not answered: {error}", error)
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(STORE_AGAIN_S if code == RemoteReadError.code else AGAIN_S)
 
     # Requests
 
@@ -254,7 +258,8 @@ class QueueShell(CompanionShell):
         return machine
 
     def _has_records(self, machine: QueueMachine) -> bool:
-        return machine.has_records(self._batches.readable_end)
+        # A wish does not wait for the store: its fetch goes on to the member's other partitions.
+        return not self._batches.downloading and machine.has_records(self._batches.readable_end)
 
     def _answer(self, wish: _Wish, machine: QueueMachine) -> bool:
         """Returns False if the wish has to wait for the disk."""
@@ -263,7 +268,8 @@ class QueueShell(CompanionShell):
         ranges, spans = machine.acquire(wish.message, wish.lane, batches.at, self._now_ms())
         if not ranges and batches.damage is not None:
             error, offset = batches.damage
-            self._tell_node(m.ReadFailed(topic_id=self.spec.topic_id, partition=self.spec.partition, offset=offset))
+            if not isinstance(error, RemoteReadError):
+                self._tell_node(m.ReadFailed(topic_id=self.spec.topic_id, partition=self.spec.partition, offset=offset))
             _refuse(wish.lane, wish.request, errors.KafkaStorageError(str(error)))
             # Retention may just have deleted the segment.
             self._partition.call(m.Watch(epoch=self._epoch, offset=-1), on_reply=self._on_state, timeout_s=WATCH_S)

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sys
 from bisect import bisect_left
 from collections import defaultdict, deque
 from collections.abc import Callable
 from itertools import islice
 from operator import attrgetter
+from pathlib import Path
 
 from logeion.log.disk.store import failed
 from logeion.log.disk.walk import Walk
@@ -19,9 +21,12 @@ from logeion.wire.errors import OffsetOutOfRangeError, StorageError
 
 from ..lanes.alarm import Alarm
 from ..messages import Advanced, FileSpan
+from ..metadata.image import Key
 from ..runtime.system import System
+from ..storage.chunk_file import RemoteSlice
 from ..storage.cold import ColdReads
 from ..storage.leader_state import StateReader
+from ..storage.remote_view import RemoteReadError, RemoteReads, RemoteView
 from .machine import Batch
 
 # The headers that are read together are a page. A page for a second attempt is small: few of its batches are needed.
@@ -35,17 +40,26 @@ _LAST = attrgetter("last")
 
 
 class Batches:
-    """Never waits for the disk: while ``loading``, a thread reads, and then ``on_loaded`` is called."""
+    """Never waits for the disk: while ``loading``, a thread reads, and then ``on_loaded`` is called.
 
-    def __init__(self, system: System, directory: str, state: Advanced, on_loaded: Callable[[], None]) -> None:
+    The same holds for a remote chunk while ``downloading``, which may take long.
+    """
+
+    def __init__(
+        self, system: System, directory: str, run_dir: Path, key: Key, state: Advanced, on_loaded: Callable[[], None]
+    ) -> None:
         self.state: Advanced = state
         self.loading: bool = False
+        self.downloading: bool = False
         # Why the last acquisition could not go on, and at which offset.
         self.damage: tuple[Exception, int] | None = None
         self._system = system
         self._on_loaded = on_loaded
         self._view = LogView(directory, descriptors=Descriptors(system.files, limit=8, later=system.loop.call_later))
         self._cold = ColdReads(system)
+        self._remote_reads = RemoteReads(system, run_dir)
+        self._remote = RemoteView(self._remote_reads, key, state.epoch, self._on_downloaded)
+        self._downloaded = asyncio.Event()
         self._state_file = StateReader()
         self._state_file.open(system.files, directory)
         # Each page keeps its file open. Otherwise a compacted file could get the same inode, and so its identity.
@@ -67,8 +81,13 @@ class Batches:
         """Take a state of the log, unless a newer one is known."""
         known = self.state
         newer = state.high_watermark >= known.high_watermark and state.log_start >= known.log_start
-        if newer and state.epoch == known.epoch:
+        if newer and state.epoch == known.epoch and max(state.local_start, state.log_start) >= known.local_start:
             self.state = state
+
+    def _on_downloaded(self) -> None:
+        self.downloading = False
+        self._downloaded.set()
+        self._on_loaded()
 
     def refresh(self, *, read_committed: bool) -> None:
         """Learn all that is committed by now. If the leader's state file cannot tell, a watch will."""
@@ -100,6 +119,7 @@ class Batches:
         """Close the log's files."""
         self.forget()
         self._cold.close()
+        self._remote_reads.close()
         self._state_file.close()
         self._view.close()
 
@@ -109,6 +129,8 @@ class Batches:
 
     def at(self, offset: int) -> Batch | None:
         """See ``BatchAt``."""
+        if self.downloading:
+            return None
         for page, _ in self._pages:
             if page[0].first <= offset <= page[-1].last:
                 return page[bisect_left(page, offset, key=_LAST)]
@@ -116,21 +138,31 @@ class Batches:
             return None
         self._reads -= 1
         try:
-            return self._read_page(offset)
-        except (StorageError, OffsetOutOfRangeError) as error:
+            size = PAGE_BYTES if offset >= self._delivered_end else RETRY_PAGE_BYTES
+            return (self._remote_page if offset < self.state.local_start else self._local_page)(offset, size)
+        except (StorageError, OffsetOutOfRangeError, RemoteReadError) as error:
             self.damage = error, offset
             return None
 
-    def _read_page(self, offset: int) -> Batch | None:
+    def _remote_page(self, offset: int, size: int) -> Batch | None:
+        found = None
+        try:
+            found = self._remote.slice(offset, self.readable_end, size, self._committed)
+        finally:
+            self.downloading = found is None and self._remote.waits
+        return None if found is None else self._page_of(found.piece, offset, found)
+
+    def _local_page(self, offset: int, size: int) -> Batch | None:
         state = self.state
         held = self._committed and state.unstable_from >= 0
         segment, position = (state.stable_segment, state.stable_position) if held else (state.segment, state.position)
-        size = PAGE_BYTES if offset >= self._delivered_end else RETRY_PAGE_BYTES
         piece = self._view.slice(offset, size, end_segment=segment, end_position=position, log_start=state.log_start)
         if piece is None:
             self._view.check_gap(offset, self.readable_end)
             return self._add_page([Batch(offset, self.readable_end - 1)], None)
+        return self._page_of(piece, offset, None)
 
+    def _page_of(self, piece: ByteRange, offset: int, remote: RemoteSlice | None) -> Batch | None:
         def loaded() -> None:
             piece.release()
             self.loading, self._loaded = False, offset
@@ -141,29 +173,27 @@ class Batches:
             return None
         self._loaded = -1
         try:
-            aborted = self._aborted(piece)
-            page = [] if aborted is None else self._headers(piece, offset, aborted)
+            aborted = remote.aborted if remote else self._aborted(piece)
+            page = [] if aborted is None else self._headers(piece, offset, aborted, remote.name if remote else "")
             return self._add_page(page, piece.file) if page else None
         except OSError as error:
             raise failed(error, "read a segment of", self._view.directory) from error
         finally:
             piece.release()
 
-    def _aborted(self, piece: ByteRange) -> dict[int, list[Ended]] | None:
-        """The aborted transactions that must be left out, by their producers; None if the piece is outdated."""
+    def _aborted(self, piece: ByteRange) -> list[Ended] | None:
+        """The aborted transactions that must be left out; None if the piece is outdated."""
         state = self.state
-        by_producer: dict[int, list[Ended]] = defaultdict(list)
-        if self._committed and state.last_abort >= piece.first_offset:
-            aborted = self._view.aborted(
-                piece, last_stable=state.last_stable, last_abort=state.last_abort, end_segment=state.segment
-            )
-            if aborted is None:
-                return None
-            for transaction in aborted:
-                by_producer[transaction.producer_id].append(transaction)
-        return by_producer
+        if not self._committed or state.last_abort < piece.first_offset:
+            return []
+        return self._view.aborted(
+            piece, last_stable=state.last_stable, last_abort=state.last_abort, end_segment=state.segment
+        )
 
-    def _headers(self, piece: ByteRange, offset: int, aborted: dict[int, list[Ended]]) -> list[Batch]:
+    def _headers(self, piece: ByteRange, offset: int, aborts: list[Ended], chunk: str) -> list[Batch]:
+        aborted: dict[int, list[Ended]] = defaultdict(list)
+        for transaction in aborts:
+            aborted[transaction.producer_id].append(transaction)
         page: list[Batch] = []
         segment, identity, end = piece.segment, piece.file.identity, self.readable_end
         walk = Walk(self._system.files, piece.fd, piece.position, piece.position + piece.size, next_offset=segment)
@@ -182,25 +212,23 @@ class Batches:
                 void = void or any(
                     abort.first_offset <= first <= abort.last_offset for abort in aborted[header.producer_id]
                 )
-            span = None if void else FileSpan(segment, identity, position, LENGTH_OVERHEAD + header.length, first)
+            size = LENGTH_OVERHEAD + header.length
+            span = None if void else FileSpan(segment, identity, position, size, first, chunk)
             page.append(Batch(first, last, span, is_marker))
             if offset == end:
                 break
-        if hole is not None:
+        if hole is not None and not chunk:
             self._view.check_gap(hole.first, hole.last + 1)
         if walk.fault and not page:
             raise StorageError(f"{self._view.directory} is damaged at offset {offset}", self._view.directory)
         return page
 
     async def read(self, offset: int) -> bytes:
-        """The first batch that reaches this offset; no bytes if the log has none. Raises ``StorageError``."""
-        state = self.state
-        try:
-            piece = self._view.slice(
-                offset, 1, end_segment=state.segment, end_position=state.position, log_start=state.log_start
-            )
-        except OffsetOutOfRangeError:
-            return b""
+        """The first batch that reaches this offset; no bytes if the log has none.
+
+        Raises ``StorageError``, and ``KafkaError`` if the store fails, or the segment has just been deleted.
+        """
+        piece = await self._first_batch(offset)
         if piece is None:
             return b""
         try:
@@ -211,6 +239,16 @@ class Batches:
             raise failed(error, "read a segment of", self._view.directory) from error
         finally:
             piece.release()
+
+    async def _first_batch(self, offset: int) -> ByteRange | None:
+        while (state := self.state).log_start <= offset:
+            if offset >= state.local_start:
+                return self._view.slice(offset, 1, end_segment=state.segment, end_position=state.position)
+            if found := self._remote.slice(offset, sys.maxsize, 1, False):
+                return found.piece
+            self._downloaded.clear()
+            await self._downloaded.wait()
+        return None
 
 
 def joined(spans: list[FileSpan], max_bytes: int) -> list[FileSpan]:
@@ -232,4 +270,4 @@ def joined(spans: list[FileSpan], max_bytes: int) -> list[FileSpan]:
 
 
 def _up_to(span: FileSpan, end: int) -> FileSpan:
-    return FileSpan(span.segment, span.identity, span.position, end - span.position, span.first_offset)
+    return FileSpan(span.segment, span.identity, span.position, end - span.position, span.first_offset, span.chunk)

@@ -16,6 +16,7 @@ from ..lanes.stream import Frame
 from ..runtime.shell import Shell
 from .context import Context
 from .partitions import Partitions
+from .reads import Reads
 from .removals import Removals
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -36,6 +37,7 @@ class TieringShell(Shell):
         cluster = self._cluster = ClusterView(spec.node, self.config, Path(spec.data_dir), self.loop, self.system)
         self.context: Context = Context(cluster, self.system.object_store())
         self.partitions: Partitions = Partitions(self.context)
+        self.reads: Reads = Reads(self.system, spec.run_dir, self.partitions.claimed)
         self._removals = Removals(self.context)
         self._will_follow = True
         self._metadata = MetadataLane(
@@ -52,6 +54,10 @@ class TieringShell(Shell):
             log.warning("waiting for the leader of the metadata quorum, which knows the settings of the tiered topics")
         self._follow()
         self.system.listen(socket_path(spec.run_dir, m.TIERING), self._on_lane)
+
+    async def stop(self) -> None:
+        """Give the cache's space back."""
+        await self.reads.close()
 
     def _apply(self, message: m.Committed) -> None:
         self._cluster.apply(message.offset, message.next_offset, message.records, message.snapshot)
@@ -75,6 +81,8 @@ class TieringShell(Shell):
                 self.partitions.report(lane, message)
             case m.FindRemoteState() if (follower := self.partitions.follower(lane)) is not None:
                 follower.find_state(request, message)
+            case m.ReadRemote() | m.SearchRemote():
+                self.reads.take(lane, request, message)
             case m.DescribeTiering():
                 lane.reply(request, self._describe())
             case _:
@@ -84,7 +92,7 @@ class TieringShell(Shell):
     def _describe(self) -> m.TieringDescribed:
         return m.TieringDescribed(
             partitions=self.partitions.statuses(),
-            problems=[*self._removals.problems(), *self.partitions.problems()][:PROBLEMS_MAX],
+            problems=[*self._removals.problems(), *self.partitions.problems(), *self.reads.problems()][:PROBLEMS_MAX],
             uploaded_bytes=self.context.uploaded_bytes,
-            errors=self.context.errors,
+            errors=self.context.errors + self.reads.errors,
         )

@@ -28,6 +28,7 @@ STEPS = {
     "partitions": "python -m bench.partitions",
     "pauses": "python -m bench.pauses",
     "mirror": "python -m bench.mirror",
+    "tiering": "python -m bench.tiering",
     "tracing": "python -m bench.tracing",
 }
 

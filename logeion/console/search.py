@@ -31,9 +31,12 @@ Whole = tuple[bytes, bytes | None]
 """A key or value, and the header that may name its schema."""
 
 
-def search(batch_at: BatchAt, fate: Fate, wanted: Search) -> Found:
-    """Search until the limit, the budget or the offsets are used up. Raises what ``batch_at`` raises, ``OSError``."""
-    found = Found(low=wanted.low, high=wanted.high, by_field=bool(wanted.field))
+def search(batch_at: BatchAt, fate: Fate, wanted: Search, found: Found | None = None) -> Found:
+    """Search until the limit, the budget or the offsets are used up. Raises what ``batch_at`` raises, ``OSError``.
+
+    After an error of ``batch_at``, another call with the same ``found`` goes on from there.
+    """
+    found = found or Found(low=wanted.low, high=wanted.high, by_field=bool(wanted.field))
     budget = BUDGET * wanted.share
     while found.low < found.high and len(found.records) < wanted.limit and budget > 0:
         batch = _last_batch(batch_at, found.low, found.high) if wanted.backward else batch_at(found.low)

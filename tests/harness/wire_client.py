@@ -80,6 +80,12 @@ class WireClient(Connection):
         body = apis.ListOffsetsRequest(topics=[apis.ListOffsetsTopic(name=topic, partitions=[asked])])
         return int(self.ask(LIST_OFFSETS, 7, body).topics[0].partitions[0].offset)
 
+    def find(self, topic: str, partition: int, timestamp: int) -> Any:
+        """The partition's answer to ListOffsets for a time, or for any special timestamp."""
+        asked = apis.ListOffsetsPartition(partition_index=partition, timestamp=timestamp)
+        body = apis.ListOffsetsRequest(topics=[apis.ListOffsetsTopic(name=topic, partitions=[asked])])
+        return self.ask(LIST_OFFSETS, 11, body).topics[0].partitions[0]
+
     def fetch(
         self,
         positions: dict[tuple[str, int], int],

@@ -342,7 +342,10 @@ class FetchCall(ShareCall):
         view, files = self._partitions.link(topic, key[1]).source.view, self._cluster.system.files
         records: list[Buffer] = []
         for span in spans:
-            piece = view.span(span.segment, span.identity, span.position, span.size, span.first_offset)
+            if span.chunk:
+                piece = self._partitions.sources.remote.span(span)
+            else:
+                piece = view.span(span.segment, span.identity, span.position, span.size, span.first_offset)
             if piece is None:
                 return []
             if piece.size > COPIED_MAX or not files.is_cached(piece.fd, piece.position, piece.size):

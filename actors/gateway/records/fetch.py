@@ -29,6 +29,7 @@ from logeion.wire.buffers import FileRange
 from ...lanes.kept_lane import raise_errors
 from ...messages import Advanced, Traffic
 from ...metadata.image import Key, Topic
+from ...storage.remote_view import RemoteReadError
 from ..core.brokers import tell_leader
 from ..core.cluster_view import ClusterView
 from ..core.confirmation import PROMPT_S
@@ -180,7 +181,7 @@ class FetchCall(WaitingFetch):
         """Ask what the attempt has left open, or wait for records, or answer."""
         cluster = self.cluster
         enough = reading.size >= self.request.min_bytes or len(reading.slices) == SLICES_MAX or self.visit.empty
-        must_answer = reading.failed or reading.final
+        must_answer = reading.failed or reading.final or reading.remote
         waits = not (enough or must_answer) and cluster.now_ms() < self.deadline_ms
         # No question delays records that are ready to leave.
         may_ask = waits or not (must_answer or reading.size > 0)
@@ -221,6 +222,10 @@ class FetchCall(WaitingFetch):
         if reading.unconfirmed and not self.cluster.confirmation.since(self.began):
             for result in reading.unconfirmed:
                 result.high_watermark = result.last_stable_offset = -1
+        # Clients pause after an error. That must not slow the partitions that have records.
+        if not reading.size:
+            for result in reading.store_failed:
+                result.error_code = RemoteReadError.code
         for topic, results in reading.counted:
             _count(self.partitions.traffic[topic.topic_id], results)
         self.visit.settle(reading.response, int(self.began * 1000))
@@ -308,9 +313,11 @@ class _Reading:
         "final",
         "leaders_to_ask",
         "leadership",
+        "remote",
         "response",
         "size",
         "slices",
+        "store_failed",
         "unconfirmed",
     )
 
@@ -320,6 +327,10 @@ class _Reading:
         self.final = final
         self.leadership = leadership
         self.failed = False
+        # Whether a slice is of a remote chunk. Waiting would not make it longer.
+        self.remote = False
+        # The results whose remote records cannot be read now. The fetch still waits, because the store may come back.
+        self.store_failed: list[PartitionData] = []
         self.size = 0
         self.slices: list[ByteRange] = []
         # What the decisions have left open: ASK_QUORUM, ASK_LEADER, and the watermarks that hold IF_CONFIRMED.
@@ -492,7 +503,11 @@ class _Reading:
     def _slice(
         self, source: Source, state: Advanced, offset: int, result: PartitionData, limit: int, committed: bool
     ) -> None:
-        piece, aborted = take_slice(source, state, offset, limit, committed)
+        try:
+            piece, aborted = take_slice(source, state, offset, limit, committed)
+        except RemoteReadError:
+            self.store_failed.append(result)
+            return
         if piece is None:
             if empty := last_gap(source.view, state, offset, committed):
                 self.size += len(empty)
@@ -502,6 +517,7 @@ class _Reading:
             piece.release()
             return
         self.slices.append(piece)
+        self.remote |= offset < state.local_start
         result.aborted_transactions = aborted
         self.size += piece.size
         result.records = FileRange(piece.fd, piece.position, piece.size)

@@ -195,5 +195,6 @@ class Partitions:
         for link in self.links.values():
             link.close()
         self.sources.bell.close()
+        self.sources.remote.close()
         self.cold.close()
         self.sources.descriptors.close()

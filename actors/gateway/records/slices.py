@@ -1,7 +1,8 @@
-"""The ranges of segment files that a fetch sends, with their aborted transactions and gaps."""
+"""The ranges of segment files and remote chunks that a fetch sends, with their aborted transactions and gaps."""
 
 from __future__ import annotations
 
+from logeion.log.formats.txn_index import Ended
 from logeion.log.reading.view import ByteRange, LogView
 from logeion.wire import errors
 from logeion.wire.apis import (
@@ -11,6 +12,7 @@ from logeion.wire.batch import HEADER_SIZE, iter_headers, verify_crc
 from logeion.wire.records import build_batch
 
 from ...messages import Advanced, ReadFailed
+from ...storage.remote_view import RemoteReadError
 from .sources import Source
 
 # How often a slice is taken if its segment is replaced meanwhile.
@@ -22,15 +24,28 @@ PADDING_MAX = 64
 def take_slice(
     source: Source, state: Advanced, offset: int, limit: int, committed: bool, passes: int = PADDING_MAX
 ) -> tuple[ByteRange | None, list[AbortedTransaction]]:
-    """The readable batches from ``offset`` on; the caller releases them. Raises ``KafkaError``."""
+    """The readable batches from ``offset`` on; the caller releases them. Raises ``KafkaError``.
+
+    There are none while a remote chunk is on its way. The source's waiters are woken when it has come.
+    """
     link, view = source.link, source.view
     try:
-        if committed:
+        if offset < state.local_start:
+            piece, aborted = _remote(source, state, offset, limit, committed)
+        elif committed:
             piece, aborted = _committed(view, state, offset, limit)
         else:
             piece, aborted = _uncommitted(view, state, offset, limit), []
-        if piece is not None and piece.first_offset > offset:
+        if piece is not None and piece.first_offset > offset >= state.local_start:
             _check_gap(source, piece, offset)
+    except errors.OffsetOutOfRangeError:
+        cluster = link.cluster
+        if not cluster.image.tier_id(link.key[0]) or cluster.leader_code(*link.key):
+            raise
+        # Local retention has just deleted the segment, and the state does not show that yet.
+        piece, aborted = _remote(source, state, offset, limit, committed)
+        if piece is None:
+            raise RemoteReadError(f"offset {offset} has just left the local disk") from None
     except errors.StorageError as error:
         link.cluster.suspicion.tell(ReadFailed(topic_id=link.key[0], partition=link.key[1], offset=offset))
         raise errors.KafkaStorageError(str(error)) from error
@@ -67,6 +82,18 @@ def _padding_end(piece: ByteRange) -> int | None:
     return headers[-1].next_offset
 
 
+def _remote(
+    source: Source, state: Advanced, offset: int, size: int, committed: bool
+) -> tuple[ByteRange | None, list[AbortedTransaction]]:
+    end = state.last_stable if committed else state.high_watermark
+    found = source.remote(state.epoch).slice(offset, end, size, committed)
+    return (None, []) if found is None else (found.piece, _listed(found.aborted))
+
+
+def _listed(aborted: list[Ended]) -> list[AbortedTransaction]:
+    return [AbortedTransaction(producer_id=abort.producer_id, first_offset=abort.first_offset) for abort in aborted]
+
+
 def _uncommitted(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
     """The batches from ``offset`` up to the high watermark at most."""
     return view.slice(offset, size, end_segment=state.segment, end_position=state.position, log_start=state.log_start)
@@ -97,10 +124,7 @@ def _committed(
             if aborted is None:
                 piece.release()
         if aborted is not None:
-            return piece, [
-                AbortedTransaction(producer_id=transaction.producer_id, first_offset=transaction.first_offset)
-                for transaction in aborted
-            ]
+            return piece, _listed(aborted)
     raise errors.KafkaStorageError(f"the segments of {view.directory} were replaced while they were read")
 
 
@@ -111,7 +135,7 @@ def last_gap(view: LogView, state: Advanced, offset: int, committed: bool) -> by
     """
     held = committed and state.unstable_from >= 0
     end, segment = (state.unstable_from, state.stable_segment) if held else (state.high_watermark, state.segment)
-    if not offset < end == segment:
+    if not state.local_start <= offset < end == segment:
         return b""
     try:
         view.check_gap(offset, end)

@@ -21,6 +21,7 @@ from ...lanes.lane import LaneError, LaneTimeout
 from ...messages import Advanced, Message, Watch
 from ...storage.bell import BellReader, salt_of, slot_of, stamp_of
 from ...storage.leader_state import StateReader
+from ...storage.remote_view import RemoteReads, RemoteView
 from ..core.cluster_view import ClusterView
 from .leader_lane import LeaderLane
 from .tails import BATCH_MAX, REFILL_MAX, Tail, Tails
@@ -59,6 +60,7 @@ class Sources:
         self.descriptors: Descriptors = Descriptors(cluster.system.files, later=cluster.loop.call_later)
         self.bell: BellReader = BellReader(cluster.system.files, cluster.data_dir / "run", cluster.system.chance)
         self.tails: Tails = Tails(cluster.loop.call_later)
+        self.remote: RemoteReads = RemoteReads(cluster.system, cluster.data_dir / "run")
         self.only_gateway: bool = cluster.config.node.gateways <= 1
         # The live sources, by their slots of the bell.
         self.live: dict[int, dict[Source, None]] = {}
@@ -111,6 +113,13 @@ class Source:
         self._late: asyncio.TimerHandle | None = None
         # The newest state that came by a message. While the file is ahead, the subscription may have ended unnoticed.
         self._notified: Advanced | None = None
+        self._remote: RemoteView | None = None
+
+    def remote(self, epoch: int) -> RemoteView:
+        """The records below the local start of the leader in this epoch."""
+        if self._remote is None or self._remote.epoch != epoch:
+            self._remote = RemoteView(self._all.remote, self.link.key, epoch, self.wake_all)
+        return self._remote
 
     # From the link --------------------------------------------------------------------------------------------------
 
@@ -324,4 +333,4 @@ def _newer(state: Advanced, other: Advanced) -> bool:
         return state.epoch > other.epoch
     if state.high_watermark != other.high_watermark:
         return state.high_watermark > other.high_watermark
-    return (state.log_start, state.end) > (other.log_start, other.end)
+    return (state.log_start, state.end, state.local_start) > (other.log_start, other.end, other.local_start)

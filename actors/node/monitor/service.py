@@ -5,25 +5,23 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from concurrent.futures import Executor
-from contextlib import closing
-from functools import cached_property, partial
+from functools import cached_property
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from logeion.console.search import search
-from logeion.console.shapes import Found, Search
-from logeion.log.reading.view import ByteRange, LogView
-from logeion.wire.batch import BatchHeader
+from logeion.console.shapes import Found
 from logeion.wire.errors import InvalidRequestError, LogeionError
 
 from ... import messages as m
 from ...lanes.lane import Lane, LaneError, LaneListener, socket_path
 from ...lanes.stream import Frame
 from ...runtime.shell import Shell
+from ...storage.remote_view import RemoteReads
 from ..machine.state import NodeState
 from .chronicle import Chronicle
 from .event_log import EventLog
+from .log_search import LogSearch
 from .offsets import OffsetsGathering
 from .peers import Peers
 
@@ -45,6 +43,7 @@ class Monitor:
         self._log = EventLog(system.loop)
         self.chronicle: Chronicle = Chronicle(spec.node, system.now_ms, self._log.write)
         self._system = system
+        self._remote = RemoteReads(system, spec.run_dir)
         self._searches = 0
         self._answering: set[asyncio.Task[None]] = set()
         self._path = socket_path(spec.run_dir, m.MONITOR)
@@ -59,6 +58,7 @@ class Monitor:
         if self._listener is not None:
             self._listener.close()
         self.peers.close()
+        self._remote.close()
         self._log.close()
 
     def _on_lane(self, lane: Lane) -> None:
@@ -112,22 +112,5 @@ class Monitor:
         found = Found(low=low, high=high)
         if low < high:
             within = replace(wanted, low=low, high=high)
-            found = await self._system.loop.run_in_executor(self._thread, _read, directory, state, within)
+            found = await LogSearch(self._remote, directory, message.topic_id, state, within).run(self._thread)
         return m.LogSearched(found=found, end=state.high_watermark)
-
-
-def _read(directory: Path, state: m.Advanced, wanted: Search) -> Found:
-    with closing(LogView(directory)) as view:
-        batch_at = partial(view.slice, max_bytes=0, end_segment=state.segment, end_position=state.position)
-        return search(batch_at, partial(_fate, view, state), wanted)
-
-
-def _fate(view: LogView, state: m.Advanced, batch: ByteRange, header: BatchHeader) -> str:
-    if header.base_offset >= state.last_stable:
-        return "unstable"
-    if header.base_offset > state.last_abort:
-        return "committed"
-    aborted = view.aborted(batch, last_stable=state.last_stable, last_abort=state.last_abort, end_segment=state.segment)
-    if aborted is None:
-        raise LaneError("the log was compacted during the search; search again")
-    return "aborted" if any(transaction.producer_id == header.producer_id for transaction in aborted) else "committed"

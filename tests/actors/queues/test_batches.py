@@ -33,7 +33,7 @@ class Partition:
         self.log.become_leader(1)
         self.system = System(loop)
         self.loaded = asyncio.Event()
-        self.batches = Batches(self.system, str(directory), self.state(), self.loaded.set)
+        self.batches = Batches(self.system, str(directory), directory, ("id", 0), self.state(), self.loaded.set)
         self.machine = QueueMachine(m.Progress(0), QueueSettings(), 0)
         self.spans: list[m.FileSpan] = []
 

@@ -1,0 +1,169 @@
+"""The node's cache of chunks: files of at most ``tiering.cache_bytes`` in all. The least recently used goes first.
+
+Readers share a download, and it goes on without them. Nothing is synced, so each process begins with an empty cache.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections import OrderedDict
+from pathlib import Path
+
+from logeion.log.disk.files import Data
+from logeion.log.disk.store import failed
+from logeion.log.formats.txn_index import Ended
+from logeion.tiering.chunks import Chunk, Index
+from logeion.tiering.remote_log import RemoteLog
+from logeion.tiering.stores import StoreError
+from logeion.wire.errors import StorageError
+
+from ..lanes.alarm import Alarm
+from ..lanes.kept_lane import raise_errors
+from ..messages import ChunkCached
+from ..runtime.system import System
+from ..storage import chunk_file
+from ..storage.room import Room
+
+# So many chunks are in memory at a time.
+DOWNLOADS_MAX = 8
+# A chunk is removed if no reader has asked for it for so long. That also removes the records of deleted topics.
+UNUSED_S, TRIM_S = 300.0, 5.0
+# The share of the cache for chunks that no reader has asked for yet.
+AHEAD_SHARE = 0.25
+
+Failure = StoreError | StorageError
+
+
+class _File:
+    def __init__(self, chunk: ChunkCached, size: int, used_at: float) -> None:
+        self.chunk, self.size, self.used_at = chunk, size, used_at
+
+
+class Cache:
+    """Chunks by the keys of their objects. ``size`` is the bytes of all files."""
+
+    def __init__(self, system: System, run_dir: Path) -> None:
+        self.directory: str = chunk_file.cache_directory(run_dir)
+        self.size: int = 0
+        self._system = system
+        self._limit = system.config.tiering.cache_bytes
+        self._room = Room(system, str(run_dir))
+        self._files: OrderedDict[str, _File] = OrderedDict()
+        self._downloads: dict[str, asyncio.Task[ChunkCached | Failure]] = {}
+        # The sizes of the chunks that no reader has asked for yet.
+        self._ahead: dict[str, int] = {}
+        self._places, self._writing = asyncio.Semaphore(DOWNLOADS_MAX), asyncio.Lock()
+        self._thread = system.threads(1, "cache")
+        self._alarm = Alarm(system.loop, self._trim)
+        self._thread.submit(self._clear)
+
+    async def close(self) -> None:
+        """End the downloads, and remove all files."""
+        self._alarm.close()
+        for download in self._downloads.values():
+            download.cancel()
+        await self._system.loop.run_in_executor(self._thread, self._clear)
+        self._thread.shutdown(wait=False)
+
+    def _clear(self) -> None:
+        with contextlib.suppress(OSError):
+            self._system.files.remove_tree(self.directory)
+
+    def is_ahead(self, remote: RemoteLog, chunk: Chunk) -> bool:
+        """Whether this chunk was read ahead, and no reader has asked for it yet."""
+        return remote.prefix + chunk.ref.name in self._ahead
+
+    async def get(self, remote: RemoteLog, index: Index, chunk: Chunk) -> ChunkCached:
+        """The chunk's file. Raises ``StoreError`` or ``StorageError``."""
+        key = remote.prefix + chunk.ref.name
+        self._ahead.pop(key, None)
+        if (file := self._files.get(key)) is not None:
+            if self._system.files.exists(f"{self.directory}/{file.chunk.name}"):
+                file.used_at = self._system.loop.time()
+                self._files.move_to_end(key)
+                return file.chunk
+            self._remove(key)
+        result = await asyncio.shield(self._downloads.get(key) or self._begin(key, remote, index, chunk))
+        if not isinstance(result, ChunkCached):
+            raise result
+        return result
+
+    def read_ahead(self, remote: RemoteLog, index: Index, chunk: Chunk) -> bool:
+        """Begin the chunk's download. Returns False if that would hinder the chunks that readers wait for."""
+        key = remote.prefix + chunk.ref.name
+        if key in self._files or key in self._downloads:
+            return True
+        full = sum(self._ahead.values()) + chunk.ref.size > self._limit * AHEAD_SHARE
+        if full or len(self._downloads) >= DOWNLOADS_MAX - 1 or self._room.glance().is_short:
+            return False
+        self._ahead[key] = chunk.ref.size
+        self._begin(key, remote, index, chunk)
+        return True
+
+    def _begin(self, key: str, remote: RemoteLog, index: Index, chunk: Chunk) -> asyncio.Task[ChunkCached | Failure]:
+        aborted = index.aborted_in(chunk.start, chunk.end)
+        task = self._downloads[key] = self._system.loop.create_task(self._download(key, remote, chunk, aborted))
+        task.add_done_callback(raise_errors)
+        return task
+
+    async def _download(self, key: str, remote: RemoteLog, chunk: Chunk, aborted: list[Ended]) -> ChunkCached | Failure:
+        loop = self._system.loop
+        try:
+            async with self._places:
+                batches = await remote.read(chunk.ref)
+                cached, pieces = chunk_file.lay_out(self._system.new_id(), batches, chunk.start, chunk.end, aborted)
+                size = sum(map(len, pieces))
+                async with self._writing:
+                    self._make_room(size)
+                    if self._room.for_followers < size:
+                        raise StorageError(self._room.refusal(), self.directory)
+                    await loop.run_in_executor(self._thread, self._write, cached.name, pieces)
+                    self._files[key] = _File(cached, size, loop.time())
+                    self.size += size
+        except (StoreError, StorageError) as error:
+            self._ahead.pop(key, None)
+            return error.with_traceback(None)  # the traceback holds the chunk's bytes
+        finally:
+            del self._downloads[key]
+        self._alarm.set(loop.time() + TRIM_S)
+        return cached
+
+    def _write(self, name: str, pieces: list[Data]) -> None:
+        files, path = self._system.files, f"{self.directory}/{name}"
+        try:
+            files.mkdir(self.directory)
+            fd = files.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+            try:
+                files.write_all(fd, pieces, 0)
+            finally:
+                files.close(fd)
+        except OSError as error:
+            with contextlib.suppress(OSError):
+                files.unlink(path)
+            raise failed(error, "write", path) from error
+
+    def _make_room(self, size: int) -> None:
+        """The cache gives way to producers, except for a few chunks whose readers may not have come yet."""
+        while True:
+            room = self._room.measure()
+            free = room.for_producers if len(self._files) > DOWNLOADS_MAX else room.for_followers
+            if not self._files or size <= min(free, self._limit - self.size):
+                return
+            self._remove(next(iter(self._files)))
+
+    def _trim(self) -> None:
+        now = self._system.loop.time()
+        while self._files and self._files[oldest := next(iter(self._files))].used_at + UNUSED_S <= now:
+            self._remove(oldest)
+        self._make_room(0)
+        if self._files:
+            self._alarm.set(now + TRIM_S)
+
+    def _remove(self, key: str) -> None:
+        file = self._files.pop(key)
+        self._ahead.pop(key, None)
+        self.size -= file.size
+        with contextlib.suppress(OSError):
+            self._system.files.unlink(f"{self.directory}/{file.chunk.name}")
