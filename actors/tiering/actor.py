@@ -35,7 +35,7 @@ class TieringShell(Shell):
         """Begin once the metadata is current: an old image may have a shorter retention."""
         spec = self.spec
         cluster = self._cluster = ClusterView(spec.node, self.config, Path(spec.data_dir), self.loop, self.system)
-        self.context: Context = Context(cluster, self.system.object_store())
+        self.context: Context = Context(cluster, self.system.object_store(), self._tell_node)
         self.partitions: Partitions = Partitions(self.context)
         self.reads: Reads = Reads(self.system, spec.run_dir, self.partitions.claimed)
         self._removals = Removals(self.context)
@@ -70,6 +70,10 @@ class TieringShell(Shell):
         self._will_follow = False
         self.partitions.follow()
         self._removals.follow()
+
+    def _tell_node(self, message: m.Message) -> None:
+        if self.node_lane is not None:
+            self.node_lane.tell(message)
 
     def _on_lane(self, lane: Lane) -> None:
         lane.on_message = self._on_message

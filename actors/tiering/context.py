@@ -16,7 +16,7 @@ from logeion.wire.errors import StorageError
 
 from ..gateway.core.cluster_view import ClusterView
 from ..lanes.kept_lane import raise_errors
-from ..messages import LocalTier
+from ..messages import LocalTier, Message
 from ..runtime.system import System
 from .machine import Backoff
 
@@ -34,9 +34,10 @@ DAMAGE_FACTOR, DAMAGE_MAX_S = 10, 600.0
 class Context:
     """The metadata, the store, the limits and the counters."""
 
-    def __init__(self, cluster: ClusterView, store: ObjectStore) -> None:
+    def __init__(self, cluster: ClusterView, store: ObjectStore, tell_node: Callable[[Message], None]) -> None:
         self.cluster = cluster
         self.store = store
+        self.tell_node = tell_node
         self.system: System = cluster.system
         self.loop: asyncio.AbstractEventLoop = cluster.loop
         self.generation: int = cluster.config.cluster.generation

@@ -57,8 +57,8 @@ async def _extended(uploader: Uploader, manifest: Manifest, found: Manifest, loc
         return replace(manifest, spans=[], log_start=min(found.highest_start, local.local_start))
     raise StoreError(
         f"offsets {start} to {local.local_start - 1} are no longer on disk, and {uploader.remote.store.url} has no "
-        f"record of them in {uploader.remote.prefix}{names.MANIFEST}. Check tiering.url, or restore the objects. If "
-        f"they are lost, delete the partition's records before offset {local.local_start}"
+        f"record of them in {uploader.remote.prefix}{names.MANIFEST}. Check tiering.url, or restore the newest "
+        f"version of that object. To give these records up for good, delete those before offset {local.local_start}"
     )
 
 

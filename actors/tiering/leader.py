@@ -15,11 +15,13 @@ from functools import lru_cache, partial
 from msgspec.structs import replace
 
 from logeion.log.config import LogConfig
+from logeion.log.formats import names
 from logeion.tiering.manifest import Source
 from logeion.tiering.stores import MissingObjectError
+from logeion.wire.errors import StorageError
 
 from ..lanes.lane import Lane
-from ..messages import LocalTier, TierStatus
+from ..messages import LocalTier, ReadFailed, TierStatus
 from . import histories, machine
 from .claim import Claim, take_claim
 from .context import Context
@@ -140,7 +142,14 @@ class Leader(Role):
     async def _upload(self, claim: Claim) -> None:
         local, manifest = self.local, claim.manifest
         if segment := machine.next_upload(manifest, local, self._config(claim)):
-            span = await claim.uploader.segment(segment, manifest.remote_end, local.epochs)
+            try:
+                span = await claim.uploader.segment(segment, manifest.remote_end, local.epochs)
+            except StorageError as error:
+                # Node scrubs the segment and repairs it. The search for a marker may have failed in a later one.
+                file = names.parse(error.path.name)
+                offset = segment.base if file is None else file.base
+                self.context.tell_node(ReadFailed(topic_id=local.topic_id, partition=local.partition, offset=offset))
+                raise
             await claim.write(replace(manifest, spans=await claim.uploader.paged([*manifest.spans, span])), local)
             self.context.uploaded_bytes += span.size
             self._waits_since = self.context.loop.time()

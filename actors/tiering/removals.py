@@ -61,6 +61,8 @@ class Removals:
                 async with self._turns:
                     found = await remove(context, prefix)
                 backoff.reset()
+                if first and not found:
+                    log.warning("found no objects to remove: check tiering.url url=%s/%s", context.store.url, prefix)
                 # The first pass may run before the last requests of the leaders arrive.
                 if not found and not first:
                     with contextlib.suppress(LaneError, KafkaError):

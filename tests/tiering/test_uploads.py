@@ -1,0 +1,404 @@
+"""Tiering's side of a partition: uploads, claims, retention, sweeps and removals."""
+
+from __future__ import annotations
+
+import os
+import random
+from collections.abc import Iterator
+from unittest import mock
+
+import pytest
+from msgspec.structs import replace
+
+from logeion.actors import messages as m
+from logeion.actors.metadata.features import OFFERED_WITH_STORE
+from logeion.actors.metadata.image import BrokerRegistered
+from logeion.actors.metadata.tiers import TierEnded
+from logeion.actors.tiering import machine
+from logeion.actors.tiering.removals import Removals
+from logeion.log.formats import names as log_names
+from logeion.log.transactions.producers import ProducerStates
+from logeion.tiering import chunks, manifest, names, objects, stores
+from logeion.tiering.manifest import Manifest
+from logeion.tiering.stores import StoreError
+from tests.log.test_transactions import end, write
+from tests.log.world import DIRECTORY, NOW, TOPIC_ID, append, compact, records_of, settle
+from tests.tiering.upload_rig import MANIFEST, PREFIX, Host, Rig
+
+
+@pytest.fixture
+def rig(monkeypatch: pytest.MonkeyPatch) -> Iterator[Rig]:
+    monkeypatch.setattr(chunks, "CHUNK_BYTES", 200)
+    monkeypatch.setattr(manifest, "PAGE_SPANS", 3)
+    monkeypatch.setattr(stores, "PAGE_MAX", 7)
+    monkeypatch.setattr(machine, "GRACE_S", 100.0)
+    rig = Rig()
+    yield rig
+    rig.close()
+
+
+@pytest.fixture
+def leader(rig: Rig) -> Host:
+    return Host(rig).become("leader")
+
+
+def flip(host: Host, base: int, position: int, kind: str = log_names.LOG) -> None:
+    fd = host.disk.open(f"{DIRECTORY}/{log_names.stem(base)}{kind}", os.O_RDWR)
+    host.disk.pwritev(fd, [bytes([host.disk.pread(fd, 1, position)[0] ^ 1])], position)
+    host.disk.close(fd)
+
+
+def part(records: dict[int, bytes], start: int, stop: int = 10**9) -> dict[int, bytes]:
+    return {offset: value for offset, value in records.items() if start <= offset < stop}
+
+
+def aborts(rig: Rig) -> list[list[tuple[int, ...]]]:
+    return [[abort[:3] for abort in index.aborted] for index in rig.indexes()]
+
+
+def test_the_bucket_gets_each_record_once_and_the_manifest_stays_small(rig: Rig, leader: Host) -> None:
+    written = leader.write(82) | leader.write(1, 30)
+    rig.run(200)
+    assert rig.records() == written
+    assert [span.segments for span in rig.manifest.spans] == [1, 81, 1]
+    assert (leader.status.remote_bytes, leader.status.lag_segments, leader.status.error) == (leader.log.size, 0, "")
+    requests = rig.bucket.requests
+    rig.run(1_000)
+    assert rig.bucket.requests == requests
+
+
+def test_no_flipped_bit_of_a_manifest_goes_unnoticed(rig: Rig, leader: Host) -> None:
+    rig.run()
+    data = rig.bucket.objects[MANIFEST]
+    for bit in range(8 * len(data)):
+        with pytest.raises(StoreError, match=r"is damaged|has object format"):
+            objects.decode((int.from_bytes(data) ^ 1 << bit).to_bytes(len(data)), Manifest, MANIFEST)
+
+
+def test_the_longest_topic_name_and_any_cluster_id_make_a_valid_key() -> None:
+    assert stores.check_key(names.partition_prefix("../ä", "t" * 249, TOPIC_ID, "a", 0) + "manifest").count("/") == 4
+
+
+def test_an_upload_may_begin_inside_a_batch_that_is_larger_than_a_chunk(rig: Rig, leader: Host) -> None:
+    append(leader.log, b"gone")
+    append(leader.log, b"x" * 300, b"y")
+    settle(leader.log)
+    leader.log.delete_before(2)
+    rig.run()
+    assert rig.records() == {2: b"y"}
+
+
+def test_each_segment_has_its_aborted_transactions_although_the_local_index_is_wrong(rig: Rig, leader: Host) -> None:
+    log = leader.log
+    for _ in range(3):
+        write(log, 7)
+        write(log, 8)
+        settle(log)
+    rig.run()
+    assert rig.manifest.remote_end == 0
+    end(log, 8, commit=True)
+    write(log, 8)
+    end(log, 8, commit=False)
+    end(log, 7, commit=False)
+    settle(log)
+    flip(leader, 6, 9, log_names.TXN_INDEX)
+    flip(leader, 2, 12, log_names.SNAPSHOT)
+    rig.run()
+    assert aborts(rig) == [[(7, 0, 9)]] * 3 + [[(7, 0, 9), (8, 7, 8)]]
+    assert [ProducerStates.decode_snapshot(index.snapshot).first_open() for index in rig.indexes()] == [0, 0, 0, None]
+
+
+def test_a_log_that_was_compacted_is_uploaded_with_its_gaps(rig: Rig) -> None:
+    host = Host(rig, tier_id="").become("leader")
+    log, config = host.log, host.log.config
+    log.configure(replace(config, compact=True, segment_bytes=220))
+    for key in b"axxxxxxbx":
+        write(log, -1, bytes([key]))
+    write(log, 7)
+    end(log, 7, commit=False)
+    settle(log)
+    compact(log, NOW)
+    log.configure(config)
+    log.set_tier("a")
+    rig.run()
+    assert (rig.records(), rig.manifest.remote_end) == (records_of(log), 11)
+    assert list(rig.records())[:3] == [0, 7, 8]
+    assert aborts(rig)[-1] == [abort[:3] for abort in log.aborts.ending_from(0)]
+
+
+@pytest.mark.parametrize("position", [7, 9, 15, 16, 70], ids=["offset", "length", "epoch", "magic", "record"])
+def test_a_damaged_segment_is_uploaded_only_after_its_repair(rig: Rig, leader: Host, position: int) -> None:
+    written = leader.write(2, 12)
+    position += leader.log.position_of(22)[1]
+    flip(leader, 12, position)
+    rig.run()
+    assert "12.log is damaged" in leader.status.error
+    assert leader.to_node[0] == m.ReadFailed(topic_id=TOPIC_ID, partition=0, offset=12)
+    assert (leader.free_disk(), rig.unnamed_chunks()) == (12, set())
+    flip(leader, 12, position)
+    rig.run()
+    assert (rig.records(), leader.status.error) == (written, "")
+
+
+@pytest.mark.parametrize("kind", [names.CHUNK, names.INDEX, names.PAGE])
+def test_an_object_that_the_store_damages_is_never_recorded(rig: Rig, leader: Host, kind: str) -> None:
+    written = leader.write(3)
+    rig.run()
+    rig.bucket.fault = lambda _, key: key.endswith(kind) and "damage"
+    written |= leader.write(1)
+    rig.run()
+    assert (leader.free_disk(), leader.status.lag_segments, round(leader.status.waiting_ms, -3)) == (12, 1, 10_000)
+    assert f"{kind} is damaged" in leader.status.error
+    rig.bucket.fault = lambda *_: None
+    rig.run(300)
+    assert (rig.records(), rig.unnamed_chunks()) == (written, set())
+
+
+def test_uploads_wait_while_they_are_disabled(rig: Rig, leader: Host) -> None:
+    rig.configure("remote.log.copy.disable", "true")
+    written = leader.write(1)
+    rig.run()
+    assert rig.records() == {}
+    rig.configure("remote.log.copy.disable", "false")
+    rig.run()
+    assert (rig.records(), rig.manifest.source.settings) == (written, {"remote.log.copy.disable": "false"})
+
+
+def test_a_new_leader_goes_on_inside_its_segment_and_fences_the_old_one(rig: Rig, leader: Host) -> None:
+    written = leader.write(2)
+    rig.run()
+    rig.configure("remote.log.copy.disable", "true")
+    written |= leader.write(1)
+    second = Host(rig).copy(leader, 5, 12).become("leader")
+    leader.log.delete_before(3)
+    rig.run()
+    rig.configure("remote.log.copy.disable", "false")
+    written |= second.write(1)
+    leader.log.delete_before(12)
+    rig.run(300)
+    assert (rig.records(), second.log.start_offset) == (part(written, 3), 3)
+    assert (rig.manifest.epochs, rig.manifest.set_aside) == ([(1, 3), (2, 12)], [])
+    assert "leader epoch 2 of generation 0 has claimed it" in leader.status.error
+
+
+def test_an_older_generation_is_fenced_whatever_its_epoch(rig: Rig) -> None:
+    written = Host(rig, generation=1).become("leader").write(1)
+    rig.run()
+    old = Host(rig).become("leader")
+    rig.run(300)
+    assert rig.records() == written
+    assert "generation 1 has claimed it" in old.status.error
+
+
+def test_what_an_unclean_leader_lacks_is_set_aside_until_an_operator_deletes_it(rig: Rig, leader: Host) -> None:
+    old = leader.write(6)
+    rig.run()
+    second = Host(rig).copy(leader.become(""), 10).become("leader")
+    new = second.write(6)
+    rig.run()
+    assert rig.records() == part(old, 0, 10) | new
+    second.log.delete_before(30)
+    rig.run(300)
+    (aside,) = rig.manifest.set_aside
+    assert rig.records(rig.loop.run_until_complete(rig.remote.set_aside(aside))) == part(old, 8)
+    del rig.bucket.objects[second.status.set_aside[0]]
+    rig.run(300)
+    assert (rig.manifest.set_aside, rig.unnamed_chunks(), rig.records()) == ([], set(), part(new, 30))
+
+
+def test_a_cut_keeps_the_part_of_a_remote_segment_that_the_leader_has_deleted(rig: Rig, leader: Host) -> None:
+    old = leader.write(1, 10)
+    second = Host(rig).copy(leader, 3).become("follower")
+    second.wanted_end = 3
+    rig.run()
+    assert second.free_disk() == 3
+    new = second.copy(leader.become(""), 6).become("leader").write(1)
+    rig.run(300)
+    assert rig.records() == part(old, 0, 6) | new
+
+
+def test_new_records_below_the_old_log_start_are_not_deleted(rig: Rig, leader: Host) -> None:
+    leader.write(5)
+    second = Host(rig).copy(leader, 4)
+    leader.log.delete_before(12)
+    rig.run()
+    leader.become("")
+    new = second.become("leader").write(5)
+    rig.run(300)
+    assert (rig.records(), second.log.start_offset) == (new, 4)
+
+
+@pytest.mark.parametrize("seed", range(25))
+def test_after_unclean_elections_and_failed_requests_the_bucket_has_the_leaders_history(rig: Rig, seed: int) -> None:
+    chance, first = random.Random(seed), Host(rig).become("leader")
+    written, deleted = {first: first.write(4, 6)}, 0
+    for ends in (sorted(chance.sample(range(1, 24), 2)) for _ in range(2)):
+        written[Host(rig).copy(first, *ends)] = part(written[first], 0, ends[-1])
+    host = first
+    for _ in range(8):
+        written[host] |= host.write(chance.randrange(4), chance.randint(1, 5))
+        rig.bucket.fault = lambda *_: chance.random() < 0.15 and chance.choice(["refuse", "lose"])
+        rig.run(chance.choice([1, 150]))
+        if chance.random() < 0.15:
+            deleted = max(deleted, host.log.delete_before(chance.randint(0, host.log.end_offset)))
+        rig.bucket.fault = lambda *_: None
+        rig.run()
+        assert (rig.records(), host.status.error) == (part(written[host], host.log.start_offset), "")
+        assert host.log.start_offset <= deleted
+        host.log.tier.permit(chance.randint(0, host.told.remote_end))
+        host.free_disk()
+        host.become("")
+        host = chance.choice(rig.hosts).become("leader")
+
+
+@pytest.mark.parametrize("fate", ["missing", "older", "damaged"])
+def test_a_manifest_without_the_deleted_records_is_an_error_and_nothing_changes(
+    rig: Rig, leader: Host, fate: str
+) -> None:
+    written = leader.write(1)
+    rig.run()
+    older = rig.bucket.objects[MANIFEST]
+    written |= leader.write(1)
+    rig.run()
+    leader.free_disk()
+    good = rig.bucket.objects.pop(MANIFEST)
+    rig.bucket.objects |= {"missing": {}, "older": {MANIFEST: older}, "damaged": {MANIFEST: good[:-9]}}[fate]
+    before = dict(rig.bucket.objects)
+    written |= leader.become("leader").write(1)
+    rig.run(300)
+    assert (rig.bucket.objects, leader.log.start_offset, leader.free_disk()) == (before, 0, 8)
+    assert ("is damaged" if fate == "damaged" else "before offset 8") in leader.status.error
+    if fate == "damaged":
+        rig.bucket.objects[MANIFEST] = good
+    else:
+        written = part(written, leader.log.delete_before(8))
+    rig.run()
+    assert (rig.records(), rig.unnamed_chunks()) == (written, set())
+
+
+def test_a_node_that_is_cut_off_creates_no_manifest(rig: Rig, leader: Host) -> None:
+    leader.cluster.confirmation.catch_up.return_value = False
+    leader.write(1)
+    rig.run()
+    assert rig.bucket.objects == {}
+
+
+def test_retention_by_size_counts_each_offset_once(rig: Rig, leader: Host) -> None:
+    written = leader.write(20)
+    rig.configure("retention.bytes", leader.log.size // 2)
+    rig.run()
+    assert (rig.records(), leader.log.start_offset, rig.unnamed_chunks()) == (part(written, 40), 40, set())
+
+
+def test_retention_by_time_stops_at_a_young_segment_inside_a_page(rig: Rig, leader: Host) -> None:
+    rig.configure("retention.ms", 15_000)
+    written = leader.write(5) | leader.write(1, timestamp=NOW + 10_000) | leader.write(6)
+    rig.run()
+    assert rig.records() == written
+    rig.run()
+    assert (rig.records(), rig.unnamed_chunks()) == (part(written, 20), set())
+    rig.run()
+    assert (list(rig.bucket.objects), rig.manifest.remote_end) == ([MANIFEST], 48)
+
+
+def test_the_log_start_moves_without_the_store_and_the_objects_follow_later(rig: Rig, leader: Host) -> None:
+    leader.write(3)
+    rig.run()
+    rig.bucket.fault = lambda *_: "refuse"
+    rig.configure("cleanup.policy", "")
+    rig.configure("retention.ms", 1)
+    rig.run()
+    assert leader.log.start_offset == 0
+    rig.configure("cleanup.policy", "delete")
+    rig.run()
+    assert (leader.log.start_offset, rig.manifest.log_start) == (12, 0)
+    rig.bucket.fault = lambda *_: None
+    leader.become("leader")
+    rig.run()
+    assert list(rig.bucket.objects) == [MANIFEST]
+
+
+def test_a_sweep_deletes_only_old_orphans_of_its_own_generation(rig: Rig) -> None:
+    leader = Host(rig, generation=1).become("leader")
+    leader.write(5)
+    orphan, *others = (names.Stem(4, 8, *writer, 1).chunk(0) for writer in [(1, 1), (0, 1), (1, 2), (2, 0)])
+    for name in (orphan, *others, "notes.txt", f"copy/{orphan}"):
+        rig.loop.run_until_complete(rig.bucket.put(PREFIX + name, b"x"))
+    rig.run(99)
+    before = set(rig.bucket.objects)
+    rig.run(101)
+    assert before - set(rig.bucket.objects) == {PREFIX + orphan}
+
+
+def test_a_follower_may_delete_only_what_the_store_has_of_its_own_history(rig: Rig, leader: Host) -> None:
+    leader.write(3)
+    follower = Host(rig).copy(leader, 3, 6, 12)
+    Host(rig).copy(leader.become(""), 5).become("leader").write(3)
+    follower.become("follower")
+    rig.run()
+    assert follower.told is None
+    follower.wanted_end, follower.context.store = 12, type(rig.bucket)(rig.now_ms)
+    rig.run()
+    assert follower.free_disk() == 0
+    assert "cannot read the manifest of t-0" in follower.partitions.problems()[0]
+    follower.context.store = rig.bucket
+    rig.run()
+    assert (follower.told.remote_end, follower.free_disk(), follower.partitions.problems()) == (5, 3, [])
+
+
+def test_a_new_follower_gets_the_state_only_from_its_own_leaders_manifest(rig: Rig, leader: Host) -> None:
+    append(leader.log, b"x", producer=(7, 0, 0))
+    leader.write(4)
+    follower = Host(rig).become("follower")
+    rig.run()
+
+    def ask(epoch: int, offset: int) -> m.Message:
+        follower.partitions.follower(follower).find_state(1, m.FindRemoteState(epoch=epoch, offset=offset))
+        rig.run()
+        return follower.answer
+
+    assert "not of 2" in ask(2, 5).reason
+    assert "reaches offset 18" in ask(1, 18).reason
+    state = ask(1, 5)
+    assert (state.log_start, state.remote_end, state.epochs) == (0, 17, [(1, 0)])
+    assert 7 in ProducerStates.decode_snapshot(state.snapshot)
+
+
+def remover(rig: Rig) -> tuple[Removals, mock.AsyncMock]:
+    """End the tier id. Returns the removals of the only registered node, and its requests to the Controller."""
+    host = Host(rig)
+    host.cluster.ask_controller = mock.AsyncMock()
+    rig.image.brokers[host.cluster.node] = BrokerRegistered(
+        node=host.cluster.node, incarnation="", directory_id="", host="", port=0, broker_epoch=0,
+        features=OFFERED_WITH_STORE,
+    )  # fmt: skip
+    rig.image.apply(TierEnded(topic_id=TOPIC_ID, tier_id="a", name="t", partitions=1))
+    removals = Removals(host.context)
+    removals.follow()
+    return removals, host.cluster.ask_controller
+
+
+def test_a_removal_stays_pending_until_all_own_objects_are_gone(rig: Rig, leader: Host) -> None:
+    leader.write(5)
+    rig.run()
+    others = dict.fromkeys([PREFIX + "notes.txt", PREFIX + "copy/manifest", MANIFEST.replace("/a/", "/ab/")], b"x")
+    rig.bucket.objects |= others
+    rig.bucket.fault = lambda kind, key: kind == "delete" and key.endswith(names.PAGE) and "refuse"
+    removals, asked = remover(rig)
+    rig.run(30)
+    assert (rig.manifest.removed, rig.records(), asked.called) == (True, {}, False)
+    assert removals.problems() == ["cannot remove the objects of t: the store is down"]
+    rig.bucket.fault = lambda *_: None
+    rig.run()
+    assert (rig.bucket.objects, asked.call_args.args[0]) == (others, m.FinishRemoval(tier_id="a"))
+
+
+def test_an_older_generation_removes_nothing(rig: Rig, leader: Host) -> None:
+    written = leader.write(2)
+    rig.run()
+    Host(rig, generation=1).copy(leader, 8).become("leader")
+    rig.run()
+    removals, asked = remover(rig)
+    rig.run(30)
+    assert (rig.records(), asked.called) == (written, False)
+    assert "generation 1" in removals.problems()[0]
