@@ -87,6 +87,8 @@ class RemoteStateFound(Message, frozen=True, kw_only=True):
     remote_end: int
     epochs: list[tuple[int, int]]
     snapshot: bytes
+    # The newest time of all remote segments. Without it the replica cannot apply ``retention.ms`` by itself.
+    youngest_ms: int | None = None
 
 
 AnyTieringMessage = LocalTier | RemoteTier | FindRemoteState | RemoteStateFound

@@ -108,6 +108,8 @@ def aborts(log: Log) -> list[WriteMarker]:
 
 def padded_to(log: Log) -> int:
     """An offset below which the log has only empty batches. Raises ``StorageError``."""
+    if log.local_start > log.start_offset:
+        return log.start_offset
     batches = (header for segment in log.segments.values() for _, header in segment.walk(0))
     for number, header in enumerate(batches):
         if header.count or number == HEADERS:

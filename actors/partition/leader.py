@@ -46,6 +46,7 @@ from ..messages import (
     PartitionAltered,
     Persisted,
     ProducersListed,
+    RemoteTier,
     Slice,
     TrimLog,
     Watch,
@@ -87,7 +88,7 @@ from .writer import Batch, Writer, as_kafka, checked
 
 log: logging.Logger = logging.getLogger(__name__)
 
-LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL = -1, -2, -3, -4
+LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING = -1, -2, -3, -4, -5, -6
 # The least time between two warnings of a full disk.
 WARN_AGAIN_S = 60.0
 # A new leader waits so long for an append, whose sync also covers the committed records of earlier epochs.
@@ -167,6 +168,7 @@ class LeaderService:
             synced_end=log.synced_end,
             high_watermark=log.high_watermark,
             log_start=log.start_offset,
+            local_start=_local_start(log),
             durable=log.config.flush == "ack",
             slice=slice,
             min_insync=log.config.min_insync_replicas,
@@ -187,6 +189,8 @@ class LeaderService:
         self._run(self.machine.start(loop.time()))
         self._listener = early.listener if early is not None else system.listen(path, self._on_lane)
         self.upkeep: Upkeep = Upkeep(log, system, name=self.name, syncer=self.syncer, moved=self._trimmed, fatal=fatal)
+        self._run_dir = path.parent
+        self._link_tiers()
         if self.machine.unsynced:
             loop.call_later(INHERITED_S, self._sync_inherited)
         self._abort_copied()
@@ -410,6 +414,7 @@ class LeaderService:
     def described(self) -> LogDescribed:
         """The log's figures."""
         idle_ms = [self._now_ms() - producer.last_append_ms for producer in self.log.producers.in_transaction()]
+        remote = self._remote()
         return LogDescribed(
             size=self.log.size,
             segments=len(self.log.segments),
@@ -423,6 +428,9 @@ class LeaderService:
             last_stable=self.log.last_stable_offset,
             open_transactions=len(idle_ms),
             transaction_idle_ms=max([0, *idle_ms]),
+            local_start=self.log.local_start if self.log.tier_id else -1,
+            remote_end=-1 if remote is None else remote.remote_end,
+            remote_size=-1 if remote is None else remote.size,
         )
 
     def _check(self, epoch: int) -> None:
@@ -435,10 +443,29 @@ class LeaderService:
         end = self.log.last_stable_offset if read_committed else machine.high_watermark
         if timestamp == LATEST:
             offset = min(machine.latest(), end)
-            return OffsetFound(offset=offset, leader_epoch=self._epoch_at(offset))
-        if timestamp in (EARLIEST, EARLIEST_LOCAL):
-            return OffsetFound(offset=machine.offsets.log_start, leader_epoch=self._epoch_at(machine.offsets.log_start))
-        return OffsetFound(offset=-1)  # the other values ask for tiered storage
+        elif timestamp == EARLIEST:
+            offset = machine.offsets.log_start
+        elif timestamp == EARLIEST_LOCAL:
+            offset = max(machine.offsets.log_start, machine.offsets.local_start)
+        elif timestamp in (LATEST_TIERED, EARLIEST_PENDING) and self.log.tier_id:
+            offset = self._find_tiered(timestamp)
+            # As in Kafka, these name only a record that the client may read.
+            offset = offset if offset < end else -1
+        else:
+            offset = -1
+        return OffsetFound(offset=offset, leader_epoch=self._epoch_at(offset))
+
+    def _find_tiered(self, timestamp: int) -> int:
+        """The last uploaded offset (KIP-1005), or the next one to upload (KIP-1023); -1 if none is known."""
+        remote, offsets = self._remote(), self.machine.offsets
+        if timestamp == LATEST_TIERED:
+            return remote.remote_end - 1 if remote is not None and remote.size else -1
+        if remote is None:
+            return offsets.log_start if offsets.local_start < 0 else -1
+        return max(remote.remote_end, offsets.log_start)
+
+    def _remote(self) -> RemoteTier | None:
+        return None if self.upkeep.tiers is None else self.upkeep.tiers.remote
 
     def _slow_line(self, epoch: int) -> Line:
         """The line for searches and trims, if it has room. One request may ask every leader of the process for one."""
@@ -494,6 +521,11 @@ class LeaderService:
     def slice_changed(self, slice: Slice) -> None:
         """Take over the partition's new state in the metadata log."""
         self._run(self.machine.slice_changed(slice, self._time()))
+        self._link_tiers()
+
+    def _link_tiers(self) -> None:
+        if not self._closed and not self.machine.progress.resigned:
+            self.upkeep.link_tiers(self.machine.progress.slice, self._run_dir, leads=True)
 
     def _send_log(self, effect: SendLog) -> None:
         lane = _lane(effect.lane)
@@ -572,6 +604,7 @@ class LeaderService:
                 )
             case Resigned():
                 log.info("%s resigns: epoch %d is over", self.name, self.machine.epoch)
+                self.upkeep.unlink_tiers()
             case _:
                 assert_never(effect)
 
@@ -632,12 +665,18 @@ class LeaderService:
         self._abort_copied()
 
     def _trimmed(self, start: int) -> None:
-        """The log begins later now: gateways that read its files must know."""
-        if start <= self.machine.offsets.log_start:
+        """The log or its local tier may begin later now: gateways that read its files must know."""
+        offsets, local_start = self.machine.offsets, _local_start(self.log)
+        if start <= offsets.log_start and local_start == offsets.local_start:
             return
-        self.machine.trimmed(start, self._time())
+        self.machine.trimmed(start, self._time(), local_start)
         self._run([])
         self.publisher.publish(self._state(), to_all=True)
+
+
+def _local_start(of: Log) -> int:
+    """The local start as ``Advanced`` has it."""
+    return of.local_start if of.local_start > of.start_offset else -1
 
 
 def _reply(ticket: Ticket, message: Message) -> None:

@@ -62,6 +62,7 @@ class Machine:
         synced_end: int,
         high_watermark: int,
         log_start: int = 0,
+        local_start: int = -1,
         durable: bool = True,
         slice: Slice | None = None,
         min_insync: int = 1,
@@ -82,6 +83,7 @@ class Machine:
         assert (slice.leader, slice.leader_epoch) == (node, epoch), "a leader starts with its own slice"
         self.epoch = epoch
         self.offsets: Offsets = Offsets(epoch_start=end, log_start=log_start, high_watermark=high_watermark, end=end)
+        self.offsets.local_start = local_start
         self.synced_end: int = synced_end
         self.durable: bool = durable
         self.progress: Progress = Progress(self.offsets, epochs, slice, min_insync, lag_time_max_s, now)
@@ -352,6 +354,7 @@ class Machine:
             end=self.offsets.end,
             segment=segment,
             position=position,
+            local_start=self.offsets.local_start,
         )
 
     def check_epoch(self, epoch: int) -> errors.KafkaError | None:
@@ -387,9 +390,9 @@ class Machine:
             raise errors.OffsetOutOfRangeError(f"cannot delete up to {offset}: the high watermark is {watermark}")
         return max(offset, self.offsets.log_start)
 
-    def trimmed(self, log_start: int, now: float) -> None:
-        """The log begins later now."""
-        self.offsets.log_start = log_start
+    def trimmed(self, log_start: int, now: float, local_start: int = -1) -> None:
+        """The log, or its local tier, begins later now."""
+        self.offsets.log_start, self.offsets.local_start = log_start, local_start
         if self.progress.followers:
             self.progress.watermark_moved(now)
 

@@ -16,10 +16,13 @@ from __future__ import annotations
 from collections.abc import Hashable
 from typing import Final, final
 
+from msgspec.structs import replace
+
 from logeion.log.formats.epochs import EpochCache
 from logeion.wire.errors import (
     FencedLeaderEpochError,
     NotLeaderOrFollowerError,
+    OffsetMovedToTieredStorageError,
     OffsetOutOfRangeError,
     ReplicaNotAvailableError,
     StaleBrokerEpochError,
@@ -60,6 +63,8 @@ class Offsets:
         self.log_start = log_start
         self.high_watermark = high_watermark
         self.end = end
+        # See ``Advanced``.
+        self.local_start: int = -1
 
 
 class Progress:
@@ -151,6 +156,11 @@ class Progress:
                 return False
         if fetch.offset > self._offsets.end:
             effects.append(self._cut(lane, fetch, self._offsets.end, self._nothing(code=OffsetOutOfRangeError.code)))
+            return False
+        if fetch.offset < self._offsets.local_start:
+            # This comes after the comparison, so that a follower keeps diverging committed records (F4).
+            moved = self._nothing(code=OffsetMovedToTieredStorageError.code)
+            effects.append(Tell(lane, replace(moved, local_start=self._offsets.local_start)))
             return False
         follower.offset = fetch.offset
         follower.high_watermark, follower.log_start = fetch.high_watermark, fetch.log_start

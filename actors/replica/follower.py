@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from logeion.log.config import LogConfig
 from logeion.log.disk.store import is_full
 from logeion.log.log import Log
-from logeion.wire.errors import CorruptMessageError, InvalidRequestError, StorageError, WireError
+from logeion.wire.errors import CorruptMessageError, InvalidRequestError, MalformedError, StorageError, WireError
 
 from ..lanes.alarm import Alarm
 from ..lanes.kept_lane import raise_errors
@@ -31,6 +31,7 @@ from ..messages import (
     Ping,
     Pong,
     Refused,
+    RemoteStateFound,
     Slice,
     Watch,
     Watermark,
@@ -50,6 +51,7 @@ from .machine import (
     ReplicaMachine,
     Report,
     Reset,
+    Skip,
     Sync,
     Trim,
     Truncate,
@@ -62,6 +64,8 @@ log: logging.Logger = logging.getLogger(__name__)
 INLINE_BYTES = 1_048_576
 # How often a follower without room looks at its disk again.
 ROOM_AGAIN_S = 2.0
+# A follower that waits for the store warns after this time, and then once in each such time.
+WARN_S = 10.0
 
 _NO_PAYLOAD: Final = memoryview(b"")
 
@@ -135,10 +139,11 @@ class FollowerService:
         self.syncer: LogSyncer = LogSyncer(
             log, system, done=self._synced, fatal=fatal, inline_bytes=INLINE_BYTES, syncs=syncs
         )
-        self.upkeep: Upkeep = Upkeep(
-            log, system, name=self.name, syncer=self.syncer, moved=self.machine.trimmed, fatal=fatal
-        )
+        self.upkeep: Upkeep = Upkeep(log, system, name=self.name, syncer=self.syncer, moved=self._trimmed, fatal=fatal)
         self._listener = system.listen(path, self._on_lane)
+        self._run_dir = path.parent
+        self._warn_at: float | None = None
+        self._link_tiers()
         self._run(self.machine.start(loop.time()))
 
     @property
@@ -180,6 +185,11 @@ class FollowerService:
     def slice_changed(self, slice: Slice) -> None:
         """Take over the partition's new state in the metadata log."""
         self._run(self.machine.slice_changed(slice, self._time()))
+        self._link_tiers()
+
+    def _link_tiers(self) -> None:
+        if not self._closed:
+            self.upkeep.link_tiers(self.machine.slice, self._run_dir, leads=False)
 
     # From others of this host ---------------------------------------------------------------------------------------
 
@@ -198,6 +208,7 @@ class FollowerService:
                     end=self.log.end_offset,
                     synced_end=self.log.synced_end,
                     producers=len(self.log.producers),
+                    local_start=self.log.local_start if self.log.tier_id else -1,
                 )
             case Watch():
                 self._readers = self._readers or Readers(self.log, self.machine)
@@ -289,7 +300,7 @@ class FollowerService:
         else:
             self._do_rare(effect)
 
-    def _do_rare(self, effect: LogReport | Trim | Truncate | Reset | Dial | Hangup) -> None:
+    def _do_rare(self, effect: LogReport | Trim | Truncate | Reset | Skip | Dial | Hangup) -> None:
         match effect:
             case LogReport():
                 self._report(effect)
@@ -299,6 +310,8 @@ class FollowerService:
                 self._cut(offset, below_watermark)
             case Reset(offset=offset):
                 self._reset(offset)
+            case Skip():
+                self._skip(effect)
             case Dial(dial=dial):
                 self._dialled = dial
                 self._dialling = self.loop.create_task(self._connect(effect))
@@ -388,6 +401,46 @@ class FollowerService:
             return
         self._was_cut()
 
+    def _skip(self, effect: Skip) -> None:
+        tiers = self.upkeep.tiers
+        if tiers is None:
+            self._cannot_skip("this node does not know yet that the topic is tiered")
+        else:
+            tiers.find_state(effect.offset, partial(self._skip_to, effect))
+
+    def _skip_to(self, effect: Skip, found: Message | LaneError) -> None:
+        """Begin anew at the remote end (F9). A new tier id closes the lane to Tiering, and so ends in an error here."""
+        if self._closed or not self.machine.is_current(effect.dial):
+            return
+        if not isinstance(found, RemoteStateFound):
+            self._cannot_skip(str(found))
+            return
+        try:
+            self.log.reset_to_remote(
+                found.remote_end,
+                log_start=found.log_start,
+                epochs=found.epochs,
+                snapshot=found.snapshot,
+                newest_ms=found.youngest_ms,
+            )
+        except MalformedError as error:
+            self._cannot_skip(str(error))
+        except StorageError as error:
+            self._fatal(error)
+        else:
+            log.info("%s skips from %d to the remote end %d", self.name, self.machine.end, found.remote_end)
+            self._warn_at = None
+            self._was_cut()
+
+    def _cannot_skip(self, cause: str) -> None:
+        now = self._time()
+        if self._warn_at is None or now >= self._warn_at:
+            if self._warn_at is not None:
+                log.warning("%s cannot catch up without the store; see `logeion doctor`: %s", self.name, cause)
+            self._warn_at = now + WARN_S
+        self.machine.skip_failed(now)
+        self._run([])
+
     def _keep_committed(self, offset: int) -> None:
         """The leader lacks records from this offset on that may be committed. This may be their last copy."""
         words = "%s loses committed records: its watermark was %d; see %s"
@@ -396,8 +449,14 @@ class FollowerService:
     def _was_cut(self) -> None:
         if self._readers is not None:
             self._readers.dismiss()
+        self.upkeep.unlink_tiers()
+        self._link_tiers()
         of = self.log
         self._run(self.machine.cut(of.end_offset, of.high_watermark, of.start_offset, self._time()))
+
+    def _trimmed(self, start: int) -> None:
+        self.machine.trimmed(start)
+        self._run([])  # for the gateways that read this log
 
     def _trim(self, offset: int) -> None:
         try:

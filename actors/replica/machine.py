@@ -3,13 +3,14 @@
 One fetch is outstanding, and says how far this log is. The leader answers with the following batches or with the point
 where the two logs diverge, or parks the fetch until there is news. The batches are appended as they came, and the next
 fetch leaves at once. The sync runs meanwhile; ``Persisted`` reports its end. If the sync is short, the fetch waits for
-it instead, and no ``Persisted`` is needed. The rules (F1 to F8 of docs/internals/replication.md):
+it instead, and no ``Persisted`` is needed. The rules (F1 to F9 of docs/internals/replication.md):
 
 - Messages of another dial or another leader epoch are ignored (KAFKA-7786, KAFKA-13207).
 - On divergence the log is cut to where both logs agree as far as is known, which may take several rounds (KIP-279).
   Nothing else of that answer counts, least of all its watermark (KAFKA-14704). The log is never cut to the watermark
   (KIP-101).
 - A log whose end lies outside the leader's log begins anew at the leader's log start (KAFKA-9491).
+- A log that ends below the leader's local start begins anew at the remote end, with the state from the store.
 - The watermark is the leader's, capped by this log's end, and falls only by a cut.
 - With flush=ack the first fetch waits until the whole log is synced: the leader compares that fetch's durable end with
   the end that the last start had acknowledged.
@@ -21,7 +22,7 @@ from dataclasses import dataclass
 from typing import Final, final
 
 from logeion.log.formats.epochs import EpochCache
-from logeion.wire.errors import OffsetOutOfRangeError
+from logeion.wire.errors import OffsetMovedToTieredStorageError, OffsetOutOfRangeError
 
 from ..messages import FetchLog, FetchStands, LogFetched, LogReport, Peer, Persisted, Slice, Watermark
 from ..metadata.image import LogEnd
@@ -38,6 +39,8 @@ ANSWER_S: Final = 5.0
 BURST_S = 0.5
 # The first and the longest pause before the end of the log is reported again.
 REPORT_S, REPORT_MAX_S = 0.1, 3.0
+# The first and the longest pause before the store is asked again for the state at the remote end.
+SKIP_S, SKIP_MAX_S = 0.05, 3.0
 
 
 @dataclass
@@ -96,6 +99,17 @@ class Reset:
     offset: int
 
 
+@dataclass
+class Skip:
+    """Ask the store for the state at its remote end, which must reach ``offset``.
+
+    If the dial ``is_current`` after that, begin anew at the remote end and call ``cut``, or call ``skip_failed``.
+    """
+
+    dial: int
+    offset: int
+
+
 @final
 @dataclass(init=False)
 class Sync:
@@ -133,7 +147,7 @@ class Report:
         self.message = message
 
 
-Effect = Dial | Hangup | Fetch | Append | Truncate | Reset | Sync | Commit | Trim | Report | LogReport
+Effect = Dial | Hangup | Fetch | Append | Truncate | Reset | Skip | Sync | Commit | Trim | Report | LogReport
 
 
 class ReplicaMachine:
@@ -185,6 +199,7 @@ class ReplicaMachine:
         self._backoff_s = REDIAL_S
         self._soon_until = 0.0
         self._report_s = REPORT_S
+        self._skip_s = SKIP_S
         self._redial_at: float | None = None
         self._fetch_at: float | None = None
         self._answer_by: float | None = None
@@ -279,6 +294,8 @@ class ReplicaMachine:
         elif answer.code == OffsetOutOfRangeError.code:
             self._out_of_range(effects, answer, now)
             self._hold_loss(effects, now)
+        elif answer.code == OffsetMovedToTieredStorageError.code:
+            effects.append(Skip(dial, answer.local_start))
         elif answer.code:
             self._give_up(effects, now)
         elif answer.diverging_epoch >= 0:
@@ -338,10 +355,19 @@ class ReplicaMachine:
         self._give_up(effects, now)
         return effects
 
+    def is_current(self, dial: int) -> bool:
+        """Whether the lane of this dial is still open."""
+        return dial == self.dial and self.connected_now
+
+    def skip_failed(self, now: float) -> None:
+        """The store did not tell the state. The log is as before, and the leader is asked again after a pause."""
+        self._fetch_at, self._skip_s = now + self._skip_s, min(2 * self._skip_s, SKIP_MAX_S)
+
     def cut(self, end: int, high_watermark: int, log_start: int, now: float) -> list[Effect]:
         """The log was cut, and has these offsets now."""
         self.end, self.high_watermark, self.log_start = end, high_watermark, log_start
         self.synced_end = min(self.synced_end, end)
+        self._skip_s = SKIP_S
         effects: list[Effect] = []
         if (end, self.epochs.latest) == self._last_cut:
             # There was nothing to cut, so the next answer would be the same.

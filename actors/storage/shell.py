@@ -202,6 +202,7 @@ class LogShell(Shell, Generic[S]):
             now_ms=self.system.now_ms(),
             topic_id=spec.topic_id,
             replicated=replicated,
+            tier_id=spec.slice.tier_id,
             journals=None if self.syncs is None else self.syncs.journals,
         )
         if replicated and found.epochs.latest > spec.slice.leader_epoch:

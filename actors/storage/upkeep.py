@@ -1,4 +1,4 @@
-"""The periodic work on a log, of a leader or a follower: retention, compaction and background syncs."""
+"""The periodic work on a log, of a leader or a follower: retention, tiering, compaction and background syncs."""
 
 from __future__ import annotations
 
@@ -6,17 +6,21 @@ import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 
+from logeion.log.disk.store import DamageError
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 
 from ..lanes.alarm import Alarm
+from ..messages import Slice
 from ..runtime.actor_scope import ignore
 from ..runtime.pacer import Line
 from ..runtime.system import System
 from .compaction import Compaction
 from .room import Room
 from .syncer import LogSyncer
+from .tiers import Tiers
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -24,6 +28,8 @@ log: logging.Logger = logging.getLogger(__name__)
 RETENTION_CHECK_S = 300.0
 # The least time between two checks while the disk is short of room.
 SHORT_CHECK_S = 1.0
+# How often a tiered log is checked unless it rests, how soon after a roll, and how long after a failed retention.
+TIERS_CHECK_S, ROLLED_S, FAILED_S = 1.0, 0.05, 10.0
 
 
 def _for_compaction(room: Room) -> int:
@@ -33,7 +39,7 @@ def _for_compaction(room: Room) -> int:
 class Upkeep:
     """The periodic work on one log.
 
-    ``moved`` gets the log's start when that may have moved, ``fatal`` the error that ends the actor.
+    ``moved`` gets the log's start when that or the local start may have moved, ``fatal`` the error that ends the actor.
     """
 
     def __init__(
@@ -71,6 +77,14 @@ class Upkeep:
         self._pacer = system.pacer
         # Set while retention waits for its turn.
         self._retaining: Line | None = None
+        self._failed_at = float("-inf")
+        self._system = system
+        self._fatal = fatal
+        # None unless the log is tiered.
+        self.tiers: Tiers | None = None
+        self._tiers_alarm = Alarm(loop, self._check_tiers)
+        # The base offset of the active segment at the last check.
+        self._checked_base = -1
         self.wake()
 
     def rest(self) -> bool:
@@ -79,13 +93,14 @@ class Upkeep:
             if self._log.links.spent:
                 self._syncer.background()
             return False
-        self.close()
+        self._stop_timers()
         return True
 
     def wake(self) -> None:
         """Start the timers: the log has opened its files."""
         self._alarm.set(self._retain_at)
         self.compaction.arm()
+        self._check_tiers_soon()
 
     def visit(self) -> None:
         """Do what is due for a log at rest. The log wakes only if there is work."""
@@ -93,6 +108,29 @@ class Upkeep:
             self._retention()
         if self._log.config.compact and not self.compaction.busy:
             self.compaction.begin()
+        self._check_tiers()
+
+    def link_tiers(self, slice: Slice, run_dir: Path, *, leads: bool) -> None:
+        """Take the tier id and the leader epoch from the partition's newest state."""
+        tiers = self.tiers
+        if tiers is not None and (tiers.slice.tier_id, tiers.slice.leader_epoch) != (slice.tier_id, slice.leader_epoch):
+            self.unlink_tiers()
+        if slice.tier_id != self._log.tier_id:
+            try:
+                self._log.set_tier(slice.tier_id)
+            except StorageError as error:
+                self._fatal(error)
+                return
+            self._moved(self._log.start_offset)
+        if slice.tier_id and self.tiers is None:
+            self.tiers = Tiers(self._log, self._system, run_dir, slice, leads=leads, changed=self._check_tiers_soon)
+            self._check_tiers_soon()
+
+    def unlink_tiers(self) -> None:
+        """Forget what Tiering has told, and have it forget this log."""
+        tiers, self.tiers = self.tiers, None
+        if tiers is not None:
+            tiers.close()
 
     def configured(self) -> None:
         """Apply the topic's new configuration."""
@@ -121,15 +159,25 @@ class Upkeep:
         flush = self._log.config.flush
         if self._late is None and (flush == "interval" or (flush == "os" and self._log.unsynced)):
             self._sync_late()
+        if self.tiers is not None and self._log.active.base != self._checked_base:
+            self._tiers_alarm.set(self._loop.time() + ROLLED_S)
 
     def detach(self) -> None:
         """Drop the references to the ended actor."""
         self._alarm.close()
+        self._tiers_alarm.close()
         self._moved = ignore
+        self._fatal = ignore
+        self.unlink_tiers()
 
     def close(self) -> None:
         """Stop all timers, and give up a compaction that is under way."""
+        self.unlink_tiers()
+        self._stop_timers()
+
+    def _stop_timers(self) -> None:
         self._alarm.cancel()
+        self._tiers_alarm.cancel()
         if self._late is not None:
             self._late.cancel()
             self._late = None
@@ -155,14 +203,52 @@ class Upkeep:
         self._log.retention.forget_unfinished()
         now_ms = self._now_ms()
         try:
+            if self.tiers is not None and self.tiers.due_start > self._log.start_offset:
+                self._log.delete_before(self.tiers.due_start)
             if not self._log.resting or self._log.retention.is_due(self._log.config, now_ms):
                 self._log.apply_retention(now_ms)
             else:
                 self._log.producers.expire(now_ms - self._log.config.producer_id_expiration_ms)
         except StorageError as error:
-            log.warning("retention of %s: %s", self._name, error)
+            self._retention_failed(error)
         self.deleted()
         self._moved(self._log.start_offset)
+        if self.tiers is not None and self._log.failed is None:
+            if self._log.unsynced:
+                self._syncer.background()  # a quiet log has rolled, and rests only after a sync
+            self._report(self.tiers)
+
+    def _retention_failed(self, error: StorageError) -> None:
+        log.warning("retention of %s: %s", self._name, error)
+        self._failed_at = self._loop.time()
+        if self.tiers is not None and (self._log.failed is not None or isinstance(error, DamageError)):
+            self._fatal(error)
+
+    def _check_tiers_soon(self) -> None:
+        if self.tiers is not None:
+            self._tiers_alarm.set(self._loop.time())
+
+    def _check_tiers(self) -> None:
+        tiers, of = self.tiers, self._log
+        if tiers is None:
+            return
+        self._checked_base = of.active.base
+        if not of.resting:
+            self._tiers_alarm.set(self._loop.time() + TIERS_CHECK_S)
+        self._report(tiers)
+        if self._loop.time() < self._failed_at + FAILED_S:
+            return
+        try:
+            if tiers.due_start > of.start_offset or of.retention.is_due(of.config, self._now_ms()):
+                self._retain()
+        except StorageError as error:
+            self._retention_failed(error)
+
+    def _report(self, tiers: Tiers) -> None:
+        try:
+            tiers.report()
+        except StorageError as error:
+            self._retention_failed(error)
 
     def _sync_late(self) -> None:
         self._late = None

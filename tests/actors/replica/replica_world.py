@@ -66,6 +66,8 @@ class World:
         self.replicas = [1, 2, 3]
         self.partition_epoch = 0
         self.applied = 0
+        self.tier_id = ""
+        self.at_end = contextlib.ExitStack()
         self.proposals: list[AlterPartition] = []
         self.leader: LeaderService | None = None
         self.followers: dict[int, FollowerService] = {}
@@ -113,6 +115,7 @@ class World:
             broker_epoch=node * 100,
             peers=peers,
             applied=self.applied,
+            tier_id=self.tier_id,
         )
 
     async def lead(self, node: int, *, isr: list[int] | None = None) -> LeaderService:
@@ -191,6 +194,10 @@ class World:
         _kill(leader)
 
     def close(self) -> None:
+        self.close_logs()
+        self.at_end.close()
+
+    def close_logs(self) -> None:
         for node in list(self.followers):
             self.kill_follower(node)
         if self.leader is not None:

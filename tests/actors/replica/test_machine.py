@@ -1,4 +1,4 @@
-"""What a follower decides, and that it comes to agree with its leader (docs/internals/replication.md, F1 to F7)."""
+"""What a follower decides, and that it comes to agree with its leader (docs/internals/replication.md, F1 to F9)."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from logeion.actors.replica.machine import (
     ANSWER_S,
     REDIAL_MAX_S,
     REDIAL_S,
+    SKIP_MAX_S,
     Append,
     Commit,
     Dial,
@@ -24,6 +25,7 @@ from logeion.actors.replica.machine import (
     ReplicaMachine,
     Report,
     Reset,
+    Skip,
     Sync,
     Trim,
     Truncate,
@@ -563,3 +565,19 @@ def test_a_follower_with_a_full_disk_fetches_the_same_payload_ever_more_seldom()
     machine.written(10, now)
     machine.disconnected(machine.dial, now)
     assert machine.deadline == pytest.approx(now + REDIAL_S)
+
+
+def test_below_the_local_start_it_asks_the_store_ever_more_rarely_and_only_for_this_leader() -> None:
+    machine, now, pauses = follower([(3, 0)], end=5), 0.0, []
+    fetching(machine)
+    for _ in range(9):
+        assert machine.answered(1, answer(code=109, local_start=50, high_watermark=90), 0, now) == [Skip(1, 50)]
+        machine.skip_failed(now)
+        pauses.append(round(machine.deadline - now, 3))
+        now = machine.deadline
+        (fetch,) = only(machine.tick(now), Fetch)
+        assert (fetch.message.offset, fetch.message.high_watermark) == (5, 0)
+    assert pauses == sorted(pauses) and pauses[0] < pauses[-1] == SKIP_MAX_S and machine.is_current(1)
+    machine.slice_changed(part(8), now)
+    machine.connected(2, now)
+    assert not machine.is_current(1)

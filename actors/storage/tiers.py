@@ -1,0 +1,137 @@
+"""A tiered log's side of the lane to Tiering: it reports the local tier, and learns what the store has."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from itertools import islice, pairwise
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from logeion.log.log import Log
+
+from ..lanes.calls import OnReply
+from ..lanes.errors import NotReached
+from ..lanes.kept_lane import KeptLane
+from ..lanes.lane import Lane, socket_path
+from ..lanes.stream import Frame
+from ..messages import TIERING, AnyMessage, ClosedSegment, FindRemoteState, LocalTier, RemoteTier, Slice
+from ..runtime.system import System
+
+# The longest pause between two dials.
+REDIAL_S = 1.0
+# How long Tiering has to read the state at the remote end.
+FIND_S = 60.0
+# The most segments in one report.
+SEGMENTS_MAX = 64
+
+
+class Tiers:
+    """The link for one leader epoch, tier id and history of a log. ``changed`` is called when ``report`` is due."""
+
+    def __init__(
+        self, of: Log, system: System, run_dir: Path, slice: Slice, *, leads: bool, changed: Callable[[], object]
+    ) -> None:
+        self.slice: Slice = slice
+        # What Tiering has told last; None before.
+        self.remote: RemoteTier | None = None
+        self._log = of
+        self._system = system
+        self._leads = leads
+        self._changed = changed
+        self._told: LocalTier | None = None
+        self._kept: KeptLane | None = KeptLane(
+            system.loop,
+            partial(system.dial, socket_path(run_dir, TIERING)),
+            on_open=self._on_open,
+            on_message=self._on_message,
+            longest_s=REDIAL_S,
+        )
+
+    def close(self) -> None:
+        """End the lane, and with it the permission to delete local segments."""
+        kept, self._kept, self.remote = self._kept, None, None
+        if kept is not None:
+            kept.close()
+        self._log.tier.permit(-1)
+
+    @property
+    def due_start(self) -> int:
+        """Where the log should start, by the manifest or by total retention."""
+        if self.remote is None or not self._leads:
+            return -1
+        return min(self.remote.log_start, self._log.high_watermark)
+
+    def report(self) -> None:
+        """Tell Tiering of the log, if there is news for it. A log at rest stays at rest. Raises ``StorageError``."""
+        lane, told = self._lane, self._told
+        if lane is None or lane.congested:
+            return
+        local = self._with_pending(self._local()) if self._leads else self._with_wanted(self._local())
+        if told is None or (local != told and (self._leads or max(local.wanted_end, told.wanted_end) >= 0)):
+            self._told = local
+            lane.tell(local)
+
+    def find_state(self, offset: int, on_reply: OnReply) -> None:
+        """Ask for the state at the remote end, which must reach this offset."""
+        if self._lane is None or self._told is None:
+            self._system.loop.call_soon(on_reply, NotReached("this node's tiering process is not reached"))
+        else:
+            question = FindRemoteState(epoch=self.slice.leader_epoch, offset=offset)
+            self._lane.call(question, on_reply=on_reply, timeout_s=FIND_S)
+
+    @property
+    def _lane(self) -> Lane | None:
+        return None if self._kept is None else self._kept.lane
+
+    def _on_open(self, lane: Lane) -> None:
+        self._told = None
+        self._changed()
+
+    def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+        if lane is self._lane and isinstance(message, RemoteTier):
+            self.remote = message
+            self._log.tier.permit(message.remote_end)
+            self._changed()
+
+    def _local(self) -> LocalTier:
+        of, slice = self._log, self.slice
+        return LocalTier(
+            topic_id=slice.topic_id,
+            partition=slice.partition,
+            tier_id=slice.tier_id,
+            directory=of.store.directory,
+            leads=self._leads,
+            epoch=slice.leader_epoch,
+            epochs=list(of.epochs.entries),
+            log_start=of.start_offset,
+            local_start=of.local_start,
+            last_stable=of.last_stable_offset,
+            end=of.end_offset,
+            size=of.size,
+        )
+
+    def _with_wanted(self, local: LocalTier) -> LocalTier:
+        of = self._log
+        due = of.retention.local_due(of.config, self._system.true_ms())
+        return replace(local, wanted_end=due) if due > max(of.tier.permitted, of.local_start) else local
+
+    def _with_pending(self, local: LocalTier) -> LocalTier:
+        of = self._log
+        first = min(max(-1 if self.remote is None else self.remote.remote_end, local.local_start), local.end)
+        bases = list(of.segments.islice(max(of.segments.bisect_right(first) - 1, 0)))
+        closed = [ClosedSegment(base, end, of.segments[base].size) for base, end in pairwise(bases)]
+        pending = sum(segment.size for segment in closed) + of.active.size
+        if first > bases[0]:
+            # Replicas roll at different offsets, so an earlier leader has uploaded a part of this segment.
+            base, position = of.position_of(first)
+            pending -= position if base == bases[0] else of.segments[bases[0]].size
+        return replace(
+            local,
+            segments=[segment for segment in islice(closed, SEGMENTS_MAX) if segment.end <= local.last_stable],
+            pending_from=first,
+            pending_bytes=pending,
+            lag_segments=len(closed),
+            lag_bytes=max(pending - of.active.size, 0),
+        )
