@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
-from logeion.log.config import SAME_AS_TOTAL, TIERED, TOPIC_CONFIGS, is_on
+from logeion.log.config import NO_COPIES, SAME_AS_TOTAL, TIERED, TOPIC_CONFIGS, is_on
 from logeion.wire.errors import InvalidConfigError
 
 from ..metadata.features import without_store
 from ..metadata.image import ConfigChanged, MetadataImage, MetadataRecord, Topic
 from ..metadata.tiers import TierEnded, TierRemoved, TierStarted
 
-POLICY, NO_COPIES, MAY_DELETE = "cleanup.policy", "remote.log.copy.disable", "remote.log.delete.on.disable"
+POLICY, MAY_DELETE = "cleanup.policy", "remote.log.delete.on.disable"
 RETENTIONS = {"local.retention.bytes": "retention.bytes", "local.retention.ms": "retention.ms"}
 _CHECKED = frozenset((TIERED, POLICY, NO_COPIES, *RETENTIONS, *RETENTIONS.values()))
 

@@ -25,6 +25,7 @@ from .admin.leaders import alter_partition_reassignments, elect_leaders, list_pa
 from .admin.metadata_cache import MetadataCache
 from .admin.mirrors import administer_mirrors
 from .admin.quorum import add_raft_voter, describe_quorum, remove_raft_voter, unregister_broker, update_features
+from .admin.tiers import describe_tiers
 from .admin.topics import create_partitions, create_topics, delete_topics
 from .admin.topics_metadata import describe_topic_partitions, metadata
 from .core.cluster_view import ClusterView
@@ -202,6 +203,7 @@ def api_rows(
         "AddRaftVoter": ApiRow(partial(add_raft_voter, cluster), whole(on_cluster(ALTER))),
         "RemoveRaftVoter": ApiRow(partial(remove_raft_voter, cluster), whole(on_cluster(ALTER))),
         "UpdateFeatures": ApiRow(partial(update_features, cluster), whole(on_cluster(ALTER))),
+        "DescribeTiers": ApiRow(partial(describe_tiers, cluster), whole(on_cluster(DESCRIBE))),
         "Mirrors": ApiRow(partial(administer_mirrors, cluster), in_handler),
         "UnregisterBroker": ApiRow(partial(unregister_broker, cluster), whole(on_cluster(ALTER))),
     }

@@ -465,6 +465,11 @@ class MetadataImage:
         """The topic of this id (32 hex digits)."""
         return self.topics.get(topic_id)
 
+    @property
+    def uses_store(self) -> bool:
+        """Whether there is a tiered topic or a pending removal."""
+        return bool(self.tiers or self.tier_removals)
+
     def tier_id(self, topic_id: str) -> str:
         """The id under which the topic's objects lie in the store; "" if the topic is not tiered."""
         return self.tiers.get(topic_id, "")

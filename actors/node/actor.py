@@ -276,7 +276,7 @@ class NodeShell(Shell):
     def _note_needed(self) -> None:
         image = self.machine.image
         needed = [m.MIRROR] if any(mirror.state != PROMOTED for mirror in image.mirrors.values()) else []
-        if self.config.tiering.on and (image.tiers or image.tier_removals):
+        if self.config.tiering.on and image.uses_store:
             needed.append(m.TIERING)
         if needed != self._needed:
             self._needed = needed

@@ -36,7 +36,8 @@ class Health(msgspec.Struct, frozen=True):
     A cluster is healthy if its metadata quorum has a leader, no node is fenced or silent, and every partition has all
     of its replicas in sync and a leader that could take records. Replicas that a reassignment still adds do not count.
     No transaction may hang. ``unregistered`` are the voters that should be nodes too, and are not.
-    ``losses`` are the losses of data that no operator has acknowledged.
+    ``losses`` are the losses of data that no operator has acknowledged. ``tiering`` are the nodes' problems with
+    tiered storage.
     """
 
     cluster_id: str | None
@@ -53,6 +54,7 @@ class Health(msgspec.Struct, frozen=True):
     unregistered: tuple[int, ...] = ()
     stalled: tuple[Stalled, ...] = ()
     losses: tuple[str, ...] = ()
+    tiering: tuple[str, ...] = ()
 
     @property
     def healthy(self) -> bool:
@@ -84,7 +86,7 @@ class Health(msgspec.Struct, frozen=True):
             for partition in self.under_replicated
             if partition.leader >= 0 and (partition.topic, partition.partition) not in refusing
         ]
-        return found + [str(transaction) for transaction in self.hanging]
+        return [*found, *map(str, self.hanging), *self.tiering]
 
     def _awaited(self, state: PartitionState) -> str:
         """Which nodes a partition without a leader waits for, and how to go on without them."""

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple, cast
 
 from logeion.addresses import canonical
-from logeion.wire.apis import APIS, OWN_KEYS_FROM, ApiVersionsRequest, ApiVersionsResponse
+from logeion.wire.apis import APIS, DESCRIBE_TIERS, OWN_KEYS_FROM, ApiVersionsRequest, ApiVersionsResponse
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.copies import MIRROR_VERSION
 from logeion.wire.errors import LogeionError, UnsupportedVersionError, WireError, for_code
@@ -539,6 +539,8 @@ class Connection(asyncio.BufferedProtocol):
         features = [key.name for key in spoken.supported_features] + [key.name for key in spoken.finalized_features]
         if MIRROR_VERSION in features:
             self.versions.update({key: 0 for key in APIS if key >= OWN_KEYS_FROM})
+        if "tiering.version" not in features:
+            self.versions.pop(DESCRIBE_TIERS, None)
 
 
 def _parts(frame: list[bytes]) -> Iterator[bytes | memoryview]:

@@ -204,6 +204,14 @@ CLUSTER_METRICS: dict[str, list[Row]] = {
         ),
         Row("logeion_queue_members", "group", "Workers of the queue."),
     ],
+    "Tiered storage": [
+        Row("logeion_tiering_local_bytes", "topic,partition", "The size of the log on the leader's disk."),
+        Row("logeion_tiering_remote_bytes", "topic,partition", "The size of the remote segments."),
+        Row("logeion_tiering_lag_bytes", "topic,partition", "The size of the closed segments that await their upload."),
+        Row("logeion_tiering_remote_end_offset", "topic,partition", "The offset after the last uploaded record."),
+        Row("logeion_tiering_problems", "node", "The node's problems with the store, as `cluster health` lists them."),
+        Row("logeion_tiering_pending_removals", "", "Formerly tiered topics whose objects are not removed yet."),
+    ],
     "Mirrors": [
         Row("logeion_mirror_lag", "mirror,topic,partition", "Offsets that are not copied yet. Absent if unknown."),
         Row("logeion_mirror_end_offset", "mirror,topic,partition", "The offset after the last copied record."),

@@ -154,7 +154,7 @@ def _at_least(low: int) -> Callable[[Value], bool]:
 
 _ANY = (0, LONG_MAX)
 
-TIERED, COPY_LAG = "remote.storage.enable", "logeion.remote.copy.max.lag.ms"
+TIERED, NO_COPIES, COPY_LAG = "remote.storage.enable", "remote.log.copy.disable", "logeion.remote.copy.max.lag.ms"
 # The local retention that means the same as the total retention.
 SAME_AS_TOTAL = -2
 
@@ -394,7 +394,7 @@ TOPIC_CONFIGS: dict[str, TopicConfig] = RARE_CONFIGS | _table(
         _never,
     ),
     (
-        "remote.log.copy.disable",
+        NO_COPIES,
         BOOLEAN,
         "false",
         anything,

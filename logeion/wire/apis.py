@@ -24,6 +24,7 @@ from .schema.security import *
 from .schema.share_groups import *
 from .schema.share_records import *
 from .schema.telemetry import *
+from .schema.tiers import *
 from .schema.topics import *
 from .schema.transactions import *
 from .schema.users import *
@@ -60,6 +61,8 @@ class Api(msgspec.Struct, frozen=True):
 
 # Keys from this number on are Logeion's own. They are not advertised: a node with ``mirror.version`` serves them.
 OWN_KEYS_FROM = 32_000
+# This key also needs a node with ``tiering.version``.
+DESCRIBE_TIERS = 32_002
 
 APIS: dict[int, Api] = {
     api.key: api
@@ -244,5 +247,15 @@ APIS: dict[int, Api] = {
             advertised=False,
         ),
         Api(32_001, "Mirrors", MirrorsRequest, MirrorsResponse, 0, 0, flexible_from=0, advertised=False),
+        Api(
+            DESCRIBE_TIERS,
+            "DescribeTiers",
+            DescribeTiersRequest,
+            DescribeTiersResponse,
+            0,
+            0,
+            flexible_from=0,
+            advertised=False,
+        ),
     )
 }

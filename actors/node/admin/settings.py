@@ -14,7 +14,13 @@ from ..monitor.queries import Query
 from .kafka import Destroying, Kafka, Name, Partition, Value
 
 # A change of these settings can delete records.
-DESTROYING = ("cleanup.policy", "retention.bytes", "retention.ms")
+DESTROYING = (
+    "cleanup.policy",
+    "remote.log.delete.on.disable",
+    "remote.storage.enable",
+    "retention.bytes",
+    "retention.ms",
+)
 _SOURCES = {1: "topic", 2: "node (dynamic)", 3: "cluster", 4: "node", 5: "default"}
 
 

@@ -16,6 +16,7 @@ from ..machine.readiness import voter_lag
 from ..monitor.mirror_figures import describe_all, mirror_metrics
 from ..monitor.offset_samples import offset_metrics, queue_metrics
 from ..monitor.service import Monitor
+from ..monitor.tier_figures import gather_tiers, tier_metrics
 from ..repair.service import Repairs
 
 # Long enough for an election, and shorter than the timeout of the generated probe.
@@ -69,8 +70,12 @@ class NodeView:
         return cluster_metrics(self._state.image)
 
     async def offset_metrics(self) -> list[Metric]:
-        offsets, backlogs, mirrors = await asyncio.gather(
-            self.monitor.offsets.gather(), self.monitor.offsets.backlogs(), describe_all(self.monitor)
+        offsets, backlogs, mirrors, tiers = await asyncio.gather(
+            self.monitor.offsets.gather(),
+            self.monitor.offsets.backlogs(),
+            describe_all(self.monitor),
+            gather_tiers(self.monitor.peers),
         )
         image = self._state.image
-        return offset_metrics(image, offsets) + queue_metrics(image, backlogs) + mirror_metrics(mirrors)
+        found = offset_metrics(image, offsets) + queue_metrics(image, backlogs)
+        return found + mirror_metrics(mirrors) + tier_metrics(image, tiers)

@@ -23,6 +23,7 @@ from ..machine.figures import cluster_row
 from .mirror_figures import stops_in
 from .queries import Limit, Listing, Named, Number, Query, Text, topic_named
 from .service import Monitor
+from .tier_figures import Reports, gather_tiers
 from .user_rights import UserRights, sees_event
 
 PROBLEMS = ("offline", "under_min_isr", "under_replicated", "reassigning")
@@ -52,6 +53,7 @@ class ClusterApi:
         self._now_ms = monitor.peers.system.now_ms
         self.logs: Recent[tuple[dict[Key, m.LogEnds], int]] = Recent(self._ask_logs)
         self._clients = Recent(self._ask_clients)
+        self._tiers = Recent(lambda: gather_tiers(monitor.peers, CLIENTS_S))
         self._cluster: tuple[tuple[int, int], ClusterRow] | None = None
         self.routes: list[Route] = [
             Route("/api/overview", Need.READ, self._overview, for_users=True),
@@ -68,8 +70,11 @@ class ClusterApi:
         at_ms = self._now_ms()
         return await self._monitor.offsets.nodes(m.DescribeLogs(clients=True), CLIENTS_S), at_ms
 
+    async def _tier_reports(self) -> Reports:
+        return await self._tiers.get() if self._monitor.node_state.image.uses_store else {}
+
     async def _overview(self, call: Call) -> object:
-        answers, at_ms = await self._clients.get()
+        (answers, at_ms), tiers = await asyncio.gather(self._clients.get(), self._tier_reports())
         node_state = self._monitor.node_state
         version = (node_state.image.version, node_state.quorum_leader)
         if self._cluster is None or self._cluster[0] != version:
@@ -94,6 +99,8 @@ class ClusterApi:
         cluster["has_queues"] = node_state.image.topic(QUEUES_TOPIC) is not None
         cluster["has_mirrors"] = figures and bool(node_state.image.mirrors)
         cluster["mirror_stops"] = stops_in(node_state.image) if figures else 0
+        cluster["tiering"] = [text for found in tiers.values() for text in found.problems][:NAMED] if figures else []
+        healthy = healthy and not cluster["tiering"]
         return {**cluster, **problems, "nodes": nodes, "healthy": healthy, "node": node_state.node, "at_ms": at_ms}
 
     async def _described(self, rights: Rights) -> list[Topic]:
@@ -155,9 +162,12 @@ class ClusterApi:
         query = call.query(Named)
         rights = self._users.need(call, DESCRIBE, TOPIC, query.name)
         sizes = rights.allows(DESCRIBE, CLUSTER)
-        logs, at_ms = await self.logs.get()
+        (logs, at_ms), reports = await asyncio.gather(self.logs.get(), self._tier_reports())
         image = self._monitor.node_state.image
         topic = topic_named(image, query.name)
+        tiers = [row for found in reports.values() for row in found.partitions if sizes and row.topic == topic.name]
+        remote = {row.partition: row.remote_bytes for row in tiers if row.remote_bytes >= 0}
+        lags = {row.partition: row.lag_bytes for row in tiers if row.lag_bytes >= 0}
 
         def row(state: PartitionChanged) -> dict[str, Any]:
             log = logs.get((topic.topic_id, state.partition))
@@ -171,11 +181,15 @@ class ClusterApi:
                 "start": log and log.start,
                 "end": log and log.end,
                 "size": log.size if log and sizes else None,
+                "remote_size": remote.get(state.partition),
+                "upload_lag": lags.get(state.partition),
             }
 
         rows = await mapped(row, topic.partitions.values())
         rows.sort(key=lambda row: (_RANKS[row["problem"]], row["partition"]))
         summary = _topic_row(topic, rows[0]["problem"] if rows else "", logs, sizes)
+        summary["tiered"] = sizes and topic.topic_id in image.tiers
+        summary["remote_size"] = sum(remote.values()) if len(remote) == len(rows) else None
         may = self._users.on_topic(call, topic.name)
         configs = image.topic_configs(topic.name) if "see_settings" in may else None
         return {**summary, **query.page(rows), "configs": configs, "may": may, "at_ms": at_ms}

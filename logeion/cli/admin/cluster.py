@@ -66,8 +66,8 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
     The exit code is 0 for a healthy cluster. Otherwise it is 10, and the command lists the problems.
 
     The cluster is healthy if the metadata quorum has a leader, every voter and node runs, all replicas are in sync,
-    every partition's leader answers and could take records, no transaction hangs, and no loss of data waits for its
-    acknowledgement. The check writes no record.
+    every partition's leader answers and could take records, no transaction hangs, tiered storage works, and no loss of
+    data waits for its acknowledgement. The check writes no record.
     """
     found = _healthy_within(wait_s, older_than_s, bootstrap, timeout_s)
     if output == "json":
@@ -159,6 +159,7 @@ def _health_object(found: Health) -> dict[str, Any]:
         "under_replicated": [_partition_object(partition) for partition in found.under_replicated],
         "hanging_transactions": [hanging_object(transaction) for transaction in found.hanging],
         "losses": list(found.losses),
+        "tiering": list(found.tiering),
         "problems": found.problems,
     }
 

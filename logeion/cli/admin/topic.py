@@ -33,9 +33,18 @@ if TYPE_CHECKING:
     from logeion.client.admin.sizes import TopicSize
     from logeion.client.net.cluster import Cluster
     from logeion.client.net.metadata import TopicInfo
+    from logeion.wire.apis import PartitionTiers
 
 # How long `ls` and `describe` wait for the offsets of one leader, in seconds. Then the table is shown without them.
 OFFSETS_S = 5.0
+# The further columns of a tiered topic, by their names in JSON.
+TIER_COLUMNS = {
+    "local_start": "local start",
+    "remote_end": "remote end",
+    "local_bytes": "local",
+    "remote_bytes": "remote",
+    "lag_bytes": "to upload",
+}
 
 
 @click.group()
@@ -143,13 +152,18 @@ def ls(internal: bool, output: str, bootstrap: str, timeout_s: float) -> None:
 @output_option
 @connection_options
 def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Show the partitions of topic NAME. An eligible replica may lead although it is not in sync."""
+    """Show the partitions of topic NAME. An eligible replica may lead although it is not in sync.
+
+    A tiered topic also shows the offsets and sizes of both tiers, to a user who may describe the cluster.
+    """
+    tiers: dict[int, PartitionTiers] = {}
 
     async def work(cluster: Cluster) -> tuple[TopicInfo, list[PartitionState], int, dict[int, int], dict[int, int]]:
         import asyncio
 
         from logeion.cli.kit.names import existing_topic
         from logeion.client.admin.operations import Operations
+        from logeion.client.admin.tiers import describe_tiers
         from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
         from logeion.errors import LogeionError
 
@@ -168,11 +182,20 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
                 async with asyncio.timeout(min(OFFSETS_S, timeout_s / 2)):
                     starts.update(await consumer.offsets(name, led, EARLIEST))
                     ends.update(await consumer.offsets(name, led, LATEST))
+                    tiers.update(
+                        (row.partition, row) for row in (await describe_tiers(cluster, leader, name)).partitions
+                    )
 
         await asyncio.gather(*map(ask, {partition.leader for partition in partitions if partition.leader >= 0}))
         return info, partitions, least, starts, ends
 
     info, partitions, least, starts, ends = run_client(bootstrap, timeout_s, work)
+    columns = TIER_COLUMNS if tiers else {}
+
+    def of_tiers(partition: PartitionState) -> dict[str, int | None]:
+        figures = {key: getattr(tiers.get(partition.partition), key, -1) for key in columns}
+        return {key: value if value >= 0 else None for key, value in figures.items()}
+
     if output == "json":
         described = _as_object(info)
         described["min_in_sync"] = least
@@ -188,13 +211,14 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
                 "state": _state(partition, least),
                 "start": starts.get(partition.partition),
                 "end": ends.get(partition.partition),
+                **of_tiers(partition),
             }
             for partition in partitions
         ]
         print_json(described)
         return
     print_table(
-        ["partition", "leader", "epoch", "replicas", "in sync", "eligible", "state", "start", "end"],
+        ["partition", "leader", "epoch", "replicas", "in sync", "eligible", "state", "start", "end", *columns.values()],
         [
             (
                 partition.partition,
@@ -206,6 +230,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
                 _state(partition, least),
                 starts.get(partition.partition),
                 ends.get(partition.partition),
+                *(size_text(value) if key.endswith("bytes") else value for key, value in of_tiers(partition).items()),
             )
             for partition in partitions
         ],

@@ -110,6 +110,19 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
             "The copy of {{ $value }} partitions is more than five minutes behind. " + _MIRROR,
         ),
         (
+            "TieringFails",
+            "logeion_tiering_problems > 0",
+            "5m",
+            "Tiered storage fails on node {{ $labels.node }}, so its disk may fill. Run: logeion cluster health",
+        ),
+        (
+            "TieringLags",
+            "logeion_tiering_lag_bytes > 0 and logeion_tiering_lag_bytes >= logeion_tiering_lag_bytes offset 5m",
+            "30m",
+            "The uploads of {{ $labels.topic }}-{{ $labels.partition }} do not catch up. "
+            "Look for a slow store or an open transaction.",
+        ),
+        (
             "CertificateExpiresSoon",
             f"{_DAYS_LEFT} >= 3 < 30",
             "5m",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from msgspec.structs import replace
 
 from logeion.cli.kit.terminal import note
@@ -9,11 +11,13 @@ from logeion.client.admin.admin import Admin
 from logeion.client.admin.health import Health, judge
 from logeion.client.admin.operations import Operations, PartitionState
 from logeion.client.admin.probe import stalled
+from logeion.client.admin.tiers import describe_tiers
 from logeion.client.admin.transaction_info import HANGING_AFTER_S
 from logeion.client.net.cluster import Cluster
 from logeion.errors import (
     ClusterAuthorizationFailedError,
     KafkaError,
+    LogeionError,
     TopicAuthorizationFailedError,
     TransactionalIdAuthorizationFailedError,
     UnsupportedVersionError,
@@ -50,7 +54,7 @@ async def examine(cluster: Cluster, older_than_s: float | None = HANGING_AFTER_S
     least = await operations.min_in_sync(partition.topic for partition in partitions)
     silent = await operations.silent(node for node in state.nodes if not node.fenced)
     found = await _with_unregistered(cluster, judge(state, controller, partitions, least, adding, silent), voting)
-    found = await _with_losses(cluster, found)
+    found = await _with_tiering(cluster, await _with_losses(cluster, found))
     return await _with_hanging(cluster, await _with_stalled(cluster, found, partitions), older_than_s)
 
 
@@ -60,6 +64,18 @@ async def _with_losses(cluster: Cluster, found: Health) -> Health:
     except ClusterAuthorizationFailedError as error:
         note(f"warning: losses of data are not checked: {error}")
         return found
+
+
+async def _with_tiering(cluster: Cluster, found: Health) -> Health:
+    async def problems_of(node: int) -> list[str]:
+        try:
+            return (await describe_tiers(cluster, node, topic="")).problems
+        except LogeionError as error:
+            return [f"node {node} does not answer: {error}"]
+
+    nodes = sorted({node.node for node in found.nodes} - {*found.fenced, *found.silent})
+    answers = await asyncio.gather(*map(problems_of, nodes))
+    return replace(found, tiering=tuple(problem for problems in answers for problem in problems))
 
 
 async def _with_stalled(cluster: Cluster, found: Health, partitions: list[PartitionState]) -> Health:

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 import click
+from msgspec.structs import replace
 
 from logeion.cli.kit.common import count
 from logeion.cli.kit.hints import again
@@ -98,8 +99,8 @@ def risks(seen: Survey, nodes: Sequence[int], min_in_sync: Mapping[str, int]) ->
 
 async def _unhealthy(cluster: Cluster) -> str:
     """The first reason why no node may stop now."""
-    # A hanging transaction is no danger for a restart.
-    found = await examine(cluster, None)
+    # A hanging transaction is no danger for a restart. A failing store may even need one, for new keys.
+    found = replace(await examine(cluster, None), tiering=())
     if not found.healthy:
         return found.problems[0]
     operations = Operations(cluster)

@@ -81,6 +81,7 @@ function problems(cluster) {
     cluster.losses.map((loss) => notice("bad", `${loss}. To clear this: logeion cluster losses --acknowledge`)),
     away.map((node) => notice("bad", `Node ${node.node} is ${node.state}. ${MEANINGS[node.state]}`)),
     partitions,
+    cluster.tiering.map((problem) => notice("warn", problem)),
     cluster.mirror_stops > 0 &&
       notice("bad", `The copy of ${plural(cluster.mirror_stops, "partition")} has stopped:`, link("Mirrors", "mirrors")),
     cluster.hidden && notice("plain", "Health and counts cover only the topics that you may describe."),

@@ -60,7 +60,9 @@ export function topicPage(visit) {
         ["Partitions", count(topic.partitions)],
         ["Replicas", topic.replicas],
         ["Offsets", count(topic.records)],
-        ["Size of one copy", bytes(topic.size)],
+        topic.tiered
+          ? ["Local / remote size", `${bytes(topic.size)} / ${bytes(topic.remote_size)}`]
+          : ["Size of one copy", bytes(topic.size)],
       ),
       card("Partitions", [partitionTable(topic), pager(visit, topic)]),
       chart("Records per second", [["written", written(topic, topic.at_ms)]]),
@@ -108,6 +110,7 @@ function partitionTable(topic) {
     detail("First offset", "start"),
     detail("End offset", "end"),
     detail("Size", "size", bytes),
+    ...(topic.tiered ? [detail("Remote", "remote_size", bytes), detail("To upload", "upload_lag", bytes)] : []),
   ]);
 }
 

@@ -9,13 +9,13 @@ from logeion.actors import messages as m
 from logeion.actors.controller import tiers
 from logeion.actors.controller.entries import pack_snapshot, read_records
 from logeion.actors.controller.features import SAFE_DOWNGRADE, UNSAFE_DOWNGRADE, UPGRADE
-from logeion.actors.controller.tiers import MAY_DELETE, NO_COPIES, POLICY
+from logeion.actors.controller.tiers import MAY_DELETE, POLICY
 from logeion.actors.metadata.features import OFFERED, OFFERED_WITH_STORE, TIERING_VERSION
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.metadata.tiers import TierRecord
 from logeion.actors.node.machine.slices import Dirty, SlicePeers, make_slice
 from logeion.actors.node.machine.throttles import NOBODY
-from logeion.log.config import COPY_LAG, TIERED, LogConfig
+from logeion.log.config import COPY_LAG, NO_COPIES, TIERED, LogConfig
 from logeion.wire.errors import InvalidConfigError
 from tests.actors.controller.controller_world import World
 

@@ -1,0 +1,45 @@
+"""The state of tiered storage as the console and Prometheus get it, from the Tiering processes of all nodes."""
+
+from __future__ import annotations
+
+import asyncio
+
+from logeion.console.metrics import by_label, labelled, of_partition, single
+from logeion.console.view import Metric
+from logeion.wire.apis import DescribeTiersResponse
+
+from ... import messages as m
+from ...gateway.admin.tiers import TIERING_S, report
+from ...metadata.image import MetadataImage
+from .peers import Peers
+
+Reports = dict[int, DescribeTiersResponse]
+
+
+async def gather_tiers(peers: Peers, timeout_s: float = TIERING_S) -> Reports:
+    """The reports by node. A cluster that does not use its store is asked nothing."""
+
+    async def ask(node: int) -> tuple[int, DescribeTiersResponse]:
+        answer = await peers.try_ask(node, m.TIERING, m.DescribeTiering(), m.TieringDescribed, timeout_s)
+        return node, report(peers.image(), node, answer)
+
+    return dict(await asyncio.gather(*map(ask, [peers.node, *peers.others()]))) if peers.image().uses_store else {}
+
+
+def tier_metrics(image: MetadataImage, reports: Reports) -> list[Metric]:
+    """A figure that is not known is left out."""
+    if not reports:
+        return []
+    rows = {of_partition(row.topic, row.partition): row for found in reports.values() for row in found.partitions}
+
+    def metric(name: str, field: str) -> Metric:
+        return labelled(name, ((labels, value) for labels, row in rows.items() if (value := getattr(row, field)) >= 0))
+
+    return [
+        metric("logeion_tiering_local_bytes", "local_bytes"),
+        metric("logeion_tiering_remote_bytes", "remote_bytes"),
+        metric("logeion_tiering_lag_bytes", "lag_bytes"),
+        metric("logeion_tiering_remote_end_offset", "remote_end"),
+        by_label("logeion_tiering_problems", {str(node): len(found.problems) for node, found in reports.items()}),
+        single("logeion_tiering_pending_removals", len(image.tier_removals)),
+    ]

@@ -1,0 +1,36 @@
+"""Logeion's own request for the state of a node's tiered storage."""
+
+from __future__ import annotations
+
+from ..fields import Int16, Int32, Int64, String, Struct
+
+
+class DescribeTiersRequest(Struct):
+    """Key 32002, version 0, flexible from 0. With a ``topic``, only its partitions are listed."""
+
+    topic: String | None = None
+
+
+class PartitionTiers(Struct):
+    """An element of ``DescribeTiersResponse.partitions``: a partition that the node leads. -1 is unknown.
+
+    A segment may count in both tiers. ``lag_bytes`` are in closed segments that are not uploaded yet.
+    """
+
+    topic: String = ""
+    partition: Int32 = 0
+    local_start: Int64 = -1
+    local_bytes: Int64 = -1
+    remote_end: Int64 = -1
+    remote_bytes: Int64 = -1
+    lag_bytes: Int64 = -1
+
+
+class DescribeTiersResponse(Struct):
+    """Key 32002, version 0, flexible from 0. ``problems`` are sentences for an operator."""
+
+    throttle_time_ms: Int32 = 0
+    error_code: Int16 = 0
+    error_message: String | None = None
+    partitions: list[PartitionTiers] = []
+    problems: list[String] = []
