@@ -80,7 +80,11 @@ class Follower(Role):
                 raise StoreError(f"the manifest has no segment that reaches offset {message.offset}")
             index = await remote.index(last)
         return m.RemoteStateFound(
-            log_start=manifest.log_start, remote_end=end, epochs=manifest.epochs, snapshot=index.snapshot
+            log_start=manifest.log_start,
+            remote_end=end,
+            epochs=manifest.epochs,
+            snapshot=index.snapshot,
+            youngest_ms=manifest.youngest_ms,
         )
 
     async def _manifest(self, source: Source) -> Manifest:

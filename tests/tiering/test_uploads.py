@@ -360,7 +360,7 @@ def test_a_new_follower_gets_the_state_only_from_its_own_leaders_manifest(rig: R
     assert "not of 2" in ask(2, 5).reason
     assert "reaches offset 18" in ask(1, 18).reason
     state = ask(1, 5)
-    assert (state.log_start, state.remote_end, state.epochs) == (0, 17, [(1, 0)])
+    assert (state.log_start, state.remote_end, state.epochs, state.youngest_ms) == (0, 17, [(1, 0)], NOW)
     assert 7 in ProducerStates.decode_snapshot(state.snapshot)
 
 
