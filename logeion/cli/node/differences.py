@@ -17,6 +17,7 @@ COMPARED = (
     "groups.offsets_retention_ms",
     "transactions.state_replication_factor",
     "transactions.state_min_isr",
+    "tiering.url",
     "acls.enabled",
     "acls.allow_if_no_acl",
 )

@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 import msgspec
 
+from logeion.actors.runtime.object_store import check_store
 from logeion.actors.settings.config import Config, load
 from logeion.cli.kit.admin_http import AdminNode, find_nodes
 from logeion.cli.kit.common import (
@@ -50,9 +51,9 @@ COLOURS = {"ok": "green", "warning": "yellow", "problem": "red"}
 def doctor(file: Path | None, host_only: bool, output: str, bootstrap: str, timeout_s: float) -> int:
     """Check this host and the cluster, and say what to do.
 
-    The checks: settings, open files, disk, stray directories, load, build, certificates, clocks, health, addresses,
-    versions, and differences between the nodes' files. The exit code is 10 if there is a problem, and 0 if there are
-    only warnings.
+    The checks: settings, open files, disk, stray directories, object store, load, build, certificates, clocks, health,
+    addresses, versions, and differences between the nodes' files. The exit code is 10 if there is a problem, and 0 if
+    there are only warnings.
     """
     found = findings(file, "" if host_only else bootstrap, timeout_s)
     verdicts = [finding.verdict for finding in found]
@@ -76,10 +77,22 @@ def findings(file: Path | None, bootstrap: str, timeout_s: float) -> list[Findin
     # The nodes of a cluster tell of their own disks. The default directory depends on where this command runs.
     is_default = config.node.data_dir == Config().node.data_dir and not os.path.exists(here.data_dir)
     found += diagnosis.of_host(HERE, here, has_data=not (bootstrap and is_default))
+    if config.tiering.on:
+        found.append(_of_store(config))
     if bootstrap:
         found += _of_cluster(bootstrap, timeout_s, {HERE: here.version})
     order = list(dict.fromkeys(finding.where for finding in found))
     return sorted(found, key=lambda finding: order.index(finding.where))
+
+
+def _of_store(config: Config) -> Finding:
+    try:
+        check_store(config.tiering)
+    except ConfigError as error:
+        return Finding(
+            HERE, "store", "problem", str(error), "correct this; without the store, tiered topics fill the disk"
+        )
+    return Finding(HERE, "store", "ok", f"{config.tiering.url} can be written and read")
 
 
 def _of_cluster(bootstrap: str, timeout_s: float, versions: dict[str, str]) -> Iterator[Finding]:
