@@ -112,16 +112,18 @@ def test_bad_hosts_are_refused(hosts: str, tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.parametrize("registry", [False, True])
-def test_the_installer_chooses_the_extra_schemas_only_for_a_registry(registry: bool, tmp_path: Path) -> None:
+@pytest.mark.parametrize("extras", [[], ["schemas"], ["s3"], ["schemas", "s3"]])
+def test_the_installer_chooses_only_the_extras_that_the_settings_need(extras: list[str], tmp_path: Path) -> None:
     """Only the lines that choose the release run here. The others need root and systemd."""
-    run("generate", "systemd", "a", "b", "c", *(["--registry-port", "8081"] if registry else []), "--out", tmp_path)
+    run("generate", "systemd", "a", "b", "c", *["--registry-port=8081"] * ("schemas" in extras), "--out", tmp_path)
+    with (tmp_path / "node-1.toml").open("a") as settings:
+        settings.write(f'[tiering]\n{"" if "s3" in extras else "# "}url = "s3://history"\n')
     script = (tmp_path / "install.sh").read_text()
     choice = script[script.index("\nrelease=") : script.index('if [ ! -e "$release/complete" ]')]
     (tmp_path / "a.whl").touch()
     lines = f'set -eu; settings=node-1.toml source=a.whl {choice} echo "$release" "$source"'
     release, source = subprocess.check_output(["sh", "-c", lines], cwd=tmp_path, text=True).split()
-    assert (release.endswith("-schemas"), source) == (registry, "a.whl[schemas]" if registry else "a.whl")
+    assert (release.split("-")[1:], source) == (extras, f"a.whl[{','.join(extras)}]" if extras else "a.whl")
 
 
 def test_the_installer_says_how_it_is_used(tmp_path: Path) -> None:

@@ -16,6 +16,7 @@ settings=$here/node-$1.toml
 # A secured node has a list of further files for /etc/logeion.
 files=
 [ ! -e "$here/node-$1.files" ] || files=$(cat "$here/node-$1.files")
+[ ! -e "$here/tiering.keys" ] || files="$files tiering.keys"
 for file in $files; do
     [ -f "$here/$file" ] || fail "$here/$file is missing"
 done
@@ -44,11 +45,17 @@ fi
 
 # Each wheel has an environment of its own, so the files of a running node never change.
 release=/opt/logeion/$(sha256sum < "$source" | cut -c 1-12)
+extras=
 # A schema registry needs the libraries of JSON Schema and Protobuf.
 if grep -Eq '^[[:space:]]*(\[registry\]|registry[[:space:]]*[.=])' "$settings"; then
     release=$release-schemas
-    source="${source}[schemas]"
+    extras=schemas
 fi
+if grep -Eq "^[^#]*[\"']s3://" "$settings"; then
+    release=$release-s3
+    extras=${extras:+$extras,}s3
+fi
+source=$source${extras:+[$extras]}
 if [ ! -e "$release/complete" ]; then
     "$python" -m venv --clear "$release"
     "$release/bin/pip" install --quiet "$source"

@@ -23,7 +23,7 @@
         mode: "0600"
         directory_mode: "0700"
       diff: false
-      loop: "{{ logeion_always + logeion_listed }}"
+      loop: "{{ logeion_always + logeion_listed + logeion_keys }}"
       vars:
         logeion_always:
           - "{{ logeion_wheels[0] | basename }}"
@@ -31,6 +31,7 @@
           - cluster.secret
           - logeion.service
           - install.sh
+        logeion_keys: "{{ ['tiering.keys'] if (playbook_dir ~ '/tiering.keys') is file else [] }}"
         # A secured node has a list of further files.
         logeion_list: node-{{ logeion_node }}.files
         logeion_listed: >-

@@ -12,6 +12,7 @@ set -- logeion-*.whl
 [ $# = 1 ] && [ -f "$1" ] || fail "put exactly one wheel into $PWD: pip wheel --no-deps CLONE_OF_LOGEION"
 set -- "$1" "node-$node.toml" install.sh logeion.service cluster.secret
 [ ! -e "node-$node.files" ] || set -- "$@" "node-$node.files" $(cat "node-$node.files")
+[ ! -e tiering.keys ] || set -- "$@" tiering.keys
 for file; do
     [ -f "$file" ] && [ -r "$file" ] || fail "cannot read $PWD/$file"
 done
