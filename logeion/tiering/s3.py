@@ -102,6 +102,12 @@ class S3Store(ThreadedStore):
         self._client().put(self._prefix + key, data, use_multipart=False)
 
     def _put_if(self, key: str, data: bytes, version: str | None) -> str:
+        if version is not None:
+            # MinIO ignores If-Match if the object is missing.
+            try:
+                self._translated(lambda: self._client().get_range(self._prefix + key, start=0, end=1))
+            except MissingObjectError:
+                raise ConflictError("the object is gone") from None
         mode: Any = "create" if version is None else {"e_tag": version}
         return self._client().put(self._prefix + key, data, mode=mode, use_multipart=False)["e_tag"] or ""
 

@@ -63,7 +63,8 @@ class ObjectStore(Protocol):
     async def put_if(self, key: str, data: bytes, version: str | None) -> str:
         """Write an object if it has this version, or with None if it does not exist.
 
-        Returns the new version. Raises ``ConflictError``.
+        Returns the new version. Raises ``ConflictError``. The object must not be empty. On MinIO, a write succeeds
+        if the object is deleted while the write is under way.
         """
 
     async def delete(self, keys: Sequence[str]) -> None:

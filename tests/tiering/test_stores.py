@@ -24,6 +24,7 @@ from logeion.actors.settings.config import load
 from logeion.actors.settings.tiering import TieringSection
 from logeion.actors.tree import command
 from logeion.certificates import LOOPBACK, Authority
+from logeion.cli.node.doctor import findings
 from logeion.errors import ConfigError
 from logeion.tiering.directory import PARTIAL, DirectoryStore
 from logeion.tiering.probe import PROBES, probe
@@ -59,8 +60,9 @@ class Handler(BaseHTTPRequestHandler):
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.server.requests.append(self)
         status, body = self.server.answer(self)
+        head = [f"HTTP/1.0 {status} X", 'ETag: "1"', f"Content-Length: {len(body)}", "Content-Range: bytes 0-0/5"]
         with contextlib.suppress(OSError):
-            self.wfile.write(f'HTTP/1.0 {status} X\r\nETag: "1"\r\nContent-Length: {len(body)}\r\n\r\n{body}'.encode())
+            self.wfile.write("\r\n".join([*head, "", body]).encode())
 
     do_PUT = do_POST = do_GET
 
@@ -238,7 +240,8 @@ async def test_a_store_that_is_down_or_silent_is_named(mock: Mock, keys: str) ->
 
 @pytest.mark.asyncio
 async def test_a_store_without_conditional_writes_fails_the_probe(mock: Mock, keys: str) -> None:
-    mock.answer = lambda request: (200, "<DeleteResult><Deleted><Key>a</Key></Deleted></DeleteResult>")
+    deleted = "<DeleteResult><Deleted><Key>a</Key></Deleted></DeleteResult>"
+    mock.answer = lambda request: (206, "f") if request.command == "GET" else (200, deleted)
     with pytest.raises(StoreError, match="ignores If-Match"):
         await probe(mock.store(keys_file=keys))
 
@@ -319,7 +322,8 @@ def test_the_checks_name_what_is_wrong(minio: Minio, tmp_path: Path, monkeypatch
     assert "the secret key is wrong" in check(keys_file=str(write_keys(tmp_path / "keys", secret_key="other")))
     assert "there are no keys" in check(keys_file="")
     assert "the bucket does not exist" in check(url="s3://absent")
-    assert "the bucket does not exist" in run("doctor", "--host-only", "--config", tmp_path / "node-1.toml", code=10)
+    [finding] = [finding for finding in findings(tmp_path / "node-1.toml", "", 1) if finding.check == "store"]
+    assert finding.verdict == "problem" and "the bucket does not exist" in finding.found
     monkeypatch.setitem(sys.modules, "obstore", None)
     assert "pip install 'logeion[s3]'" in check()
     assert "passes the checks" in check(0, url=f"file://{tmp_path}")
