@@ -80,7 +80,8 @@ def _append(log: Log, writer: Writer, copy: Copy, now_ms: int) -> Written:
 def _read_only(topic: str, mirror: str) -> errors.KafkaError:
     if mirror == RESTORE:
         return errors.PolicyViolationError(
-            f"the topic {topic} is read-only while it is restored: let `logeion backup restore` finish"
+            f"the topic {topic} is read-only while it is restored: "
+            "let `logeion backup restore` or `logeion tiering restore` finish"
         )
     return errors.PolicyViolationError(
         f"the topic {topic} is a read-only copy of the mirror {mirror}: write to the source, "

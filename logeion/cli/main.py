@@ -29,6 +29,7 @@ COMMANDS = {
     "transaction": ("logeion.cli.admin.transaction", "List, describe and abort transactions."),
     "schema": ("logeion.cli.schemas.schema", "List, show, register, check, compare, delete and import schemas."),
     "backup": ("logeion.cli.backups.backup", "Save topics or a whole cluster into a folder, and restore them."),
+    "tiering": ("logeion.cli.tiering.tiering", "List the topics in an object store, and restore them from it."),
     "mirror": ("logeion.cli.admin.mirror", "Copy topics from Kafka or another cluster, with every offset kept."),
     "recover": ("logeion.cli.node.recover", "Bring a cluster back after most voters are lost."),
     "shell": ("logeion.cli.shells.shell", "Run commands at a prompt, with completion from the live cluster."),

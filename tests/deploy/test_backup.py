@@ -382,7 +382,7 @@ def test_offsets_are_kept_across_gaps_and_clients_go_on_at_once(case: Case) -> N
 
 @pytest.mark.parametrize("stored", ["padding", "one batch", "all"])
 def test_a_copy_goes_on_after_a_lost_answer(case: Case, monkeypatch: pytest.MonkeyPatch, stored: str) -> None:
-    real, failures = refill._copy, [DeadlineError("no answer", "")]
+    real, failures = refill.send_copy, [DeadlineError("no answer", "")]
 
     async def failing(to: Any, tp: TopicPartition, batches: bytes, expected: int, start: int, end: int) -> Any:
         if not batches or not failures:
@@ -393,7 +393,7 @@ def test_a_copy_goes_on_after_a_lost_answer(case: Case, monkeypatch: pytest.Monk
 
     with_gaps(case)
     case.save()
-    monkeypatch.setattr(refill, "_copy", failing)
+    monkeypatch.setattr(refill, "send_copy", failing)
     case.restore()
     assert not failures
     assert_same_offsets(case)
@@ -401,11 +401,11 @@ def test_a_copy_goes_on_after_a_lost_answer(case: Case, monkeypatch: pytest.Monk
 
 def test_an_unfinished_topic_takes_no_records_of_clients(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     def pad() -> None:
-        run_client(case.bootstrap, 30, lambda to: refill._copy(to, TopicPartition(case.copy, 0), b"", 1, 0, 50))
+        run_client(case.bootstrap, 30, lambda to: refill.send_copy(to, TopicPartition(case.copy, 0), b"", 1, 0, 50))
 
     case.send(b"a" * 400_000, b"b" * 400_000)
     case.save()
-    after_first(monkeypatch, refill, "_copy", pad)
+    after_first(monkeypatch, refill, "send_copy", pad)
     said = case.restore(code=1)
     assert "is unfinished" in said and "ends at offset 50, not 1" in said
     with pytest.raises(PolicyViolationError, match="restore"):

@@ -105,7 +105,7 @@ class Refill:
         while True:
             # After a lost answer the log may have some of the batches already.
             lacking = b"".join(batch for offset, batch in batches.items() if offset >= self.end)
-            send = partial(_copy, cluster, tp, lacking, self.end, self._saved.start, end)
+            send = partial(send_copy, cluster, tp, lacking, self.end, self._saved.start, end)
             result = await cluster.retrying(send, what=f"writing to {where}")
             if not self.end <= result.end <= end:
                 raise CliError(
@@ -146,9 +146,10 @@ def _runs(records: list[Record]) -> Iterator[list[Record]]:
     return (records[begin:end] for begin, end in pairwise([0, *cuts, len(records)]))
 
 
-async def _copy(
+async def send_copy(
     cluster: Cluster, tp: TopicPartition, batches: bytes, expected_end: int, start: int, end: int
 ) -> apis.PartitionCopied:
+    """One attempt to append the batches to a marked topic, and to give its log this start and end."""
     info = await cluster.topic(tp.topic)
     copy = apis.PartitionCopy(info.topic_id, tp.partition, expected_end, batches, pad_to=end, trim_to=start)
     # A connection carries out one copy at a time.

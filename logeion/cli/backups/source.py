@@ -28,7 +28,7 @@ class SourceCluster:
 
     async def _leader(self, tp: TopicPartition) -> int:
         if (await self.cluster.topic(tp.topic)).topic_id != self._ids[tp.topic]:
-            raise CliError(f"the topic {tp.topic} was deleted during the back-up", "make the back-up again")
+            raise CliError(f"the topic {tp.topic} was deleted meanwhile", "run the command again")
         return self.cluster.metadata.leader(*tp)
 
     async def offsets(

@@ -94,6 +94,10 @@ backup create monday orders 'shop-*'  # some topics
 backup verify monday
 backup restore monday
 backup restore monday orders=old-orders  # under another name
+tiering list --url s3://history/logeion
+tiering list orders --node-config node.toml  # the stored offsets of each partition
+tiering restore orders --url s3://history/logeion
+tiering restore orders=old-orders --url file:///mnt/history  # under another name
 recover inspect --config node.toml  # prints this node's report
 recover apply --config node.toml --lost 2 --lost 3 node-1.json
 recover rejoin --config node.toml  # a lost node is back

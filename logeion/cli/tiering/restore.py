@@ -1,0 +1,178 @@
+"""Makes a new topic of a stored one, at the same offsets. The new log is the only state, so a second run resumes."""
+
+from __future__ import annotations
+
+import time
+import zlib
+from collections.abc import AsyncIterator, Mapping
+from functools import partial
+from typing import NamedTuple
+
+from logeion.cli.backups.refill import send_copy
+from logeion.cli.backups.shared import THROTTLE
+from logeion.cli.backups.source import END, SourceCluster
+from logeion.cli.kit.common import CliError
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.terminal import note
+from logeion.client.admin.admin import Admin
+from logeion.client.admin.copies import can_copy, until_marked, until_unmarked
+from logeion.client.consumer.scan import for_each
+from logeion.client.net.cluster import Cluster
+from logeion.client.positions import TopicPartition
+from logeion.log.config import TIERED, is_on
+from logeion.tiering.chunks import Chunk
+from logeion.tiering.manifest import Manifest
+from logeion.tiering.remote_log import RemoteLog
+from logeion.tiering.stores import ObjectStore
+from logeion.wire.batch import iter_headers
+from logeion.wire.copies import MARK, MIRROR_VERSION, RESTORE, SOURCE_ID
+from logeion.wire.errors import InvalidConfigError, TopicAlreadyExistsError
+
+from logeion.cli.backups.backlog import UPLOADING, Backlog
+from .catalog import UNREADABLE, StoredTopic
+
+# A manifest lacks the defaults of its cluster, and those of this cluster must not delete what was just restored.
+KEEPING = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
+PARTIAL_HINT = "bring the object back, or add --partial to end each partition before its first unreadable object"
+
+
+class Restored(NamedTuple):
+    """One partition. The transactions that are open at ``end`` begin at ``stable_end`` or later."""
+
+    partition: int
+    start: int
+    end: int
+    stable_end: int
+
+
+class Restore:
+    """With ``partly``, an unreadable object ends its partition, and not the restore."""
+
+    def __init__(self, cluster: Cluster, store: ObjectStore, stored: StoredTopic, name: str, *, partly: bool) -> None:
+        self._cluster, self._store, self._stored, self._name, self._partly = cluster, store, stored, name, partly
+        self._admin = Admin(cluster)
+        self._ends: dict[tuple[str, int], int] = {}
+
+    async def run(self, replicas: int, changes: Mapping[str, str]) -> list[Restored]:
+        """``replicas`` is -1 for the cluster's default. ``changes`` replace stored settings."""
+        name, stored = self._name, self._stored
+        if stored.missing and not self._partly:
+            raise CliError(f"{stored.source.topic}-{stored.missing[0]} has no readable manifest", PARTIAL_HINT)
+        if not await can_copy(self._cluster):
+            hint = again(f"cluster features --set {MIRROR_VERSION}=1")
+            raise CliError(f"a restore needs a Logeion cluster with the feature {MIRROR_VERSION}", hint)
+        final = self._settings(changes)
+        tiered = is_on(final[TIERED])
+        # A second run must not switch tiering off, which would delete what the first run has uploaded.
+        marks = {MARK: RESTORE, SOURCE_ID: f"{self._history()}-{'tiered' if tiered else 'local'}"}
+        filling = KEEPING | UPLOADING if tiered else KEEPING
+        # Created with its final settings, so that a refusal comes before the work.
+        await self._create(replicas, final | marks)
+        try:
+            await self._admin.alter_topic(name, set_values=filling)
+            restored = await self._fill()
+            await self._admin.alter_topic(name, set_values=final, unset=(filling | marks).keys() - final.keys())
+        except BaseException:
+            note(f"{name} is unfinished and read-only: the same command resumes the restore")
+            raise
+        await until_unmarked(self._cluster, RESTORE, [name])
+        return restored
+
+    def _settings(self, changes: Mapping[str, str]) -> dict[str, str]:
+        own = {TIERED: "true", **self._stored.source.settings, **changes}
+        retention = own.get("retention.ms", "")
+        spans = [span for manifest in self._stored.manifests.values() for span in manifest.spans[:1]]
+        if not retention:
+            note(f"note: {self._name} gets retention.ms=-1, because the stored topic has no value of its own")
+        elif retention.isdecimal() and any(span.youngest_ms + int(retention) < time.time() * 1000 for span in spans):
+            note(f"warning: retention will delete old records of {self._name}; -c retention.ms=-1 keeps them")
+        return KEEPING | {key: own[key] for key in own if key not in (MARK, SOURCE_ID) and THROTTLE not in key}
+
+    def _history(self) -> str:
+        """Differs for another stored topic, and after the original has replaced records or has got more partitions."""
+        stored = self._stored
+        cuts = sorted(aside.ref.name for manifest in stored.manifests.values() for aside in manifest.set_aside)
+        return f"{stored.id}-{stored.source.partitions}-{zlib.crc32(''.join(cuts).encode()):08x}"
+
+    async def _create(self, replicas: int, settings: Mapping[str, str]) -> None:
+        name, source = self._name, self._stored.source
+        try:
+            await self._admin.create_topic(
+                name, partitions=source.partitions, replication_factor=replicas, configs=settings
+            )
+        except InvalidConfigError as error:
+            hint = f"-c KEY=VALUE changes a setting; with -c {TIERED}=false all records stay on the nodes' disks"
+            raise CliError(str(error), hint) from error
+        except TopicAlreadyExistsError as error:
+            present = await self._present()
+            if any(present.get(key) != settings[key] for key in (MARK, SOURCE_ID)):
+                if present.get(MARK) == RESTORE:
+                    cause = f"{name} is an unfinished restore of other records, or with another {TIERED}"
+                    raise CliError(cause, again(f"topic delete {name}")) from error
+                hint = f"restore it as {source.topic}=NEW_NAME; deleting a tiered topic also deletes its objects"
+                raise CliError(f"the topic {name} exists, and a restore overwrites nothing", hint) from error
+            note(f"resuming the restore of {name}")
+
+    async def _present(self) -> dict[str, str]:
+        return {config.name: config.value or "" for config in await self._admin.topic_configs(self._name)}
+
+    async def _fill(self) -> list[Restored]:
+        cluster, name, manifests = self._cluster, self._name, self._stored.manifests
+        self._ends = await until_marked(cluster, RESTORE, [name])
+        target, settings = SourceCluster(cluster, [await cluster.topic(name)]), await self._present()
+        partitions = [TopicPartition(name, index) for index in sorted(manifests)]
+        with Progress(self._stored.size) as progress:
+
+            async def fill(tp: TopicPartition) -> None:
+                backlog = Backlog(target, tp, int(settings["segment.bytes"]))
+                manifest = manifests[tp.partition]
+                async for chunk, data in self._chunks(tp, manifest):
+                    await self._extend(tp, data, manifest.log_start, chunk.end)
+                    progress.advance(len(data), name)
+                    if is_on(settings[TIERED]):
+                        await backlog.add(chunk.end, len(data))
+                # A partition without records also gets its start, and so does one whose run ended before the trim.
+                await self._extend(tp, b"", manifest.log_start, max(manifest.log_start, self._ends[tp]))
+
+            await for_each(partitions, fill)
+        stable = await target.offsets(partitions, END, committed=True)
+        return [
+            Restored(tp.partition, manifests[tp.partition].log_start, self._ends[tp], stable[tp]) for tp in partitions
+        ]
+
+    async def _chunks(self, tp: TopicPartition, manifest: Manifest) -> AsyncIterator[tuple[Chunk, bytes]]:
+        """The checked chunks that the new log lacks."""
+        remote = RemoteLog(self._store, manifest.source.prefix)
+        offset = max(self._ends[tp], manifest.log_start)
+        try:
+            while segment := await remote.find(manifest.spans, offset):
+                for chunk in (await remote.index(segment)).chunks_from(offset):
+                    yield chunk, await remote.read(chunk.ref)
+                offset = segment.end
+        except UNREADABLE as error:
+            if await self._has_dropped(remote, manifest):
+                raise CliError(f"the original's retention has gone on meanwhile: {error}", "run it again") from error
+            if not self._partly:
+                raise CliError(str(error), PARTIAL_HINT) from error
+            note(f"warning: {tp.topic}-{tp.partition} ends before the stored end {manifest.remote_end}: {error}")
+
+    async def _has_dropped(self, remote: RemoteLog, manifest: Manifest) -> bool:
+        """Whether a running cluster has dropped objects of this manifest."""
+        newest, _ = await remote.manifest()
+        return not self._stored.set_aside and newest.spans[:1] != manifest.spans[:1]
+
+    async def _extend(self, tp: TopicPartition, data: bytes, start: int, end: int) -> None:
+        """Brings the log to ``end``. After a lost answer it may have some of the batches already."""
+        where = f"{tp.topic}-{tp.partition}"
+        while True:
+            reached = self._ends[tp]
+            lacking = (at for at, header in iter_headers(data) if header.next_offset > max(reached, start))
+            send = partial(send_copy, self._cluster, tp, data[next(lacking, len(data)) :], reached, start, end)
+            result = await self._cluster.retrying(send, what=f"writing to {where}")
+            if not reached <= result.end <= end:
+                hint = f"check `{again('cluster health')}`, and run only one restore at a time"
+                raise CliError(f"{where} ends at offset {result.end}, not {reached}", hint)
+            self._ends[tp] = result.end
+            if result.matched:
+                return
