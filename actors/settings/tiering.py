@@ -20,7 +20,8 @@ class TieringSection(Section, frozen=True, kw_only=True):
 
     url: str = ""
     """The store, the same on all nodes: ``s3://BUCKET[/PREFIX]``, or ``file:///PATH`` of a directory that all nodes
-    share. The bucket or the directory must exist. Empty: no tiered storage."""
+    share. The bucket or the directory must exist. Choose a directory below the mount point, so that a missing mount is
+    noticed. Empty: no tiered storage."""
     endpoint: str = ""
     """The address of an S3-compatible server, such as ``https://minio.example.com:9000``. Empty: Amazon S3."""
     region: Annotated[str, Meta(max_length=63, pattern=r"^[A-Za-z0-9_-]*\Z")] = ""

@@ -25,6 +25,8 @@ from .stores import ConflictError, Listed, MissingObjectError, Stored, StoreErro
 from .threaded import T, ThreadedStore
 
 PARTIAL = "~partial"
+# As in the data directory, other users cannot read the records.
+FILE_MODE, FOLDER_MODE = 0o660, 0o770
 # A partial file of this age was left by a process that died.
 ABANDONED_S = 3600.0
 
@@ -110,10 +112,10 @@ class DirectoryStore(ThreadedStore):
     def _written(self, data: bytes) -> Iterator[Path]:
         """A synced file with this content, outside the keys."""
         path = self._root / PARTIAL / uuid.uuid4().hex
-        path.parent.mkdir(exist_ok=True)
+        path.parent.mkdir(FOLDER_MODE, exist_ok=True)
         self._remove_abandoned()
         try:
-            with path.open("xb") as file:
+            with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, FILE_MODE), "wb") as file:
                 file.write(data)
                 file.flush()
                 host.sync_data(file.fileno())
@@ -136,7 +138,7 @@ class DirectoryStore(ThreadedStore):
             with contextlib.suppress(FileNotFoundError):
                 for folder in folders[1:]:
                     with contextlib.suppress(FileExistsError):
-                        folder.mkdir()
+                        folder.mkdir(FOLDER_MODE)
                 name(partial, self._root / key)
                 break
         for folder in folders:

@@ -27,5 +27,8 @@ async def probe(store: ObjectStore) -> None:
         listed = [found.key for found in await store.list(folder)]
         if await store.get(key) != (b"second", second) or listed != [key]:
             raise StoreError(f"{store.url} does not show what was just written; use a strongly consistent store")
-    finally:
-        await store.delete([key])
+    except StoreError:
+        with contextlib.suppress(StoreError):
+            await store.delete([key])
+        raise
+    await store.delete([key])

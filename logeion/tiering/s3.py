@@ -134,8 +134,9 @@ def _connect(bucket: str, access: Access, timeout: timedelta) -> obstore.store.S
     from obstore.store import S3Store as Client
 
     # obstore takes from AWS_* variables what is not given here.
-    config: Any = {"conditional_put": "etag"}
+    config: Any = {"conditional_put": "etag", "skip_signature": False}
     options: Any = {"timeout": timeout, "allow_http": access.endpoint.startswith("http://")}
+    options["allow_invalid_certificates"] = False
     if access.endpoint:
         config |= {"endpoint": access.endpoint, "aws_endpoint_url_s3": access.endpoint}
     if access.region:

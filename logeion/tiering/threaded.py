@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -11,7 +12,7 @@ from typing import TypeVar
 from .stores import OBJECT_BYTES_MAX, PAGE_MAX, Listed, Stored, StoreError, check_key
 
 T = TypeVar("T")
-THREADS = 32
+THREADS, BUSY_S = 32, 0.02
 
 
 class ThreadedStore(ABC):
@@ -21,6 +22,7 @@ class ThreadedStore(ABC):
         self.url = url
         self._timeout_s = timeout_s
         self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="store")
+        self._idle = threading.Semaphore(THREADS)
 
     async def get(self, key: str, *, bytes_max: int = OBJECT_BYTES_MAX) -> Stored:
         return await self._run("read", key, lambda: self._get(check_key(key), bytes_max))
@@ -43,7 +45,12 @@ class ThreadedStore(ABC):
         what = f"cannot {verb} {self.url}/{key[:1024]}"
         try:
             async with asyncio.timeout(self._timeout_s):
-                return await asyncio.get_running_loop().run_in_executor(self._threads, self._translated, call)
+                # Calls wait here: in the queue of hung threads, they would keep their data beyond the deadline.
+                while not self._idle.acquire(blocking=False):
+                    await asyncio.sleep(BUSY_S)
+                running = self._threads.submit(self._translated, call)
+                running.add_done_callback(lambda _: self._idle.release())
+                return await asyncio.wrap_future(running)
         except TimeoutError:
             raise StoreError(f"{what}: no answer within {self._timeout_s:g} s") from None
         except StoreError as error:

@@ -29,6 +29,7 @@ from logeion.errors import ConfigError
 from logeion.tiering.directory import PARTIAL, DirectoryStore
 from logeion.tiering.probe import PROBES, probe
 from logeion.tiering.stores import ConflictError, MissingObjectError, ObjectStore, StoreError, walk
+from logeion.tiering.threaded import THREADS
 from tests.harness.in_process import run
 from tests.harness.minio import ACCESS_KEY, Minio, write_keys
 from tests.harness.ports import free_ports
@@ -190,6 +191,14 @@ async def test_a_directory_keeps_neither_empty_folders_nor_abandoned_files(tmp_p
 
 
 @pytest.mark.asyncio
+async def test_more_requests_than_threads_are_served_and_no_file_is_open_to_others(tmp_path: Path) -> None:
+    store = DirectoryStore(tmp_path)
+    await asyncio.gather(*(store.put(f"a/{number}", b"x") for number in range(3 * THREADS)))
+    assert len(await store.list("a/")) == 3 * THREADS
+    assert not any(path.stat().st_mode & 0o007 for path in tmp_path.rglob("*"))
+
+
+@pytest.mark.asyncio
 async def test_a_locked_file_is_neither_replaced_nor_deleted(tmp_path: Path) -> None:
     version = await DirectoryStore(tmp_path).put_if("a", b"first", None)
     store = DirectoryStore(tmp_path, timeout_s=0.1)
@@ -247,7 +256,8 @@ async def test_a_store_without_conditional_writes_fails_the_probe(mock: Mock, ke
 
 
 @pytest.mark.asyncio
-async def test_the_stores_certificate_is_checked(mock: Mock, keys: str, tmp_path: Path) -> None:
+async def test_the_stores_certificate_is_checked(mock: Mock, keys: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AWS_ALLOW_INVALID_CERTIFICATES", "true")
     mock.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     mock.tls.load_cert_chain(*Authority(tmp_path).issue("store", hosts=LOOPBACK))
     mock.endpoint = mock.endpoint.replace("http", "https")
