@@ -16,8 +16,8 @@ import pytest
 from msgspec.structs import replace
 
 import logeion
-from logeion.cli.kit.common import NOT_FOUND, TIMEOUT, CliError
 from logeion.cli.backups import backlog
+from logeion.cli.kit.common import NOT_FOUND, TIMEOUT, CliError
 from logeion.cli.tiering import restore
 from logeion.tiering import names, objects
 from logeion.tiering.manifest import Manifest, SetAside

@@ -12,6 +12,7 @@ import sys
 import threading
 import traceback
 import uuid
+import zipfile
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -30,8 +31,10 @@ from logeion.tiering.directory import PARTIAL, DirectoryStore
 from logeion.tiering.probe import PROBES, probe
 from logeion.tiering.stores import ConflictError, MissingObjectError, ObjectStore, StoreError, walk
 from logeion.tiering.threaded import THREADS
+from tests.harness.broker import running_broker
 from tests.harness.in_process import run
 from tests.harness.minio import ACCESS_KEY, Minio, write_keys
+from tests.harness.polling import until
 from tests.harness.ports import free_ports
 from tests.harness.served import Served
 
@@ -256,7 +259,9 @@ async def test_a_store_without_conditional_writes_fails_the_probe(mock: Mock, ke
 
 
 @pytest.mark.asyncio
-async def test_the_stores_certificate_is_checked(mock: Mock, keys: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_stores_certificate_is_checked(
+    mock: Mock, keys: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("AWS_ALLOW_INVALID_CERTIFICATES", "true")
     mock.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     mock.tls.load_cert_chain(*Authority(tmp_path).issue("store", hosts=LOOPBACK))
@@ -337,3 +342,22 @@ def test_the_checks_name_what_is_wrong(minio: Minio, tmp_path: Path, monkeypatch
     monkeypatch.setitem(sys.modules, "obstore", None)
     assert "pip install 'logeion[s3]'" in check()
     assert "passes the checks" in check(0, url=f"file://{tmp_path}")
+
+
+@pytest.mark.second_tier
+def test_a_node_names_a_refusal_but_shows_its_keys_nowhere(
+    mock: Mock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    mock.answer = lambda request: (403, f"<Error><Code>ExpiredToken</Code>{request.headers}</Error>")
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"):
+        monkeypatch.setenv(name, "dummy-variable")
+    monkeypatch.setenv("LOGEION_TIERING__URL", "s3://bucket")
+    monkeypatch.setenv("LOGEION_TIERING__ENDPOINT", mock.endpoint)
+    with running_broker(tmp_path) as broker:
+        run("topic", "create", "orders", "-c", "remote.storage.enable=true", "-b", broker.bootstrap)
+        until(lambda: "ExpiredToken" in broker.tail(), 60, broker.tail)
+        run("debug", "bundle", tmp_path / "bundle.zip", "-b", broker.bootstrap)
+    with zipfile.ZipFile(tmp_path / "bundle.zip") as bundle:
+        assert b"s3://bucket" in bundle.read("node-1/settings.json") and b"ExpiredToken" in bundle.read("doctor.json")
+        shown = b"".join(map(bundle.read, bundle.namelist())) + broker.log.read_bytes()
+    assert b"dummy-" not in shown and "dummy-" in str(mock.requests[0].headers)

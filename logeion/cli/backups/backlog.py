@@ -11,7 +11,12 @@ from logeion.cli.kit.hints import again
 from logeion.client.positions import TopicPartition
 
 # While a tiered topic is filled, each full segment leaves the disk at once.
-UPLOADING = {"local.retention.bytes": "1", "local.retention.ms": "-1", "remote.log.copy.disable": "false", "file.delete.delay.ms": "0"}
+UPLOADING = {
+    "local.retention.bytes": "1",
+    "local.retention.ms": "-1",
+    "remote.log.copy.disable": "false",
+    "file.delete.delay.ms": "0",
+}
 LOCAL_START = -4
 # So much may wait for its upload, besides two segments.
 SLACK_BYTES = 64 << 20

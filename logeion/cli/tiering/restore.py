@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Mapping
 from functools import partial
 from typing import NamedTuple
 
+from logeion.cli.backups.backlog import UPLOADING, Backlog
 from logeion.cli.backups.refill import send_copy
 from logeion.cli.backups.shared import THROTTLE
 from logeion.cli.backups.source import END, SourceCluster
@@ -29,7 +30,6 @@ from logeion.wire.batch import iter_headers
 from logeion.wire.copies import MARK, MIRROR_VERSION, RESTORE, SOURCE_ID
 from logeion.wire.errors import InvalidConfigError, TopicAlreadyExistsError
 
-from logeion.cli.backups.backlog import UPLOADING, Backlog
 from .catalog import UNREADABLE, StoredTopic
 
 # A manifest lacks the defaults of its cluster, and those of this cluster must not delete what was just restored.
