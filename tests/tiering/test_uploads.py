@@ -16,9 +16,10 @@ from logeion.actors.metadata.image import BrokerRegistered
 from logeion.actors.metadata.tiers import TierEnded
 from logeion.actors.tiering import machine
 from logeion.actors.tiering.removals import Removals
+from logeion.log.disk import gaps
 from logeion.log.formats import names as log_names
 from logeion.log.transactions.producers import ProducerStates
-from logeion.tiering import chunks, manifest, names, objects, stores
+from logeion.tiering import chunks, manifest, names, objects, remote_log, stores
 from logeion.tiering.manifest import Manifest
 from logeion.tiering.stores import StoreError
 from tests.log.test_transactions import end, write
@@ -114,16 +115,29 @@ def test_a_log_that_was_compacted_is_uploaded_with_its_gaps(rig: Rig) -> None:
     log.configure(replace(config, compact=True, segment_bytes=220))
     for key in b"axxxxxxbx":
         write(log, -1, bytes([key]))
-    write(log, 7)
-    end(log, 7, commit=False)
     settle(log)
     compact(log, NOW)
     log.configure(config)
     log.set_tier("a")
     rig.run()
-    assert (rig.records(), rig.manifest.remote_end) == (records_of(log), 11)
-    assert list(rig.records())[:3] == [0, 7, 8]
-    assert aborts(rig)[-1] == [abort[:3] for abort in log.aborts.ending_from(0)]
+    assert (rig.records(), rig.manifest.remote_end) == (records_of(log), 9)
+    assert list(rig.records()) == [0, 7, 8]
+
+
+@pytest.mark.parametrize("position", [6, 70], ids=["offset", "record"])
+def test_a_lost_abort_marker_stops_the_upload_until_gaps_are_allowed(rig: Rig, leader: Host, position: int) -> None:
+    write(leader.log, 7)
+    settle(leader.log)
+    end(leader.log, 7, commit=False)
+    write(leader.log, 7)
+    end(leader.log, 7, commit=True)
+    settle(leader.log)
+    flip(leader, 1, position)
+    rig.run()
+    assert (rig.manifest.remote_end, leader.to_node[0].offset) == (0, 1)
+    gaps.allow(leader.log.store, 2, 2)
+    rig.run()
+    assert aborts(rig) == [[(7, 0, 1)]]
 
 
 @pytest.mark.parametrize("position", [7, 9, 15, 16, 70], ids=["offset", "length", "epoch", "magic", "record"])
@@ -364,6 +378,26 @@ def test_a_new_follower_gets_the_state_only_from_its_own_leaders_manifest(rig: R
     assert 7 in ProducerStates.decode_snapshot(state.snapshot)
 
 
+def test_a_follower_of_an_older_generation_deletes_nothing(rig: Rig) -> None:
+    leader = Host(rig, generation=1).become("leader")
+    leader.write(2)
+    follower = Host(rig).copy(leader, 4, 8).become("follower")
+    follower.wanted_end = 4
+    rig.run()
+    assert follower.free_disk() == 0
+    assert "generation 1" in follower.partitions.problems()[0]
+
+
+def test_the_cache_of_indexes_is_bounded(rig: Rig, leader: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(remote_log, "DECODED_BYTES", 1)
+    leader.write(2)
+    rig.run()
+    (first, second), before = rig.manifest.spans, rig.bucket.requests
+    for span in (first, first, second, first):
+        rig.loop.run_until_complete(rig.remote.index(span))
+    assert rig.bucket.requests == before + 3
+
+
 def remover(rig: Rig) -> tuple[Removals, mock.AsyncMock]:
     """End the tier id. Returns the removals of the only registered node, and its requests to the Controller."""
     host = Host(rig)
@@ -391,6 +425,18 @@ def test_a_removal_stays_pending_until_all_own_objects_are_gone(rig: Rig, leader
     rig.bucket.fault = lambda *_: None
     rig.run()
     assert (rig.bucket.objects, asked.call_args.args[0]) == (others, m.FinishRemoval(tier_id="a"))
+
+
+def test_a_removal_waits_until_a_damaged_manifest_is_deleted(rig: Rig, leader: Host) -> None:
+    leader.write(1)
+    rig.run()
+    rig.bucket.objects[MANIFEST] = b""
+    removals, asked = remover(rig)
+    rig.run()
+    assert removals.problems()[0].endswith("or delete it")
+    del rig.bucket.objects[MANIFEST]
+    rig.run()
+    assert (rig.bucket.objects, asked.called) == ({}, True)
 
 
 def test_an_older_generation_removes_nothing(rig: Rig, leader: Host) -> None:
