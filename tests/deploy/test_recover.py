@@ -15,6 +15,7 @@ from logeion import TopicPartition, connect
 from logeion.actors.controller.recovery import Copy, SurvivorReport, first_voter, rewrite
 from logeion.actors.controller.storage import DIRECTORY
 from logeion.actors.metadata.image import MetadataImage, TopicCreated
+from logeion.actors.metadata.tiers import TierEnded, TierStarted
 from logeion.cli.main import cli
 from logeion.errors import ConfigError
 from logeion.log.formats import names
@@ -348,6 +349,23 @@ def test_added_partitions_are_kept_and_a_second_topic_of_a_name_is_reported() ->
     copies = [Copy("t", "id", 2, 0, 1, 0), Copy("t", "other", 0, 0, 1, 0)]
     assert rewrite(recovered, [SurvivorReport(1, "c", 0, (1, 1), copies)]).strays == ["t-0"]
     assert recovered.partition_count == 3
+
+
+@pytest.mark.parametrize(
+    ("known", "newest", "behind", "expected"),
+    [("", "a", "", "a"), ("a", "b", "a", "b"), ("a", "a", "b", "a"), ("a", "", "", "a"), ("", "ended", "b", "")],
+)
+def test_a_tier_id_that_only_the_newest_logs_have_is_kept(known: str, newest: str, behind: str, expected: str) -> None:
+    recovered = image()
+    recovered.apply(TierEnded(topic_id="id", tier_id="ended", name="t", partitions=1))
+    if known:
+        recovered.apply(TierStarted(topic_id="id", tier_id=known))
+    copies = {1: Copy("t", "id", 0, 0, 9, 3, tier_id=newest), 2: Copy("t", "id", 0, 0, 8, 3, tier_id=behind)}
+    findings = rewrite(recovered, [SurvivorReport(node, "c", 0, (1, 1), [copy]) for node, copy in copies.items()])
+    assert (recovered.tier_id("id"), recovered.tier_removals) == (expected, {})
+    adopted = expected != known
+    assert findings.adopted == ["t"] * adopted
+    assert (recovered.topic_config("t", "retention.ms") == "-1") == adopted
 
 
 def test_the_newest_metadata_wins_and_reports_must_fit_together() -> None:
