@@ -295,6 +295,37 @@ class Mirrors(Part):
         return None if found == self.sent[name] else found
 
 
+class Tiered(Part):
+    """A topic of the earlier release is tiered after the upgrade. Each later step meets its records only in the store.
+
+    The topic does not begin at offset 0.
+    """
+
+    def create(self, client):
+        client.admin.create_topic("tiered")
+        send(client, "tiered", [(None, b"deleted")])
+        client.admin.delete_records("tiered", 0, 1)
+        self.sent = []
+
+    def add(self, client, step):
+        if step == "power_cut":
+            client.admin.alter_topic("tiered", set_values={"remote.storage.enable": "true", "local.retention.ms": "1"})
+        with client.producer(transactional_id="tiered") as producer:
+            for value, end in ((b"aborted", producer.abort_transaction), (step.encode(), producer.commit_transaction)):
+                producer.begin_transaction()
+                offset = producer.send("tiered", value).result(WAIT_S).offset
+                end()
+        self.sent.append((offset, step))
+        if step != "upgrade":
+            until(lambda: self.first_on_disk() > offset, WAIT_S, "the records have left all disks", pause_s=0.1)
+
+    def first_on_disk(self):
+        return min(int(file.stem) for file in self.profile.parents[1].glob("host-*/disk/data/tiered-0/*.log"))
+
+    def check(self, client):
+        assert [(row["_offset"], row["value"]) for row in rows(client, "tiered")] == self.sent
+
+
 class Users(Part):
     """Each step has a user, who may read one topic and has a quota."""
 
@@ -324,4 +355,4 @@ class Users(Part):
 
 
 # The plain records come last, so that a power cut finds them in the journal.
-PARTS = (Users, Compacted, Transactions, Groups, Queue, Schemas, Processor, Mirrors, Records)
+PARTS = (Users, Compacted, Transactions, Groups, Queue, Schemas, Processor, Mirrors, Tiered, Records)

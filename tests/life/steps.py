@@ -69,7 +69,10 @@ class Life:
     # The steps
 
     def upgrade(self) -> None:
-        for host in self.hosts.values():
+        """The nodes get a store with the new release. It lies on no host's disk."""
+        (self.folder / "store").mkdir()
+        for node, host in self.hosts.items():
+            self.edit(node, "[cluster]\n", f'[tiering]\nurl = "file://{self.folder}/store"\n\n[cluster]\n')
             (host.folder / "release").unlink()
             (host.folder / "release").symlink_to(ROOT)
             old = host.pids()[0]
