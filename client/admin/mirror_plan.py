@@ -141,7 +141,10 @@ def _topic_warnings(
     for topic in topics.values():
         texts = [f"Logeion has no setting {name}" for name in rules.unknown_settings(topic, defaults)]
         if any(topic.settings.get(name) == "true" for name in TIERED):
-            texts.append("Logeion has no tiered storage, so all records need room on the nodes' disks")
+            texts.append(
+                "tiered storage does not follow: all records need room on the nodes' disks, "
+                "unless you create the empty topic here with remote.storage.enable=true"
+            )
         if not are_ids([topic.topic_id]):
             texts.append("the source has no topic ids, so a topic that is created again may go unnoticed")
         texts += [

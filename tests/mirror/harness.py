@@ -78,7 +78,7 @@ def offsets_now(bootstrap: str, topics: Collection[str], at: int = LATEST, isola
         named = [apis.ListOffsetsTopic(*topic) for topic in asked.items()]
         request = apis.ListOffsetsRequest(replica_id=-1, isolation_level=int(isolation == COMMITTED), topics=named)
         with contextlib.suppress(OSError):
-            for topic in ask(address, LIST_OFFSETS, 7, request).topics:
+            for topic in ask(address, LIST_OFFSETS, 8 if at < EARLIEST else 7, request).topics:
                 found |= {TopicPartition(topic.name, each.partition_index): each.offset for each in topic.partitions}
     return found
 

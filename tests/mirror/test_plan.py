@@ -15,7 +15,7 @@ AN_ID = "1" + ZERO_UUID[1:]
 @pytest.mark.parametrize(
     ("pattern", "topic_id", "settings", "words"),
     [
-        ("shop-*", AN_ID, {"remote.storage.enable": "true"}, "no tiered storage"),
+        ("shop-*", AN_ID, {"remote.storage.enable": "true"}, "tiered storage does not follow"),
         ("shop-*", AN_ID, {"message.format.version": "2.7"}, "no setting message.format.version (shop-1)"),
         ("shop-*", ZERO_UUID, {}, "no topic ids"),
         ("shop-.*", AN_ID, {}, "not a regular expression"),

@@ -27,6 +27,7 @@ from logeion.client.consumer.scan import for_each
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
 from logeion.client.positions import Aborted, TopicPartition
+from logeion.log.config import TIERED, is_on
 from logeion.wire.copies import MARK, SOURCE_ID
 from logeion.wire.errors import LogeionError, OffsetOutOfRangeError
 
@@ -49,6 +50,7 @@ INHERITED = (
     "segment.bytes",
     "segment.ms",
 )
+LOCAL_RETENTION = ("local.retention.bytes", "local.retention.ms")
 
 
 class Positions(NamedTuple):
@@ -168,12 +170,14 @@ async def _replicas(cluster: Cluster, topics: list[TopicInfo]) -> dict[str, int]
 
 async def _described(cluster: Cluster, number: int, topic: TopicInfo, replicas: int) -> SavedTopic:
     own, inherited = {}, {}
-    for config in await Admin(cluster).topic_configs(topic.name):
+    configs = await Admin(cluster).topic_configs(topic.name)
+    tiered = any(config.name == TIERED and is_on(config.value) for config in configs)
+    for config in configs:
         if config.value is None or shared.THROTTLE in config.name:
             continue
         if config.source == "topic":
             own[config.name] = config.value
-        elif config.name in INHERITED:
+        elif config.name in INHERITED or (tiered and config.name in LOCAL_RETENTION):
             inherited[config.name] = config.value
     source_id = own.pop(SOURCE_ID, "")
     return SavedTopic(

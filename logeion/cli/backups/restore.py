@@ -21,18 +21,20 @@ from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.consumer.scan import for_each
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
-from logeion.log.config import VALIDATION_CONFIGS
+from logeion.log.config import SAME_AS_TOTAL, TIERED, VALIDATION_CONFIGS, is_on
 from logeion.wire import apis
 from logeion.wire.copies import MARK, MIRROR_VERSION, RESTORE, SOURCE_ID
 from logeion.wire.errors import (
     ClusterAuthorizationFailedError,
     GroupIdNotFoundError,
+    InvalidConfigError,
     InvalidReplicationFactorError,
     TopicAlreadyExistsError,
 )
 
 from . import archive, queues, shared
 from .archive import SavedTopic, Shared
+from .create import LOCAL_RETENTION
 from .processors import Processors
 from .refill import Refill, new_producer
 from .source import END, SourceCluster
@@ -88,6 +90,11 @@ class Restore:
                 raise CliError(
                     f"{topic.name} needs {topic.replicas} nodes", "start more nodes, or add --replicas N"
                 ) from error
+            except InvalidConfigError as error:
+                if not is_on(topic.settings.get(TIERED)):
+                    raise
+                hint = f"to keep all its records on the nodes' disks, add -c {TIERED}=false"
+                raise CliError(f"the tiered topic {topic.name} is refused: {error}", hint) from error
         self._keeps_offsets = bool(self._topics) and await self._can_keep_offsets()
         changelogs = self._processors.changelogs(self._topics)
         present = SourceCluster(self._cluster, [each for each in await self._admin.topics() if each.name in changelogs])
@@ -155,6 +162,9 @@ class Restore:
         filling = {key: value for key, value in FILLING.items() if key in here}
         if self._keeps_offsets:
             filling[MARK] = RESTORE
+        if is_on(here.get("remote.log.copy.disable")):
+            # Without uploads, the local retention must equal the total one.
+            filling |= dict.fromkeys(LOCAL_RETENTION, str(SAME_AS_TOTAL))
         # Each batch must fit into a segment, also if its codec makes it larger.
         room = int(here["segment.bytes"]) // 2
         limit = min(BATCH_BYTES, int(here["max.message.bytes"]), room)
