@@ -183,6 +183,11 @@ mirror-kills: tools compile ## KILLS=100 of actors and nodes that mirror a loade
 	$(PY) -m tests.soak.mirror_kills --source kafka --kills $(KILLS) --seed $(SEED)
 	$(PY) -m tests.soak.mirror_kills --source logeion --kills $(KILLS) --seed $(SEED)
 
+.PHONY: tiering-kills
+tiering-kills: KILLS = 100
+tiering-kills: tools compile ## KILLS=100 of actors, nodes and MinIO under a tiered topic, judged: SEED=0
+	$(PY) -m tests.soak.tiering_kills --kills $(KILLS) --seed $(SEED)
+
 .PHONY: tools
 tools: install ## fetch foreign clients and brokers into .tools/ and compile the Java programs, for tests and benchmarks
 	$(PY) -m tests.harness.peers fetch

@@ -21,7 +21,7 @@ PARTS = {
     "tests": ["long-tests"],
     "sim": ["sim"],
     "chaos": ["chaos"],
-    "kills": ["transaction-kills", "queue-kills", "registry-kills", "stream-kills", "mirror-kills"],
+    "kills": ["transaction-kills", "queue-kills", "registry-kills", "stream-kills", "mirror-kills", "tiering-kills"],
     "upgrades": ["upgrades", "rolling"],
     "matrix": ["matrix"],
     "containers": ["containers"],
