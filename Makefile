@@ -208,6 +208,12 @@ acl-peer: tools ## record what a real Apache Kafka denies, and compare Logeion w
 	$(PY) -m tests.access.table
 	$(PY) -m pytest -s tests/access/test_table.py tests/access/test_decisions.py
 
+.PHONY: tiering-peer
+tiering-peer: tools ## record the offsets and refusals of a tiering Apache Kafka, and compare Logeion with them
+	$(PY) -m tests.harness.peers fetch tiering
+	$(PY) -m tests.tiering.peer
+	$(PY) -m pytest tests/tiering/test_as_kafka.py
+
 .PHONY: securing
 securing: install ## secure a running cluster of three nodes under load
 	$(PY) -m tests.soak.securing

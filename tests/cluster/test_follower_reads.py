@@ -194,4 +194,4 @@ def test_clients_read_in_their_rack_and_go_back_when_the_follower_is_cut_off(clu
         for topic in clients:
             produce(cluster, topic, 3)
         until(lambda: all_have(6), WITHIN_S, read)
-    assert read == dict.fromkeys(clients, [*range(6)])
+    assert read == {topic: [*range(6)] for topic in clients}

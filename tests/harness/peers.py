@@ -41,6 +41,7 @@ MIRROR_POM = ROOT / "tests/interop/java/mirror.xml"
 MIRROR_LIBS = TOOLS / "mirror/libs"
 STREAMS_LIBS, FLINK_LIBS = TOOLS / "streams/libs", TOOLS / "flink/libs"
 AVRO_LIBS = TOOLS / "avro/libs"
+TIERING_LIBS = TOOLS / "tiering/libs"
 # The programs in tests/interop/java that need other jars than Kafka's alone.
 PROGRAM_LIBS = {
     "AvroVerdicts": (AVRO_LIBS,),
@@ -209,10 +210,11 @@ FETCHERS: dict[str, Callable[[], None]] = {
     "minio": fetch_minio,
     **{name: partial(fetch_environment, name) for name in ("faststream", "quixstreams")},
 }
-# Fetched only by name: they are large, and only `make exactly-once` and the trials of queues need them.
+# Fetched only by name: only `make exactly-once`, `make tiering-peer` and the trials of queues need them.
 FRAMEWORKS: dict[str, Callable[[], None]] = {
     "queues": partial(fetch_jars, KAFKA_POM, QUEUES_LIBS, f"-Dkafka.version={QUEUES_VERSION}"),
     "flink": partial(fetch_jars, KAFKA_POM.with_name("flink.xml"), FLINK_LIBS),
+    "tiering": partial(fetch_jars, KAFKA_POM.with_name("tiering.xml"), TIERING_LIBS, "-DexcludeTransitive=true"),
 }
 
 
@@ -295,6 +297,7 @@ def kafka_broker(
     ready: Ready = wait_ready,
     libs: Path = KAFKA_LIBS,
     jvm: list[str] = KAFKA_JVM,
+    plugins: Sequence[Path] = (),
 ) -> Iterator[Peer]:
     """Start Apache Kafka (one KRaft node) on the data in a folder, formatted first if it is new; stopped at the end."""
     port, controller_port = free_ports(2)
@@ -303,7 +306,7 @@ def kafka_broker(
     properties.write_text(kafka_properties(folder / "data", port, controller_port, overrides or {}))
     format_it = ["format", "--standalone", "--ignore-formatted", "-t", "AAAAAAAAQACAAAAAAAAAAQ", "-c", str(properties)]
     subprocess.run(java("kafka.tools.StorageTool", *format_it, libs=[libs]), check=True, capture_output=True)
-    command = java("kafka.Kafka", str(properties), jvm=jvm, libs=[libs])
+    command = java("kafka.Kafka", str(properties), jvm=jvm, libs=[libs, *plugins])
     version = QUEUES_VERSION if libs == QUEUES_LIBS else kafka_version()
     with running("Apache Kafka", version, command, port, folder / "kafka.log", ready) as peer:
         yield peer
