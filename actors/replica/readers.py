@@ -31,6 +31,7 @@ class Readers:
     def publish(self) -> None:
         """Answer the watches for which there is news."""
         log, machine = self._log, self._machine
+        # Retention may delete segments unannounced. A gateway that misses a segment sends its reader back.
         offsets = (log.start_offset, log.high_watermark, log.end_offset)
         follows = machine.connected_now and machine.node in machine.slice.isr
         for lane, (request, watch) in list(self._waiting.items()):
@@ -67,6 +68,7 @@ def state_of(log: Log, epoch: int) -> Advanced:
         epoch=epoch,
         epoch_start=-1,
         log_start=log.start_offset,
+        local_start=log.local_start if log.local_start > log.start_offset else -1,
         high_watermark=log.high_watermark,
         end=log.end_offset,
         segment=segment,

@@ -42,7 +42,8 @@ FOR_EVER_MS = 300_000
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
-    with served(tmp_path_factory.mktemp("racks"), list(RACKS.values()), SETTINGS) as nodes:
+    store = f'[tiering]\nurl = "{tmp_path_factory.mktemp("store").as_uri()}"\n'
+    with served(tmp_path_factory.mktemp("racks"), list(RACKS.values()), SETTINGS + store) as nodes:
         yield nodes
 
 
@@ -128,6 +129,25 @@ def test_a_follower_holds_back_an_open_transaction_and_names_an_aborted_one(clus
         assert (offsets(held), held.last_stable_offset) == ([0, 1, 2], 3)
         ended = fetch(cluster, 2, "stable", 3, "b", isolation_level=1)
     assert [transaction.first_offset for transaction in ended.aborted_transactions] == [3]
+
+
+def test_only_the_leader_serves_the_remote_tier(cluster: Served) -> None:
+    create(cluster, "tiered")
+    with logeion.connect(cluster.bootstrap) as client:
+        client.admin.alter_topic("tiered", set_values={"remote.storage.enable": "true", "local.retention.ms": "1"})
+    until(lambda: offsets(fetch(cluster, 2, "tiered", 0, "b")) != [0, 1, 2], WITHIN_S, pause_s=0.05)
+    assert fetch(cluster, 2, "tiered", 0, "b").error_code == SENT_BACK
+    until(lambda: offsets(fetch(cluster, 1, "tiered", 0, "b")) == [0, 1, 2], WITHIN_S, pause_s=0.05)
+    assert fetch(cluster, 1, "tiered", 3, "b").preferred_read_replica == 2
+
+
+def test_a_follower_that_crashes_sends_its_reader_back_and_then_serves_again(cluster: Served) -> None:
+    create(cluster, "crash")
+    with WireClient(cluster.listener(2)) as follower:
+        follower.send(FETCH, 12, request("crash", 3, "b"))
+        cluster.ask("chaos", "kill", "replica/crash-0@2", "--yes")
+        assert only(follower.receive(FETCH, 12)).error_code == SENT_BACK
+    until(lambda: offsets(fetch(cluster, 2, "crash", 0, "b")) == [0, 1, 2], WITHIN_S)
 
 
 # Each of these is a consumer in rack c. It yields a function that returns the offsets which have arrived meanwhile.
