@@ -30,9 +30,14 @@ def expected(kafkas: Answers) -> Answers:
     """Kafka's answers, with the differences that the manual names."""
     answers = dict(kafkas)
     for topic in TOPICS:
-        start, local_start = (int(kafkas[f"{topic}: list {which}"].split()[1].rstrip(",")) for which in (-2, -4))
+        start, local_start, uploaded = (
+            int(kafkas[f"{topic}: list {which}"].split()[1].rstrip(",")) for which in (-2, -4, -5)
+        )
         if start < local_start:
             answers[f"{topic}: list -3"] = LARGEST[start]
+        if uploaded < start:
+            # Kafka goes on naming the last uploaded offset after its deletion.
+            answers[f"{topic}: list -5"] = "offset -1, time -1, epoch -1"
     return answers
 
 
