@@ -57,6 +57,7 @@ def test_settings_travel_as_bytes() -> None:
         ('[storage]\nflush = "never"\n', ["storage.flush"]),
         ('[topics.configs]\n"retention.msx" = "1"\n', ["topics.configs", "retention.ms"]),
         ('[topics.configs]\n"logeion.mirror" = "east"\n', ["topics.configs", "cannot be a default"]),
+        ('[topics.configs]\n"remote.storage.enable" = "true"\n', ["topics.configs", "cannot be a default"]),
         ("[listeners]\nbind = []\n", ["listeners.bind"]),
         ('[listeners]\nadvertise = "host:port"\n', ["listeners.advertise", "port"]),
         ("[limits]\nframe_bytes = 100\n", ["first_frame_bytes"]),

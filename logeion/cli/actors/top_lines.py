@@ -181,8 +181,9 @@ def _headline(overview: Answer, groups: int) -> Text:
     controller = "no controller" if overview["controller"] is None else f"controller {overview['controller']}"
     partitions = count(overview["partitions"], "partition") + (f" ({', '.join(facts)})" if facts else "")
     health = ("healthy", "bold green") if overview["healthy"] else ("unhealthy", "bold red")
+    tiering = "tiered storage fails, " if overview.get("tiering") else ""
     return Text.assemble(
-        health, f": {count(overview['topics'], 'topic')}, {partitions}, {count(groups, 'group')}, {controller}"
+        health, f": {tiering}{count(overview['topics'], 'topic')}, {partitions}, {count(groups, 'group')}, {controller}"
     )
 
 
