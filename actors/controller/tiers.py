@@ -54,7 +54,7 @@ def ended(image: MetadataImage, topic: Topic) -> list[MetadataRecord]:
     tier_id = image.tier_id(topic.topic_id)
     if not tier_id:
         return []
-    return [TierEnded(topic_id=topic.topic_id, tier_id=tier_id, name=topic.name, partitions=len(topic.partitions))]
+    return [TierEnded(topic_id=topic.topic_id, tier_id=tier_id, name=topic.name)]
 
 
 def removed(image: MetadataImage, tier_id: str) -> list[MetadataRecord]:

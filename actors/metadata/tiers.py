@@ -21,7 +21,6 @@ class TierEnded(MetadataEntry, frozen=True, kw_only=True):
     topic_id: str
     tier_id: str
     name: str
-    partitions: int
 
 
 class TierRemoved(MetadataEntry, frozen=True, kw_only=True):

@@ -357,7 +357,7 @@ def test_added_partitions_are_kept_and_a_second_topic_of_a_name_is_reported() ->
 )
 def test_a_tier_id_that_only_the_newest_logs_have_is_kept(known: str, newest: str, behind: str, expected: str) -> None:
     recovered = image()
-    recovered.apply(TierEnded(topic_id="id", tier_id="ended", name="t", partitions=1))
+    recovered.apply(TierEnded(topic_id="id", tier_id="ended", name="t"))
     if known:
         recovered.apply(TierStarted(topic_id="id", tier_id=known))
     copies = {1: Copy("t", "id", 0, 0, 9, 3, tier_id=newest), 2: Copy("t", "id", 0, 0, 8, 3, tier_id=behind)}

@@ -406,7 +406,7 @@ def remover(rig: Rig) -> tuple[Removals, mock.AsyncMock]:
         node=host.cluster.node, incarnation="", directory_id="", host="", port=0, broker_epoch=0,
         features=OFFERED_WITH_STORE,
     )  # fmt: skip
-    rig.image.apply(TierEnded(topic_id=TOPIC_ID, tier_id="a", name="t", partitions=1))
+    rig.image.apply(TierEnded(topic_id=TOPIC_ID, tier_id="a", name="t"))
     removals = Removals(host.context)
     removals.follow()
     return removals, host.cluster.ask_controller

@@ -65,7 +65,7 @@ def test_each_switching_on_has_a_new_tier_id_and_each_end_is_a_pending_removal(w
     assert (image.tiers, list(image.tier_removals)) == ({}, [second])
     assert [msgspec.to_builtins(record) for record in world.log if isinstance(record, TierRecord)][2:] == [
         {"type": "TierStarted", "topic_id": topic, "tier_id": second},
-        {"type": "TierEnded", "topic_id": topic, "tier_id": second, "name": "t", "partitions": 1},
+        {"type": "TierEnded", "topic_id": topic, "tier_id": second, "name": "t"},
         {"type": "TierRemoved", "tier_id": first},
     ]
 
