@@ -133,11 +133,12 @@ matrix: install ## the compiled wheel on each Python and on Debian's kernel, the
 	$(PY) -m tests.matrix $(PARTS)
 
 .PHONY: sim
-sim: install ## simulate a whole cluster, transactions, queues, mirrors, a group's machine and the quorum's Raft: SEEDS=10000 worlds each from SEED=0 on
+sim: install ## simulate a whole cluster, transactions, queues, mirrors, tiered storage, a group's machine and the quorum's Raft: SEEDS=10000 worlds each from SEED=0 on
 	$(PY) -m tests.sim.cluster_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
 	$(PY) -m tests.sim.transaction_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
 	$(PY) -m tests.sim.queue_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
 	$(PY) -m tests.sim.mirror_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
+	$(PY) -m tests.sim.tiering_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
 	$(PY) -m tests.sim.group_world --start $(SEED) --seeds $(SEEDS) --protocol classic
 	$(PY) -m tests.sim.group_world --start $(SEED) --seeds $(SEEDS) --protocol consumer
 	$(PY) -m tests.sim.raft_world --start $(SEED) --seeds $(SEEDS)

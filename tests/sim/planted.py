@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.sim import cluster_world, group_world, queue_world, raft_world
+from tests.sim import cluster_world, group_world, queue_world, raft_world, tiering_world
 from tests.sim import test_bad_copies as copies
 from tests.sim import test_group_world as group
 from tests.sim import test_groups_on_cluster as members
@@ -30,12 +30,13 @@ from tests.sim import test_scenarios_mirrors as moves
 from tests.sim import test_scenarios_queues as jobs
 from tests.sim import test_scenarios_raft as raft
 from tests.sim import test_scenarios_settings as files
+from tests.sim import test_scenarios_tiering as tiers
 from tests.sim import test_scenarios_transactions as txn
 from tests.sim import test_unclean as unclean
 from tests.sim import test_voters as quorum
 from tests.sim.cluster_world import ClusterWorld, Crashed
 from tests.sim.mirror_world import MirrorWorld
-from tests.sim.plants import cluster, groups, hangs, mirrors, queues, settings, transactions, voters
+from tests.sim.plants import cluster, groups, hangs, mirrors, queues, settings, tiering, transactions, voters
 from tests.sim.transaction_world import TransactionWorld
 from tests.sim.world.engine import Stuck, Violated
 from tests.sim.world.process import Process
@@ -52,6 +53,8 @@ TRANSACTIONS = partial(live, kind=TransactionWorld)
 QUEUES = partial(live, kind=queue_world.QueueWorld)
 QUEUES_ON_TWO = partial(QUEUES, first=3, step=len(queue_world.SHAPES))
 MIRRORS = partial(live, kind=MirrorWorld)
+TIERS = partial(live, kind=tiering_world.TieringWorld)
+TIERS_UNCLEAN = partial(TIERS, first=tiering_world.UNCLEAN, step=len(tiering_world.SHAPES))
 MOVING = partial(live, first=3, step=cluster_world.MOVING)
 BAD_DISK = partial(live, first=6, step=cluster_world.BAD_DISK)
 UNCLEAN = partial(live, first=cluster_world.CLASS, step=cluster_world.UNCLEAN)
@@ -338,6 +341,40 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     moves.test_an_open_transaction_needs_force_which_lists_and_aborts_it: [
         Plant(mirrors.promoted_within_a_transaction, "M5: .* a transaction is open", MIRRORS),
         Plant(mirrors.copied_transactions_left_open, "M6: .* hangs", MIRRORS),
+    ],
+    tiers.test_segments_stay_on_both_disks_while_the_store_damages_their_uploads: [
+        Plant(tiering.upload_not_read_back, "S2: .* is damaged", TIERS),
+        Plant(tiering.follower_deletes_unrecorded, "S1: .* on 2", TIERS),
+    ],
+    tiers.test_a_reader_of_damaged_or_unreachable_chunks_gets_an_error_that_it_retries: [
+        Plant(tiering.download_not_checked, "I1: a consumer", TIERS),
+        Plant(tiering.store_failure_is_out_of_range, "S5: .* out of range", TIERS),
+    ],
+    tiers.test_old_segments_outlive_a_sweep_and_a_power_cut_and_are_found_by_time: [
+        Plant(tiering.sweep_skips_pages, "S3: .* while the manifest names it", TIERS),
+        Plant(tiering.local_start_taken_for_log_start, "S4", TIERS),
+        Plant(tiering.only_the_disk_is_searched, "S6", TIERS),
+    ],
+    tiers.test_a_late_write_of_the_manifest_takes_nothing_back: [
+        Plant(tiering.manifest_written_blindly, "S2: .* is missing|S3: .* drops", TIERS),
+    ],
+    tiers.test_a_leader_that_was_replaced_unawares_cannot_claim_the_manifest_back: [
+        Plant(tiering.old_leader_claims, "S2: .* replaces one of epoch", TIERS),
+    ],
+    tiers.test_a_new_replica_that_comes_to_lead_knows_a_producer_of_the_remote_records: [
+        Plant(tiering.remote_producers_forgotten, "I7: .* twice", TIERS),
+    ],
+    tiers.test_a_remote_segment_lists_a_transaction_that_was_aborted_segments_later: [
+        Plant(tiering.later_aborts_unlisted, "T1: a reader", TIERS),
+    ],
+    tiers.test_an_unclean_leader_sets_the_other_history_aside_though_its_own_log_is_longer: [
+        Plant(tiering.histories_not_compared, "S2: .* the committed batch", TIERS_UNCLEAN),
+    ],
+    tiers.test_a_follower_sends_its_reader_back_for_remote_records_and_when_it_is_cut_off: [
+        Plant(tiering.follower_says_out_of_range, "S5: a follower", TIERS),
+    ],
+    tiers.test_a_follower_serves_no_record_above_its_high_watermark: [
+        Plant(tiering.follower_serves_to_its_end, "I6: 2 tells of the watermark", TIERS),
     ],
 }
 PLANTS = {plant.patch.__name__: (plant, scenario) for scenario, plants in SCENARIOS.items() for plant in plants}

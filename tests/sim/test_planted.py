@@ -13,7 +13,7 @@ import pytest
 from tests.sim import planted
 from tests.sim.cluster_world import Crashed
 from tests.sim.planted import PLANTS, complaint
-from tests.sim.plants import cluster, groups, hangs, mirrors, queues, transactions, voters
+from tests.sim.plants import cluster, groups, hangs, mirrors, queues, tiering, transactions, voters
 from tests.sim.stage import Stage
 from tests.sim.world.engine import Stuck, Violated
 from tests.sim.world.gateway_history import Heard
@@ -37,7 +37,7 @@ def test_a_planted_bug_breaks_its_rule_in_a_scenario_that_is_clean_without_it(na
 
 
 def test_every_patch_has_a_scenario() -> None:
-    for module in (cluster, groups, hangs, mirrors, queues, transactions, voters):
+    for module in (cluster, groups, hangs, mirrors, queues, tiering, transactions, voters):
         own = {name for name, patch in getmembers(module, isfunction) if patch.__module__ == module.__name__}
         assert {name for name in own if not name.startswith("_")} <= PLANTS.keys()
 

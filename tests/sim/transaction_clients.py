@@ -60,14 +60,17 @@ class Caller(AsyncProcess):
         self.done = False
         self.loop.create_task(life).add_done_callback(ended)
 
+    def whom(self, truth: Truth) -> int | None:
+        """The host that leads this partition, as some host believes."""
+        found = self.world.who_leads(truth.key, self.host)
+        return found and found[0].number
+
     async def connect(self, truth: Truth) -> bool:
-        """To the host that leads this partition, as some host believes."""
         if truth.directory in self._connections:
             return True
-        found = self.world.who_leads(truth.key, self.host)
-        if found is None:
+        number, dialled = self.whom(truth), self.loop.create_future()
+        if number is None:
             return False
-        number, dialled = found[0].number, self.loop.create_future()
         self.world.network.dial(
             self, lambda: self.world.a_gateway(number), dialled.set_result, lambda: dialled.set_result(None), number
         )
@@ -199,7 +202,8 @@ class Producer(Caller):
     async def _transact(self, transaction: Transaction) -> None:
         plan = self.chance.choices(("commit", "abort", "give up", "dawdle", "be replaced"), (5, 2, 2, 0.7, 1))[0]
         self.world.note(f"{self.name} (bumps: {self.bumps}) begins {transaction} and will {plan}")
-        partitions = self.chance.sample(self.world.partitions(TOPIC), self.chance.choice((1, 2, 2)))
+        partitions = self.world.partitions(TOPIC)
+        partitions = self.chance.sample(partitions, min(self.chance.choice((1, 2, 2)), len(partitions)))
         if not self.bumps:
             await self._add(partitions)
             transaction.may_reopen = self.unsure

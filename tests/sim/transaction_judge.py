@@ -37,6 +37,10 @@ def records_of(batch: Batch) -> list[Record]:
     return read_records(whole, max_bytes=1 << 20, check_crc=False, control=True)
 
 
+def is_transactional(batch: Batch) -> bool:
+    return bool(batch.body[_FLAGS_AT] & TRANSACTIONAL)
+
+
 def decision_of(batch: Batch) -> bool | None:
     """Whether this marker commits; None for a batch of records."""
     return records_of(batch)[0].key == b"\0\0\0\1" if batch.body[_FLAGS_AT] & CONTROL else None
@@ -123,7 +127,7 @@ class TransactionJudge:
                 for record in records_of(batch):
                     self._decided.add(state := _STATE.unpack_from(record.value or b""))
                     self._states[record.key] = state[2]
-            elif batch.body[_FLAGS_AT] & TRANSACTIONAL:
+            elif is_transactional(batch):
                 self._enter(ledger, batch, f"offset {batch.base} of {truth.directory}")
 
     def _enter(self, ledger: Ledger, batch: Batch, where: str) -> None:

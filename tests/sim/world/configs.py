@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from logeion.actors.settings import config
+from logeion.actors.settings.tiering import TieringSection
 
 if TYPE_CHECKING:
     from tests.sim.world.hosts import Host
@@ -57,6 +58,7 @@ def config_of(on: Host) -> config.Config:
         node=config.NodeSection(
             id=on.number,
             data_dir=DATA,
+            rack=f"rack-{on.number}" if settings.tiering else None,
             starts=4,
             workers=settings.workers,
             gateways=settings.gateways or 1,
@@ -78,7 +80,9 @@ def config_of(on: Host) -> config.Config:
             lag_time_max_ms=int(settings.lag_time_max_s * 1000),
             fetch_wait_ms=settings.wait_ms,
             fetch_max_bytes=settings.fetch_bytes,
+            selector="rack" if settings.tiering else "leader",
         ),
+        tiering=TieringSection(url="s3://simulated" if settings.tiering else ""),
         scrub=config.ScrubSection(interval_ms=settings.scrub_ms, bytes_per_s=1 << 28),
         storage=config.StorageSection(metadata_snapshot_bytes=settings.snapshot_bytes),
         topics=config.TopicsSection(configs={key: value for key, value in defaults.items() if value is not None}),

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from logeion.actors import messages as m
+from logeion.actors.kinds import WHILE_NEEDED, kind_of, placed
 from logeion.actors.messages.exit_codes import EXIT_STORAGE
 from logeion.actors.runtime.specs import ActorSpec
 from logeion.actors.settings.config import Config
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 
 COMMAND = m.Hello(actor="command", kind="command", node=0, pid=0)
 # The fixed actors that have incarnations.
-NUMBERED = ("gateway/", "mirror/")
+NUMBERED = ("gateway/", "mirror/", "tiering/")
 
 
 def names(number: int, gateways: int) -> list[str]:
@@ -55,9 +56,9 @@ class Host:
         self.broken_since = -1.0
         self.processes: dict[str, Process] = {}
         self.incarnations: dict[str, int] = {}
-        # How many gateways and mirror processes were ever started here.
+        # How many numbered actors were ever started here.
         self._numbered = 0
-        self._needs_mirror = False
+        self._needed: list[str] = []
         self._restarts: dict[str, int] = {}
         self._pid = number * 100_000
 
@@ -113,7 +114,7 @@ class Host:
         self.world.engine.after(self.world.engine.random.uniform(0.002, 0.015), self._fix, fixed, tree)
 
     def _fix(self, fixed: str, tree: int) -> None:
-        is_needed = self._needs_mirror or not fixed.startswith("mirror/")
+        is_needed = kind_of(fixed) in self._needed or kind_of(fixed) not in placed(WHILE_NEEDED)
         if self.up and tree == self.tree and fixed not in self.processes and is_needed:
             if fixed.startswith(NUMBERED):
                 self._numbered += 1
@@ -124,7 +125,7 @@ class Host:
         """Everything dies at once: ``kill -9`` of the whole tree, or the power."""
         if not self.up:
             return
-        self.up = self._needs_mirror = False
+        self.up, self._needed = False, []
         processes, self.processes = self.processes, {}
         self.incarnations.clear()
         for process in processes.values():
@@ -160,12 +161,14 @@ class Host:
                 engine.after(engine.random.uniform(0.002, 0.015), self._fork, message, tree)
             case m.StopActor(actor=actor, incarnation=incarnation, force=force):
                 engine.after(self.world.network.local_delay(), self._stop, actor, incarnation, force)
-            case m.KeepActors(kinds=kinds) if self._needs_mirror != ("mirror" in kinds):
-                self._needs_mirror, actor = "mirror" in kinds, f"mirror/{self.number}"
-                if self._needs_mirror:
-                    self._after_fork(actor, tree)
-                else:
-                    engine.after(0.001, self._stop, actor, self.incarnations.get(actor), False)
+            case m.KeepActors(kinds=kinds):
+                changed, self._needed = sorted(set(kinds) ^ set(self._needed)), list(kinds)
+                for kind in changed:
+                    actor = f"{kind}/{self.number}"
+                    if kind in kinds:
+                        self._after_fork(actor, tree)
+                    else:
+                        engine.after(0.001, self._stop, actor, self.incarnations.get(actor), False)
             case m.ListActors():
                 # In its turn: whoever is to be started before is in it.
                 self._list_actors(message.number)

@@ -173,7 +173,8 @@ class LogView:
         )
         if not grown:
             self._files = files = {}
-            self.batches, self.bases = [], []
+            self.batches = self.below(names, int(logs[0][:-4])) if names and logs else []
+            self.bases = [batch.base for batch in self.batches]
             self.shape += 1
             self.compared = self._reading = 0
         for name in logs:
@@ -184,6 +185,10 @@ class LogView:
         self._order = list(files.values())
         self._read_on()
         return not grown
+
+    def below(self, names: dict[str, Inode], offset: int) -> list[Batch]:
+        """The log's batches below its first segment. Only a tiered log has any."""
+        return []
 
     def _with_journals(self, names: dict[str, Inode]) -> dict[str, Inode]:
         links: dict[str, list[tuple[Inode, bytes, int]]] = {}

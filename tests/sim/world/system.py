@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from logeion.actors.lanes.lane import Lane, LaneClosed, LaneTimeout, OnClosed, OnLane, OnMessage
 from logeion.actors.lanes.multiplexer import HELLO_S
 from logeion.actors.runtime.system import System
+from logeion.tiering.stores import ObjectStore
+from tests.sim.world.bucket import SimStore
 from tests.sim.world.lanes import SimLane, SimListener, SimStream
 from tests.sim.world.virtual_loop import AsyncProcess, Exited
 
@@ -64,6 +66,9 @@ class SimSystem(System):
 
     def threads(self, most: int, name: str) -> Executor:
         return SimThreads(self.process)
+
+    def object_store(self) -> ObjectStore:
+        return SimStore(self.process.world.bucket, self.process)  # type: ignore[attr-defined]
 
     # Lanes
 
@@ -188,6 +193,8 @@ class SimThreads(Executor):
 
     def _work(self) -> None:
         future, work = self._waiting.popleft()
+        if not future.set_running_or_notify_cancel():
+            return
         process = self._process
         process.in_thread = True
         try:

@@ -96,6 +96,8 @@ class Settings(msgspec.Struct, kw_only=True):
     # Consumer groups (with a gateway on each host), and the partitions that hold what they commit.
     groups: int = 0
     offsets_partitions: int = 1
+    # The nodes have an object store. Each is a rack of its own, and its followers serve that rack.
+    tiering: bool = False
 
     @property
     def topic_defaults(self) -> Mapping[str, str]:

@@ -1,0 +1,183 @@
+"""Scenarios of tiered storage, under the judge of ``tiering_world``. Each ends with a reader of both tiers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from typing import Any
+
+from logeion.tiering.names import CHUNK
+from tests.sim.clients.clients import Producer
+from tests.sim.stage import FAR
+from tests.sim.test_scenarios_transactions import Client, TransactionStage
+from tests.sim.tiering_clients import Visitor
+from tests.sim.tiering_faults import TieringFaults
+from tests.sim.tiering_world import BUSY, Plan, TieringWorld
+from tests.sim.world.bucket import DAMAGED, LATE, REFUSED
+
+PAIR = {"nodes": 2, "replicas": 2, "assigned": [1, 2]}
+# The only voter has no replica, so it outlives both.
+APART = {"nodes": 3, "replicas": 2, "assigned": [2, 3]}
+
+
+class TieringStage(TransactionStage, TieringWorld):
+    """One partition, whose segments leave the disks as soon as they may."""
+
+    faults: TieringFaults
+
+    def __init__(self, transactions: bool = False, **settings: Any) -> None:
+        self.plan = Plan(transactions=transactions, local_bytes=-1)
+        quick = {"heartbeat_s": 0.2, "session_s": 0.6, "lag_time_max_s": 0.5}
+        super().__init__(partitions=1, tiering=True, segment_bytes=1024, **quick | settings)
+        self.faults = TieringFaults(self, until=0.0)
+
+    def write(self, batches: int) -> None:
+        producer = Producer(self, BUSY + len(self.clients), self.key, FAR, 0.0)
+        self.clients.append(producer)
+        self.send(producer, batches)
+
+    def offload(self, batches: int = 0) -> None:
+        """Write so many batches, and wait until the leader's disk has none."""
+        self.write(batches)
+        self.wait(lambda: self.first_segment(self.truth.newest.leader, self.truth) == self.truth.end)
+
+    @contextmanager
+    def store(self, fate: str, verb: str, suffix: str = "") -> Iterator[list[str]]:
+        """Such requests have this fate meanwhile. The list gets their keys."""
+        met: list[str] = []
+
+        def decide(_process: object, asked: str, key: str) -> str:
+            if asked != verb or not key.endswith(suffix):
+                return ""
+            met.append(key)
+            return fate
+
+        before, self.bucket.fate = self.bucket.fate, decide
+        yield met
+        self.bucket.fate = before
+
+    def fetch_until(self, event: str, visitor: Visitor, position: int) -> None:
+        async def fetch() -> None:
+            while event not in self.gateway_judge.counts:
+                await visitor.fetch(position)
+
+        self.gateway_judge.counts.pop(event, None)
+        self.do(visitor, fetch())
+
+    def hand_to(self, node: int) -> None:
+        self.wait(lambda: node in self.isr)
+        while not self.leads(node):
+            self.faults.prefer(self.truth, node)
+            self.pause(0.2)
+
+
+@contextmanager
+def tiered(**settings: Any) -> Iterator[TieringStage]:
+    with TieringStage.patched(), closing(TieringStage(**settings)) as stage:
+        yield stage
+        stage.finish()
+
+
+def test_segments_stay_on_both_disks_while_the_store_damages_their_uploads() -> None:
+    with tiered(**PAIR) as stage, stage.store(DAMAGED, "put", CHUNK) as damaged:
+        stage.write(6)
+        stage.pause(1.0)
+        assert damaged and [stage.first_segment(node, stage.truth) for node in (1, 2)] == [0, 0]
+
+
+def test_a_reader_of_damaged_or_unreachable_chunks_gets_an_error_that_it_retries() -> None:
+    with tiered() as stage:
+        stage.offload(4)
+        stage.bucket.damages = ["epoch"]
+        for position, fate in enumerate((DAMAGED, REFUSED)):
+            with stage.store(fate, "get", CHUNK):
+                stage.fetch_until("KAFKA_STORAGE_ERROR", Visitor(stage, stage.key), position)
+
+
+def test_old_segments_outlive_a_sweep_and_a_power_cut_and_are_found_by_time() -> None:
+    with tiered() as stage:
+        stage.offload(20)
+        stage.pause(2.0)
+        stage.down(1, power=True).start()
+        stage.settle()
+        stage.visit(stage.truth, lambda visitor: visitor.search(0))
+    assert {"page recorded", "remote search"} <= set(stage.gateway_judge.counts)
+
+
+def test_a_late_write_of_the_manifest_takes_nothing_back() -> None:
+    with tiered() as stage:
+        stage.offload()
+        stage.bucket.late_s = (3.0, 3.0)
+        with stage.store(LATE, "put_if") as late:
+            stage.write(1)
+            stage.wait(lambda: late)
+        stage.offload(6)
+
+
+def test_a_leader_that_was_replaced_unawares_cannot_claim_the_manifest_back() -> None:
+    with tiered(**APART) as stage:
+        stage.offload()
+        with stage.store(REFUSED, "put_if") as refused:
+            stage.write(1)
+            stage.wait(lambda: refused)
+            stage.isolate(2)
+            (old := stage.hosts[2].processes["tiering/2"]).freeze()
+        stage.wait(
+            lambda: stage.tiers.manifest(stage.truth).epoch == stage.truth.newest.leader_epoch and stage.leads(3)
+        )
+        old.thaw()
+        stage.pause(0.5)
+
+
+def test_a_new_replica_that_comes_to_lead_knows_a_producer_of_the_remote_records() -> None:
+    with tiered(**PAIR) as stage:
+        stage.offload(4)
+        stage.wipe(2).start()
+        stage.wait(lambda: stage.said("gets the state"))
+        stage.hand_to(2)
+
+
+def test_a_remote_segment_lists_a_transaction_that_was_aborted_segments_later() -> None:
+    with tiered(transactions=True) as stage:
+        client = Client(stage)
+        client.open()
+        stage.write(12)
+        client.abort()
+        stage.offload()
+    assert "aborted batch dropped" in stage.gateway_judge.counts
+
+
+def test_an_unclean_leader_sets_the_other_history_aside_though_its_own_log_is_longer() -> None:
+    with tiered(unclean="on", **APART) as stage:
+        stage.offload()
+        stage.down(3)
+        stage.offload(4)
+        with stage.store(REFUSED, "get"):
+            stage.down(2)
+            stage.hosts[3].start()
+            stage.write(8)
+            stage.pause(0.5)
+    assert "set aside" in stage.gateway_judge.counts
+
+
+def test_a_follower_sends_its_reader_back_for_remote_records_and_when_it_is_cut_off() -> None:
+    with tiered(**PAIR) as stage:
+        reader = Visitor(stage, stage.key, rack=2)
+        with stage.store(REFUSED, "put"):
+            stage.fetch_until("read at a follower", reader, 0)
+        stage.fetch_until("sent back", reader, 0)
+        with stage.store(REFUSED, "put"):
+            stage.write(1)
+            stage.fetch_until("read at a follower", reader, 1)
+            stage.isolate(2)
+            stage.fetch_until("sent back", reader, 2)
+
+
+def test_a_follower_serves_no_record_above_its_high_watermark() -> None:
+    with tiered(**PAIR) as stage, stage.store(REFUSED, "put"):
+        reader, follower = Visitor(stage, stage.key, rack=2), stage.follower(2)
+        stage.fetch_until("read at a follower", reader, 0)
+        stage.hold(follower, stage.leader(), 0.4)
+        stage.append(stage.leader())
+        stage.wait(lambda: follower.log.end_offset == 2)
+        stage.fetch_until("read at a follower", reader, 1)

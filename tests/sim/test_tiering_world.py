@@ -1,0 +1,47 @@
+"""Tiered storage on the simulated cluster; ``make sim`` runs many more seeds."""
+
+from __future__ import annotations
+
+import multiprocessing
+
+import pytest
+
+from logeion.actors.gateway.core.confirmation import Confirmation
+from tests.sim import test_scenarios_tiering as scenarios
+from tests.sim.cluster_world import run_chunk, tell
+from tests.sim.tiering_world import TieringWorld
+from tests.sim.world.bucket import WRITE_FAULTS
+from tests.sim.world.engine import Violated
+
+SEEDS = 56
+FAULTS = {*WRITE_FAULTS, "stop_store", "crash at a request", "kill_tiering", "replace_replica", "leave_behind"}
+REACHED = {
+    *("page recorded", "object deleted", "retention by time", "retention by size", "start at the remote end"),
+    *("remote read", "remote search", "aborted batch dropped", "KAFKA_STORAGE_ERROR"),
+    *("read at a follower", "sent back"),
+}
+
+
+@pytest.mark.second_tier
+def test_no_seed_breaks_a_rule_of_tiered_storage() -> None:
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        report = pool.apply(run_chunk, ((0, SEEDS, 1), TieringWorld))
+    assert report.failed == []
+    # Seeds in which nothing happens prove nothing.
+    assert report.gateways["chunk recorded"] > 5 * SEEDS
+    assert REACHED - set(report.gateways) == set()
+    assert FAULTS - set(report.faults) == set()
+
+
+def test_one_seed_keeps_the_rules_and_is_one_history() -> None:
+    first, second = TieringWorld(2), TieringWorld(2)
+    tell(first)
+    tell(second)
+    assert first.digest() == second.digest()
+
+
+def test_the_judge_sees_a_cut_off_follower_that_keeps_its_reader(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Random worlds are too short for this bug, so it is not in ``planted``."""
+    monkeypatch.setattr(Confirmation, "unanswered_s", 0.0)
+    with pytest.raises(Violated, match="S5: follower 2 has left the ISR"):
+        scenarios.test_a_follower_sends_its_reader_back_for_remote_records_and_when_it_is_cut_off()
