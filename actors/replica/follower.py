@@ -418,7 +418,7 @@ class FollowerService:
         try:
             self.log.reset_to_remote(
                 found.remote_end,
-                log_start=found.log_start,
+                log_start=max(found.log_start, self.log.start_offset),  # the manifest's may lag behind the leader's
                 epochs=found.epochs,
                 snapshot=found.snapshot,
                 newest_ms=found.youngest_ms,

@@ -137,6 +137,17 @@ def test_a_new_replica_that_comes_to_lead_knows_a_producer_of_the_remote_records
         stage.hand_to(2)
 
 
+def test_a_new_replica_keeps_its_leaders_log_start_while_the_manifest_has_an_older_one() -> None:
+    with tiered(**PAIR) as stage:
+        stage.offload(4)
+        with stage.store(REFUSED, "put_if"):
+            stage.visit(stage.truth, lambda visitor: visitor.delete_before(2))
+            stage.settle()
+            stage.wipe(2).start()
+            stage.wait(lambda: stage.first_segment(2, stage.truth) == 5)
+            assert stage.follower(2).log.start_offset == 2
+
+
 def test_a_remote_segment_lists_a_transaction_that_was_aborted_segments_later() -> None:
     with tiered(transactions=True) as stage:
         client = Client(stage)
