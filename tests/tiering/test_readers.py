@@ -195,3 +195,17 @@ def test_other_partitions_do_not_wait_for_tiering_and_its_crash_loses_no_fetch(n
     for topic in ("slow", "times"):
         (result,) = fetched(wire, topic, wait_ms=HOUR_MS)
         assert numbers(read_records(result.records, max_bytes=2**20))[:3] == [0, 1, 2]
+
+
+def test_a_segment_that_goes_before_the_leader_says_so_is_read_from_the_store(
+    node: Broker, client: logeion.Client, wire: WireClient
+) -> None:
+    client.admin.create_topic("early", partitions=1, configs=TIERED | {"local.retention.bytes": "-2"})
+    with client.producer() as producer:
+        for number in range(40):
+            producer.send("early", value(number))
+    until(lambda: wire.find("early", 0, -5).offset > 0, WAIT_S)
+    min(node.data.glob("early-0/*.log")).unlink()
+    (result,) = fetched(wire, "early", wait_ms=HOUR_MS)
+    assert numbers(read_records(result.records, max_bytes=2**20))[:3] == [0, 1, 2]
+    client.admin.delete_topic("early")
