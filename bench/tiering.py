@@ -20,6 +20,8 @@ import logeion
 from bench.harness import results
 from bench.harness.processes import pss_bytes
 from bench.harness.rounds import Figures, Rounds, finish, in_turn, parser_for
+from logeion.cli.kit.common import run_client
+from logeion.client.admin.operations import Operations
 from logeion.log.reading.lookup import EARLIEST_LOCAL
 from logeion.tiering.names import CHUNK
 from tests.harness.cluster import Cluster, running_cluster
@@ -66,13 +68,14 @@ def download_rate(minio: Minio) -> float:
 def in_sync_s(cluster: Cluster, leader: int) -> float:
     """The mean time in which each of the other nodes joins the ISR with a new replica."""
     replicas, times = [leader], []
-    with logeion.connect(cluster.bootstrap) as client:
-        for node in sorted(set(cluster.nodes) - {leader}):
-            replicas.append(node)
-            began = time.monotonic()
-            assert not any(client.admin.reassign({logeion.TopicPartition(TOPIC, 0): replicas}).values())
-            until(lambda: len(cluster.isr(KEY)) == len(replicas), WAIT_S, "a new replica")
-            times.append(time.monotonic() - began)
+    plan = {logeion.TopicPartition(TOPIC, 0): replicas}
+    for node in sorted(set(cluster.nodes) - {leader}):
+        replicas.append(node)
+        began = time.monotonic()
+        refusals = run_client(cluster.bootstrap, WAIT_S, lambda to: Operations(to).reassign(plan))
+        assert not any(refusals.values()), refusals
+        until(lambda: len(cluster.isr(KEY)) == len(replicas), WAIT_S, "a new replica")
+        times.append(time.monotonic() - began)
     return statistics.mean(times)
 
 

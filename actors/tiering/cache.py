@@ -1,4 +1,4 @@
-"""The node's cache of chunks: files of at most ``tiering.cache_bytes`` in all. The least recently used goes first.
+"""The node's cache of chunks: files of at most ``tiering.cache_bytes`` in all.
 
 Readers share a download, and it goes on without them. Nothing is synced, so each process begins with an empty cache.
 """
@@ -30,15 +30,18 @@ from ..storage.room import Room
 DOWNLOADS_MAX = 8
 # A chunk is removed if no reader has asked for it for so long. That also removes the records of deleted topics.
 UNUSED_S, TRIM_S = 300.0, 5.0
-# The share of the cache for chunks that no reader has asked for yet.
-AHEAD_SHARE = 0.25
+# The share of the cache for chunks that no reader has asked for yet. Each counts for so long: its reader may be gone.
+AHEAD_SHARE, AHEAD_S = 0.25, 20.0
+# So many chunks stay after a reader has gone on to the next. Thus a long read takes little of the page cache, and most
+# of its files are gone before the kernel writes them to the disk.
+PASSED_MAX = 16
 
 Failure = StoreError | StorageError
 
 
 class _File:
-    def __init__(self, chunk: ChunkCached, size: int, used_at: float) -> None:
-        self.chunk, self.size, self.used_at = chunk, size, used_at
+    def __init__(self, prefix: str, chunk: ChunkCached, size: int, used_at: float) -> None:
+        self.prefix, self.chunk, self.size, self.used_at = prefix, chunk, size, used_at
 
 
 class Cache:
@@ -51,9 +54,12 @@ class Cache:
         self._limit = system.config.tiering.cache_bytes
         self._room = Room(system, str(run_dir))
         self._files: OrderedDict[str, _File] = OrderedDict()
+        # The keys of the files, by prefix and end offset.
+        self._by_end: dict[tuple[str, int], str] = {}
         self._downloads: dict[str, asyncio.Task[ChunkCached | Failure]] = {}
         # The sizes of the chunks that no reader has asked for yet.
         self._ahead: dict[str, int] = {}
+        self._passed: dict[str, None] = {}
         self._places, self._writing = asyncio.Semaphore(DOWNLOADS_MAX), asyncio.Lock()
         self._thread = system.threads(1, "cache")
         self._alarm = Alarm(system.loop, self._trim)
@@ -79,6 +85,7 @@ class Cache:
         """The chunk's file. Raises ``StoreError`` or ``StorageError``."""
         key = remote.prefix + chunk.ref.name
         self._ahead.pop(key, None)
+        self._passed.pop(key, None)
         if (file := self._files.get(key)) is not None:
             if self._system.files.exists(f"{self.directory}/{file.chunk.name}"):
                 file.used_at = self._system.loop.time()
@@ -89,6 +96,13 @@ class Cache:
         if not isinstance(result, ChunkCached):
             raise result
         return result
+
+    def passed(self, remote: RemoteLog, offset: int) -> None:
+        """A reader has come to this offset. If a chunk ends there, it is among the first to go."""
+        if (key := self._by_end.get((remote.prefix, offset))) is not None:
+            self._passed[key] = None
+            if len(self._passed) > PASSED_MAX:
+                self._remove(next(iter(self._passed)))
 
     def read_ahead(self, remote: RemoteLog, index: Index, chunk: Chunk) -> bool:
         """Begin the chunk's download. Returns False if that would hinder the chunks that readers wait for."""
@@ -120,7 +134,8 @@ class Cache:
                     if self._room.for_followers < size:
                         raise StorageError(self._room.refusal(), self.directory)
                     await loop.run_in_executor(self._thread, self._write, cached.name, pieces)
-                    self._files[key] = _File(cached, size, loop.time())
+                    self._files[key] = _File(remote.prefix, cached, size, loop.time())
+                    self._by_end[remote.prefix, chunk.end] = key
                     self.size += size
         except (StoreError, StorageError) as error:
             self._ahead.pop(key, None)
@@ -151,12 +166,14 @@ class Cache:
             free = room.for_producers if len(self._files) > DOWNLOADS_MAX else room.for_followers
             if not self._files or size <= min(free, self._limit - self.size):
                 return
-            self._remove(next(iter(self._files)))
+            self._remove(next(iter(self._passed or self._files)))
 
     def _trim(self) -> None:
         now = self._system.loop.time()
         while self._files and self._files[oldest := next(iter(self._files))].used_at + UNUSED_S <= now:
             self._remove(oldest)
+        for key in [key for key in self._ahead if key in self._files and self._files[key].used_at + AHEAD_S <= now]:
+            del self._ahead[key]
         self._make_room(0)
         if self._files:
             self._alarm.set(now + TRIM_S)
@@ -164,6 +181,8 @@ class Cache:
     def _remove(self, key: str) -> None:
         file = self._files.pop(key)
         self._ahead.pop(key, None)
+        self._passed.pop(key, None)
+        self._by_end.pop((file.prefix, file.chunk.end), None)
         self.size -= file.size
         with contextlib.suppress(OSError):
             self._system.files.unlink(f"{self.directory}/{file.chunk.name}")

@@ -109,6 +109,7 @@ class Reads:
         count = AHEAD if self.cache.is_ahead(remote, chunk) else 1
         lane.reply(request, await self.cache.get(remote, index, chunk))
         if wish.ahead:
+            self.cache.passed(remote, offset)
             # The reader meets an error itself, if it gets that far.
             with contextlib.suppress(StoreError):
                 await self._read_ahead(claim, chunk.end, count)

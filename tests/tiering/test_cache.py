@@ -137,7 +137,18 @@ async def test_the_cache_keeps_its_limit_and_the_chunks_in_use(tmp_path: Path) -
 
 
 @pytest.mark.asyncio
-async def test_reading_ahead_takes_only_a_share_of_the_cache(tmp_path: Path) -> None:
+async def test_a_long_read_leaves_only_a_few_chunks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cache, "PASSED_MAX", 2)
+    async with opened(tmp_path) as world:
+        for number, chunk in enumerate(world.chunks):
+            await world.chunk(number)
+            world.cache.passed(world.remote, chunk.start)
+        assert len(world.sizes()) == 3
+
+
+@pytest.mark.asyncio
+async def test_reading_ahead_takes_only_a_share_of_the_cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cache, "TRIM_S", 0.001)
     async with opened(tmp_path, cache_bytes=8 * len(batches(0, [0] * 4))) as world:
 
         def ahead(number: int) -> bool:
@@ -145,7 +156,9 @@ async def test_reading_ahead_takes_only_a_share_of_the_cache(tmp_path: Path) -> 
 
         assert [ahead(number) for number in range(3)] == [True, True, False]
         await world.chunk(0)
-        assert ahead(2)
+        assert ahead(2) and not ahead(3)
+        monkeypatch.setattr(cache, "AHEAD_S", 0.0)
+        await until(lambda: ahead(3))
 
 
 @pytest.mark.asyncio
