@@ -135,3 +135,14 @@ def test_the_installer_says_how_it_is_used(tmp_path: Path) -> None:
         b"exactly one wheel"
         in subprocess.run([tmp_path / "push.sh", "1", "root@127.0.0.1"], capture_output=True).stderr
     )
+
+
+def test_the_keys_of_a_store_are_sent_if_the_folder_has_them(tmp_path: Path) -> None:
+    run("generate", "systemd", "a", "b", "c", "--out", tmp_path)
+    (tmp_path / "logeion-1.whl").touch()
+    (tmp_path / "ssh").write_text("#!/bin/sh\ntar -tf -\n")
+    (tmp_path / "ssh").chmod(0o755)
+    push = 'PATH="$PWD:$PATH" ./push.sh 1 root@127.0.0.1'
+    assert b"tiering.keys" not in subprocess.check_output(push, shell=True, cwd=tmp_path)
+    (tmp_path / "tiering.keys").touch()
+    assert b"tiering.keys" in subprocess.check_output(push, shell=True, cwd=tmp_path)
