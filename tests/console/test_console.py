@@ -32,7 +32,8 @@ pytestmark = pytest.mark.second_tier
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running(tmp_path_factory.mktemp("console"), settings={"log.format": "json"}) as cluster:
+    settings = {"log.format": "json", "tiering.url": tmp_path_factory.mktemp("store").as_uri()}
+    with running(tmp_path_factory.mktemp("console"), settings=settings) as cluster:
         cluster.topic(3, name="orders")
         with logeion.connect(cluster.bootstrap) as client, client.producer() as producer:
             for number in range(300):
@@ -362,9 +363,11 @@ def test_prometheus_has_data_for_every_panel_and_rule(nodes: Cluster, tmp_path: 
     in_rules = [name for name in in_rules if "certificate" not in name]
     with with_source(tmp_path, nodes) as pair, dashboards.scraping(nodes, tmp_path) as evaluate:
         pair.mirrored("standby")
+        tiered = nodes.topic(configs={"remote.storage.enable": "true"})
         dashboards.use(nodes, evaluate)
         assert dashboards.without_data(evaluate, [*panels, *in_rules]) == []
         pair.admin.delete_mirror("standby")
+        pair.admin.delete_topic(tiered)
     subprocess.run(
         [require_tool("promtool", "apt-get install prometheus"), "check", "config", "prometheus.yml"],
         cwd=tmp_path,
