@@ -91,7 +91,7 @@ class SimStore:
         data, version = await self._request(fate, partial(self._bucket.get, key))
         if len(data) > bytes_max:
             raise StoreError(f"{key} has more than {bytes_max} bytes")
-        return Stored(self._damaged(data) if fate == DAMAGED else data, version)
+        return Stored(self._damaged(data) if fate == DAMAGED and data else data, version)
 
     async def put(self, key: str, data: bytes) -> None:
         fate = self._fate("put", check_key(key))
@@ -117,12 +117,13 @@ class SimStore:
         return self._bucket.fate(self._process, verb, key) if self._process.alive else REFUSED
 
     def _damaged(self, data: bytes) -> bytes:
-        """Cut short, or with a flipped bit. The CRC of a batch does not cover its offset and its epoch."""
+        """Cut short, or with a wrong byte. The CRC of a batch does not cover its offset and its epoch."""
         at, how = self._chance.randrange(len(data)), self._chance.choice(self._bucket.damages)
         if how == "cut":
             return data[:at]
         at = {"offset": 7, "epoch": 15}.get(how, at) % len(data)
-        return data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
+        # A flipped bit would not do: the damage of a read could undo that of a write.
+        return data[:at] + bytes([(data[at] + 1) % 256]) + data[at + 1 :]
 
     async def _request(self, fate: str, work: Callable[[], Any]) -> Any:
         bucket, process, answered = self._bucket, self._process, self._process.loop.create_future()
