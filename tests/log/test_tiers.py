@@ -74,10 +74,12 @@ def test_local_retention_removes_only_whole_segments_that_the_store_has() -> Non
     assert not log.retention.is_due(CONFIG, NOW)
     assert log.apply_retention(NOW) == 0
     log.tier.permit(5)
+    configure(log, file_delete_delay_ms=10)
     assert log.retention.is_due(CONFIG, NOW)
     log.apply_retention(NOW)
     assert (offsets(log), list(log.segments), log.epochs.entries) == ((1, 4, 8), [4, 6], EPOCHS)
     assert not log.retention.is_due(CONFIG, NOW)
+    assert log.retention.is_due(CONFIG, NOW + 10)
     assert [find_offset(log, when) for when in (-2, -4, 0)] == [(1, -1, 1), (4, -1, 3), (4, NOW, 3)]
     with pytest.raises(OffsetOutOfRangeError):
         log.position_of(3)
@@ -168,8 +170,11 @@ def test_the_log_start_comes_from_no_segment_and_no_file_without_a_crc() -> None
     log.close()
     log.store.replace(names.LOG_START, checkpoints.encode_offset(5), durable=True)
     assert offsets(opened(disk.fork(), replicated=False)) == (1, 4, 8)
-    log.store.unlink(names.TIER)
     log.store.unlink(names.STATE)
+    log.store.replace(names.TIER, b"damaged", durable=True)
+    assert mending.accept_loss(log.store, LogConfig()) == []
+    assert offsets(opened(disk.fork(), None)) == (0, 4, 8)
+    log.store.unlink(names.TIER)
     assert offsets(opened(disk, replicated=False)) == (0, 4, 8)
 
 
@@ -305,3 +310,19 @@ def test_a_log_is_compacted_only_after_its_tier_id_has_ended() -> None:
     assert compact(log, NOW) == 0
     log.set_tier("")
     assert compact(log, NOW) > 0
+
+
+@pytest.mark.parametrize("crash", HOST_CRASHES)
+def test_a_power_cut_spares_the_remote_part_of_a_log_that_was_never_synced(crash: tuple[str, str]) -> None:
+    disk = MemoryDisk()
+    log = opened(disk)
+    configure(log, flush="os")
+    for epoch in range(3):
+        log.roll()
+        log.become_leader(epoch)
+        append(log, b"x", producer=(epoch, 0, 0))
+    log.advance_high_watermark(3)
+    offload(log, 2)
+    disk.crash_host(*crash)
+    log = opened(disk)
+    assert (offsets(log)[:2], log.epochs.entries[:2], 0 in log.producers) == ((0, 2), [(0, 0), (1, 1)], True)

@@ -87,6 +87,8 @@ class Survey:
         self.start_wrong &= deleted is None or deleted > stated
         self.epochs: EpochCache | None = store.decoded(names.EPOCHS, EpochCache.decode, 1 << 24)
         starts = tier_file.starts(self.tier, self.state)
+        if starts is None and self.state is None and bases and names.TIER in self.sizes:
+            starts = 0, bases[0]  # as recovery does
         self.tiered: bool = starts is not None
         if starts is not None:
             self.start = max(starts)

@@ -194,10 +194,9 @@ class Segments:
         """Remove this file ``file.delete.delay.ms`` after the next ``purge``: readers may have it open."""
         self._aside.append((None, name))
 
-    @property
-    def has_aside(self) -> bool:
-        """Whether files wait for ``purge``."""
-        return bool(self._aside)
+    def purge_is_due(self, now_ms: int) -> bool:
+        """Whether ``purge`` would remove a file, or set its time."""
+        return any(deadline is None or deadline <= now_ms for deadline, _ in self._aside)
 
     def purge(self, now_ms: int, delay_ms: int) -> bool:
         """Remove the files that were put aside long enough ago. Returns whether it has reached ``REMOVALS_MAX``."""

@@ -68,7 +68,7 @@ class Retention:
 
     def is_due(self, config: LogConfig, now_ms: int) -> bool:
         """Whether ``apply`` would remove files or roll. A log at rest stays at rest."""
-        if self._segments.has_aside or self._first_is_deleted():
+        if self._segments.purge_is_due(now_ms) or self._first_is_deleted():
             return True
         if self._tier.is_on and (self._must_roll(config, now_ms) or self._next_floor(config, now_ms) is not None):
             return True

@@ -29,7 +29,7 @@ def test_many_segments_are_removed_some_at_a_time_until_all_are_gone(tmp_path: P
         async with serving(folder, epoch=1, **SETTINGS) as (leader, lane, ended):
             left = len(leader.log.segments)
             lane.tell(order)
-            while left > 1 or leader.log.segment_files.has_aside:
+            while left > 1 or leader.log.segment_files.purge_is_due(2**62):
                 await asyncio.sleep(0)
                 before, left = left, len(leader.log.segments)
                 assert before - left <= 2 * REMOVALS_MAX
