@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import logeion
+from logeion.cli.backups import backlog
 from logeion.log.reading.lookup import EARLIEST_LOCAL
 from logeion.testing import broker
 from tests.harness.in_process import run
@@ -74,6 +75,28 @@ def test_a_back_up_has_the_remote_records_and_fits_a_cluster_without_a_store(
     frozen = ("-cremote.log.copy.disable=true", "-cretention.ms=9000000", "-clocal.retention.ms=9000000")
     run("backup", "restore", saved, "old=frozen", "-b", tiering, *frozen)
     assert read(tiering, "frozen") == original
+
+
+def test_a_restore_waits_until_its_records_leave_the_disk(
+    tiering: str, plain: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    create(plain, "large", {"segment.bytes": "4096"})
+    with logeion.connect(plain) as client, client.producer() as producer:
+        for _ in range(12):
+            producer.send("large", bytes(1900)).result(WITHIN_S)
+    run("backup", "create", tmp_path / "saved", "large", "-b", plain)
+    monkeypatch.setattr(backlog, "SLACK_BYTES", 0)
+    run(
+        "backup",
+        "restore",
+        tmp_path / "saved",
+        "-b",
+        tiering,
+        "-cremote.storage.enable=true",
+        "-clocal.retention.ms=-2",
+    )
+    assert sum(offsets(tiering, ["large"], EARLIEST_LOCAL).values()) >= 6
+    assert read(tiering, "large") == read(plain, "large")
 
 
 def test_a_mirror_copies_remote_records_into_a_cluster_without_a_store(tiering: str, plain: str) -> None:

@@ -22,6 +22,7 @@ from logeion.wire.errors import for_code
 from logeion.wire.records import Record, build_batch
 
 from . import archive, contents
+from .backlog import Backlog
 
 PRODUCE, INIT_PRODUCER_ID = 0, 22
 # A longer gap ends a batch, because a queue's workers go through each offset within a batch.
@@ -91,11 +92,15 @@ class Refill:
             self.first_timestamp = record.timestamp
         self.count += 1
 
-    async def copy(self, cluster: Cluster, tp: TopicPartition, limit: int, advance: Callable[[int], None]) -> None:
-        """Like ``produce``, into a topic that is marked for a restore."""
+    async def copy(
+        self, cluster: Cluster, tp: TopicPartition, limit: int, advance: Callable[[int], None], backlog: Backlog | None
+    ) -> None:
+        """Like ``produce``, into a topic that is marked for a restore. A tiered topic has a ``backlog``."""
         for codec, records in self._portions(limit, advance):
             batches = {run[0].offset: build_batch(run, codec=codec) for run in _runs(records)}
             await self._extend(cluster, tp, batches, records[-1].offset + 1)
+            if backlog is not None:
+                await backlog.add(self.end, sum(map(len, batches.values())))
         if self.end < self._saved.end:
             await self._extend(cluster, tp, {}, self._saved.end)
 

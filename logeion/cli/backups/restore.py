@@ -21,7 +21,7 @@ from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.consumer.scan import for_each
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
-from logeion.log.config import SAME_AS_TOTAL, TIERED, VALIDATION_CONFIGS, is_on
+from logeion.log.config import TIERED, VALIDATION_CONFIGS, is_on
 from logeion.wire import apis
 from logeion.wire.copies import MARK, MIRROR_VERSION, RESTORE, SOURCE_ID
 from logeion.wire.errors import (
@@ -34,7 +34,7 @@ from logeion.wire.errors import (
 
 from . import archive, queues, shared
 from .archive import SavedTopic, Shared
-from .create import LOCAL_RETENTION
+from .backlog import UPLOADING, Backlog
 from .processors import Processors
 from .refill import Refill, new_producer
 from .source import END, SourceCluster
@@ -162,9 +162,8 @@ class Restore:
         filling = {key: value for key, value in FILLING.items() if key in here}
         if self._keeps_offsets:
             filling[MARK] = RESTORE
-        if is_on(here.get("remote.log.copy.disable")):
-            # Without uploads, the local retention must equal the total one.
-            filling |= dict.fromkeys(LOCAL_RETENTION, str(SAME_AS_TOTAL))
+        if is_on(here.get(TIERED)):
+            filling |= {key: value for key, value in UPLOADING.items() if key in here}
         # Each batch must fit into a segment, also if its codec makes it larger.
         room = int(here["segment.bytes"]) // 2
         limit = min(BATCH_BYTES, int(here["max.message.bytes"]), room)
@@ -174,8 +173,8 @@ class Restore:
             name, partitions=len(topic.partitions), replication_factor=topic.replicas, configs=final | filling
         )
         try:
-            refills = await self._fill(topic, limit)
             info = await self._cluster.retrying(lambda: self._cluster.topic(name), what=f"metadata of {name}")
+            refills = await self._fill(topic, limit, SourceCluster(self._cluster, [info]), here | filling)
             self._processors.note_restored(name, info.topic_id, refills)
             await self._commit(topic, refills)
             await queues.write(self._cluster, name, topic.queues, [refill.moved for refill in refills])
@@ -187,7 +186,9 @@ class Restore:
         if self._keeps_offsets:
             await until_unmarked(self._cluster, RESTORE, [name])
 
-    async def _fill(self, topic: SavedTopic, limit: int) -> list[Refill]:
+    async def _fill(
+        self, topic: SavedTopic, limit: int, target: SourceCluster, settings: Mapping[str, str]
+    ) -> list[Refill]:
         marks: dict[int, set[int]] = defaultdict(set)
         for offset in topic.offsets:
             marks[offset.partition].add(offset.offset)
@@ -211,7 +212,9 @@ class Restore:
             async def write(index: int) -> None:
                 tp = TopicPartition(topic.name, index)
                 if producer is None:
-                    await refills[index].copy(self._cluster, tp, limit, advance)
+                    tiered = is_on(settings.get(TIERED))
+                    backlog = Backlog(target, tp, int(settings["segment.bytes"])) if tiered else None
+                    await refills[index].copy(self._cluster, tp, limit, advance, backlog)
                 else:
                     await refills[index].produce(self._cluster, tp, producer, limit, advance)
 
