@@ -2,6 +2,7 @@
 
 Each replica dials one lane. A lane stands for one role, one leader epoch, one tier id and one history of the log: the
 replica closes it before any of these changes, and forgets what it was told. So no message on a lane can be stale.
+If only Tiering restarts, what it has told stays valid.
 """
 
 from __future__ import annotations

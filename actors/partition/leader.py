@@ -459,7 +459,7 @@ class LeaderService:
         """The last uploaded offset (KIP-1005), or the next one to upload (KIP-1023); -1 if none is known."""
         remote, offsets = self._remote(), self.machine.offsets
         if timestamp == LATEST_TIERED:
-            return remote.remote_end - 1 if remote is not None and remote.size else -1
+            return remote.remote_end - 1 if remote is not None and remote.remote_end > offsets.log_start else -1
         if remote is None:
             return offsets.log_start if offsets.local_start < 0 else -1
         return max(remote.remote_end, offsets.log_start)

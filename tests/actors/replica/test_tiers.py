@@ -113,6 +113,8 @@ async def test_a_quiet_segment_is_closed_for_its_upload_and_the_log_can_rest(wor
     tiering.has(10)
     await tiering.hears(local_start=10, size=0)
     assert await offsets(world) == [0, 10, 9, -1]
+    await world.lane.request(m.TrimLog(epoch=1, offset=10), timeout_s=20)
+    assert await offsets(world) == [10, 10, -1, -1] and published(world) == (10, -1)
 
 
 @running
