@@ -23,13 +23,13 @@ import logeion
 from logeion.cli.kit.common import run_client
 from logeion.client.admin.operations import Operations
 from tests.harness.cluster import Cluster, running_cluster
-from tests.harness.loads.replays import Replays
 from tests.harness.minio import Minio
 from tests.harness.peers import java_program
 from tests.harness.polling import until
 from tests.harness.soak import Workload, soak
 from tests.mirror.harness import COMMITTED, ISOLATIONS, WITHIN_S, offsets, read, tracebacks
 from tests.soak.kills import Victim, kill, main
+from tests.soak.replays import Replays
 
 TOPIC, PARTITIONS, SEGMENT_BYTES = "history", 3, 32 * 1024
 # Local retention keeps less than one further segment.
@@ -145,7 +145,7 @@ class Tiered(Workload):
 
     def within_limit(self) -> bool:
         with contextlib.suppress(FileNotFoundError):
-            sizes = [sum(file.stat().st_size for file in folder.glob("*.log*")) for folder in self.replicas()]
+            sizes = [sum(file.stat().st_size for file in folder.glob("0*.log*")) for folder in self.replicas()]
             return max(sizes) <= LOCAL_BYTES
         return False
 
