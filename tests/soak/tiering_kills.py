@@ -138,15 +138,14 @@ class Tiered(Workload):
         say("the clients stop")
         self.load.stop()
         self.cluster.wait_healthy(WITHIN_S)
-        say("the cluster is healthy")
         ends = partial(offsets, self.cluster.bootstrap, [TOPIC])
         self.wait(lambda: ends(isolation=COMMITTED) == ends(), "the last markers")
         self.wait(self.within_limit, f"at most {LOCAL_BYTES} bytes in each replica")
 
     def within_limit(self) -> bool:
         with contextlib.suppress(FileNotFoundError):
-            sizes = [sum(file.stat().st_size for file in folder.glob("0*.log*")) for folder in self.replicas()]
-            return max(sizes) <= LOCAL_BYTES
+            logs = ([*folder.glob("*.log"), *folder.glob("*.log.deleted")] for folder in self.replicas())
+            return all(sum(file.stat().st_size for file in files) <= LOCAL_BYTES for files in logs)
         return False
 
     def end(self) -> None:
