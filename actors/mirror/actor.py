@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -17,7 +16,6 @@ from ..gateway.core.lane_errors import MIRROR, as_kafka
 from ..gateway.core.requests import Deadline, until_applied
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, socket_path
-from ..lanes.metadata_lane import MetadataLane
 from ..lanes.stream import Frame
 from ..node.monitor.peers import Peers
 from ..runtime.shell import Shell
@@ -26,8 +24,6 @@ from .service import REPORT_S, Mirrors
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# The longest pause between two attempts to dial the Controller.
-CONTROLLER_S = 0.05
 QUESTIONS_MAX = 1_000
 
 
@@ -43,26 +39,15 @@ class MirrorShell(Shell):
         )
         self.mirrors: Mirrors = Mirrors(cluster, peers)
         self._answers: set[asyncio.Task[None]] = set()
-        self._metadata = MetadataLane(
-            self.loop,
-            partial(self.system.dial, socket_path(spec.run_dir, "controller")),
-            image=lambda: cluster.image,
-            applied=lambda: cluster.applied,
-            take=self._apply,
-            on_open=cluster.controller_connected,
-            on_closed=partial(cluster.controller_connected, None),
-            longest_s=CONTROLLER_S,
-        )
+        self._metadata = cluster.follow(spec.run_dir, self._on_applied)
         while not await cluster.confirmation.catch_up():
             log.warning("waiting for the leader of the metadata quorum, which knows the state of each mirror")
         self.mirrors.follow()
         self.system.listen(socket_path(spec.run_dir, m.MIRROR), self._on_lane)
 
-    def _apply(self, message: m.Committed) -> None:
-        self._cluster.apply(message.offset, message.next_offset, message.records, message.snapshot)
+    def _on_applied(self, message: m.Committed) -> None:
         if self.serves:
             self.mirrors.follow()
-        self._cluster.changed()
 
     def _on_lane(self, lane: Lane) -> None:
         lane.on_message = self._on_message

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from functools import partial
 from pathlib import Path
 
 from logeion.wire.errors import InvalidRequestError, LogeionError, RequestTimedOutError
@@ -14,7 +13,6 @@ from ..gateway.core.cluster_view import ClusterView
 from ..gateway.core.rights import EVERYTHING, Rights
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, socket_path
-from ..lanes.metadata_lane import MetadataLane
 from ..lanes.stream import Frame
 from ..lanes.tls import registry_context
 from ..node.http.server import HttpPort
@@ -27,9 +25,6 @@ from .replica import Replica
 from .validation import Validation
 
 log: logging.Logger = logging.getLogger(__name__)
-
-# The longest pause between two attempts to dial the Controller.
-CONTROLLER_S = 0.05
 
 
 class RegistryShell(Shell):
@@ -46,7 +41,7 @@ class RegistryShell(Shell):
         self.registry: Registry = Registry(Replica(cluster), self.checkers)
         self._validation = Validation(self.registry.replica, f"{spec.title} record checker")
         self._answers: set[asyncio.Task[None]] = set()
-        self._follow_metadata()
+        self._metadata = cluster.follow(spec.run_dir, lambda _: self.registry.replica.follow())
         while not await cluster.confirmation.catch_up():
             log.warning("waiting for the leader of the metadata quorum, which knows the newest users and ACLs")
         self.system.listen(socket_path(spec.run_dir, m.REGISTRY), self._on_lane)
@@ -58,24 +53,6 @@ class RegistryShell(Shell):
         self._port.close()
 
     # Metadata
-
-    def _follow_metadata(self) -> None:
-        cluster = self._cluster
-        self._metadata = MetadataLane(
-            self.loop,
-            partial(self.system.dial, socket_path(self.spec.run_dir, "controller")),
-            image=lambda: cluster.image,
-            applied=lambda: cluster.applied,
-            take=self._apply,
-            on_open=cluster.controller_connected,
-            on_closed=partial(cluster.controller_connected, None),
-            longest_s=CONTROLLER_S,
-        )
-
-    def _apply(self, message: m.Committed) -> None:
-        self._cluster.apply(message.offset, message.next_offset, message.records, message.snapshot)
-        self.registry.replica.follow()
-        self._cluster.changed()
 
     # Other actors
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from functools import partial
 from pathlib import Path
 
 from logeion.wire.errors import InvalidRequestError
@@ -11,7 +10,6 @@ from logeion.wire.errors import InvalidRequestError
 from .. import messages as m
 from ..gateway.core.cluster_view import ClusterView
 from ..lanes.lane import Lane, socket_path
-from ..lanes.metadata_lane import MetadataLane
 from ..lanes.stream import Frame
 from ..runtime.shell import Shell
 from .context import Context
@@ -21,8 +19,6 @@ from .removals import Removals
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# The longest pause between two attempts to dial the Controller.
-CONTROLLER_S = 0.05
 # Changes of the metadata within this time are looked at together, because each look visits all partitions.
 FOLLOW_S = 0.05
 PROBLEMS_MAX = 10
@@ -34,22 +30,13 @@ class TieringShell(Shell):
     async def start(self) -> None:
         """Begin once the metadata is current: an old image may have a shorter retention."""
         spec = self.spec
-        cluster = self._cluster = ClusterView(spec.node, self.config, Path(spec.data_dir), self.loop, self.system)
+        cluster = ClusterView(spec.node, self.config, Path(spec.data_dir), self.loop, self.system)
         self.context: Context = Context(cluster, self.system.object_store(), self._tell_node)
         self.partitions: Partitions = Partitions(self.context)
         self.reads: Reads = Reads(self.system, spec.run_dir, self.partitions.claimed)
         self._removals = Removals(self.context)
         self._will_follow = True
-        self._metadata = MetadataLane(
-            self.loop,
-            partial(self.system.dial, socket_path(spec.run_dir, "controller")),
-            image=lambda: cluster.image,
-            applied=lambda: cluster.applied,
-            take=self._apply,
-            on_open=cluster.controller_connected,
-            on_closed=partial(cluster.controller_connected, None),
-            longest_s=CONTROLLER_S,
-        )
+        self._metadata = cluster.follow(spec.run_dir, self._on_applied)
         while not await cluster.confirmation.catch_up():
             log.warning("waiting for the leader of the metadata quorum, which knows the settings of the tiered topics")
         self._follow()
@@ -59,9 +46,7 @@ class TieringShell(Shell):
         """Give the cache's space back."""
         await self.reads.close()
 
-    def _apply(self, message: m.Committed) -> None:
-        self._cluster.apply(message.offset, message.next_offset, message.records, message.snapshot)
-        self._cluster.changed()
+    def _on_applied(self, message: m.Committed) -> None:
         if message.records and not self._will_follow:
             self._will_follow = True
             self.loop.call_later(FOLLOW_S, self._follow)

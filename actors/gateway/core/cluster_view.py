@@ -5,19 +5,24 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections.abc import Callable, Collection, Hashable, Iterable
+from functools import partial
 from pathlib import Path
 
 from logeion.wire import errors
 
 from ...lanes.lane import Lane, socket_path
+from ...lanes.metadata_lane import MetadataLane
 from ...lanes.suspicion import Suspicion
-from ...messages import AnyMessage, Message
+from ...messages import AnyMessage, Committed, Message
 from ...metadata.image import Key, MetadataImage, MetadataRecord, PartitionChanged, Topic, TopicDeleted
 from ...runtime.system import System
 from ...settings.config import Config, parse_address
 from .confirmation import Confirmation
 from .rights import Access
 from .waiters import ANYTHING, Waiters
+
+# The longest pause between two attempts to dial the Controller.
+CONTROLLER_S = 0.05
 
 
 class ClusterView:
@@ -140,6 +145,25 @@ class ClusterView:
         while self._awaited and self._awaited[0] <= self.applied:
             subjects.append(heapq.heappop(self._awaited))
         self.waiters.changed(subjects)
+
+    def follow(self, run_dir: str, on_applied: Callable[[Committed], None]) -> MetadataLane:
+        """Keep this view current, in a process that is no Gateway. ``on_applied`` runs before the waiters."""
+
+        def take(message: Committed) -> None:
+            self.apply(message.offset, message.next_offset, message.records, message.snapshot)
+            on_applied(message)
+            self.changed()
+
+        return MetadataLane(
+            self.loop,
+            partial(self.system.dial, socket_path(run_dir, "controller")),
+            image=lambda: self.image,
+            applied=lambda: self.applied,
+            take=take,
+            on_open=self.controller_connected,
+            on_closed=partial(self.controller_connected, None),
+            longest_s=CONTROLLER_S,
+        )
 
     def controller_connected(self, lane: Lane | None) -> None:
         """Take the new lane to the Controller, or None if the lane closed."""
