@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import codecs
 import importlib.util
 import os
 import re
@@ -23,6 +24,7 @@ from ..settings.tiering import TieringSection
 
 ACCESS_KEY, SECRET_KEY, TOKEN = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"
 CHECK_MS = 10_000
+_ASSIGNMENT = re.compile(r"""(?i)\s*(?:export +)?(?P<name>AWS_\w+)\s*=\s*(["']?)(?P<value>.*?)\2(?:\s+(?:#.*)?)?""")
 
 
 def open_store(settings: TieringSection) -> ObjectStore:
@@ -68,8 +70,9 @@ def _access(settings: TieringSection) -> Access:
 
 def _assignments(data: bytes, where: str) -> dict[str, str]:
     """The variables of an environment file, or of an AWS credentials file with one profile."""
-    found = re.findall(r"(?im)^[ \t]*(?:export +)?(AWS_\w+)[ \t]*=(.*)$", data.decode("utf-8-sig", "replace"))
-    values = {name.upper(): value.strip().strip("\"'") for name, value in found}
+    encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
+    found = [match for line in data.decode(encoding, "replace").splitlines() if (match := _ASSIGNMENT.fullmatch(line))]
+    values = {match["name"].upper(): match["value"] for match in found}
     if len(values) < len(found):
         raise ConfigError(f"{where} sets a variable twice: keep one set of keys in it")
     return values

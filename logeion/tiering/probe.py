@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import uuid
 
-from .stores import ConflictError, ObjectStore, StoreError
+from .stores import ConflictError, MissingObjectError, ObjectStore, StoreError
 
 PROBES = "logeion-check/"
 
@@ -24,7 +24,10 @@ async def probe(store: ObjectStore) -> None:
                     f"{store.url} ignores If-Match or If-None-Match, so an old leader could overwrite a manifest; "
                     "use a store with conditional writes"
                 )
-        listed = [found.key for found in await store.list(folder)]
+        try:
+            listed = [found.key for found in await store.list(folder)]
+        except MissingObjectError as error:
+            raise StoreError(f"{error}; leave the bucket's name out of tiering.endpoint") from None
         if await store.get(key) != (b"second", second) or listed != [key]:
             raise StoreError(f"{store.url} does not show what was just written; use a strongly consistent store")
     except StoreError:

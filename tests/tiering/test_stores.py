@@ -293,6 +293,19 @@ async def test_settings_win_over_the_environment(mock: Mock, keys: str, monkeypa
 
 
 @pytest.mark.asyncio
+async def test_a_file_of_keys_is_read_as_people_save_it(mock: Mock, keys: str) -> None:
+    good, store = Path(keys).read_text(), mock.store(keys_file=keys)
+    for written, token, encoding, newline in (
+        ("a#b==  # until May", "a#b==", "utf-8", "\n"),
+        ('"a #b" # until May', "a #b", "utf-8-sig", "\r"),
+        ("'a' ", "a", "utf-16", "\r\n"),
+    ):
+        Path(keys).write_text(f"{good}export AWS_SESSION_TOKEN={written}\n", encoding, newline=newline)
+        await store.put("a", b"x")
+        assert mock.requests[-1].headers["x-amz-security-token"] == token
+
+
+@pytest.mark.asyncio
 async def test_a_bad_file_of_keys_is_named_but_not_quoted(mock: Mock, keys: str) -> None:
     good, store = Path(keys).read_text(), mock.store(keys_file=keys)
     for text, cause in (
@@ -336,6 +349,7 @@ def test_the_checks_name_what_is_wrong(minio: Minio, tmp_path: Path, monkeypatch
     assert "passes the checks" in check(0) and not asyncio.run(minio.store().list(PROBES))
     assert "the secret key is wrong" in check(keys_file=str(write_keys(tmp_path / "keys", secret_key="other")))
     assert "there are no keys" in check(keys_file="")
+    assert "leave the bucket's name out" in check(endpoint=f"{minio.endpoint}/tiers")
     assert "the bucket does not exist" in check(url="s3://absent")
     [finding] = [finding for finding in findings(tmp_path / "node-1.toml", "", 1) if finding.check == "store"]
     assert finding.verdict == "problem" and "the bucket does not exist" in finding.found
