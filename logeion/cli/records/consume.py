@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from logeion.wire.records import Record
 
 LOOK_AGAIN_S = 0.5
+# The consumer retries without end. A note says so if records that exist have not come for so long.
+STALLED_S = 10.0
 
 Isolation = Literal["read_uncommitted", "read_committed"]
 
@@ -165,7 +167,7 @@ async def _print(consumer: Consumer, follow: bool, lines: _Lines, most: int) -> 
     total = _to_read(consumer) if not follow and not on_terminal() else 0
     done = 0
     with Progress(min(total, most)) as progress:
-        while (some := await consumer.getmany(timeout_s=LOOK_AGAIN_S if follow else None)) or follow:
+        while (some := await (consumer.getmany(timeout_s=LOOK_AGAIN_S) if follow else _next(consumer))) or follow:
             if follow and reader_gone():
                 raise BrokenPipeError
             for tp, records in some.items():
@@ -176,6 +178,21 @@ async def _print(consumer: Consumer, follow: bool, lines: _Lines, most: int) -> 
                     return done
             progress.at(done if most < total else total - _to_read(consumer), f"{done:,} records")
     return done
+
+
+async def _next(consumer: Consumer) -> dict[TopicPartition, list[Record]]:
+    """The next records; none once all partitions are read to their ends."""
+    while True:
+        left = _to_read(consumer)
+        if (some := await consumer.getmany(timeout_s=STALLED_S)) or consumer.finished:
+            return some
+        if _to_read(consumer) == left:
+            stalled = next(position for position in consumer.positions if not position.finished)
+            note(
+                f"note: still waiting for offset {stalled.next_record} of {stalled.tp.topic}-{stalled.tp.partition}; "
+                "`logeion cluster health` may name the cause"
+            )
+            return await consumer.getmany()
 
 
 async def _print_as_member(
