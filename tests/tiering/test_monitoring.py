@@ -118,7 +118,7 @@ def test_sizes_and_a_failing_store_are_shown_and_the_process_runs_only_while_it_
             page.goto("/")
             expect(page.locator("#page")).to_contain_text(f"{size:,} bytes to upload")
             page.goto("/#/topic?name=t")
-            expect(page.locator(".tiles")).to_contain_text("10.1 kB / 10.1 kB")
+            expect(page.locator(".tiles")).to_contain_text("Local size10.1 kBRemote size10.1 kB")
             expect(page.get_by_role("columnheader", name="To upload")).to_be_visible()
 
         client.admin.delete_topic("t")

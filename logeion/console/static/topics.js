@@ -60,9 +60,8 @@ export function topicPage(visit) {
         ["Partitions", count(topic.partitions)],
         ["Replicas", topic.replicas],
         ["Offsets", count(topic.records)],
-        topic.tiered
-          ? ["Local / remote size", `${bytes(topic.size)} / ${bytes(topic.remote_size)}`]
-          : ["Size of one copy", bytes(topic.size)],
+        [topic.tiered ? "Local size" : "Size of one copy", bytes(topic.size)],
+        ...(topic.tiered ? [["Remote size", bytes(topic.remote_size)]] : []),
       ),
       card("Partitions", [partitionTable(topic), pager(visit, topic)]),
       chart("Records per second", [["written", written(topic, topic.at_ms)]]),
