@@ -60,7 +60,7 @@ async def take_claim(context: Context, source: Source, local: LocalTier) -> Clai
         raise StoreError(
             f"leader epoch {found.epoch} of generation {found.generation} has claimed it, and this is leader epoch "
             f"{local.epoch} of generation {context.generation}. If this lasts, another copy of this cluster uses the "
-            "store: stop one of them"
+            "store: stop one of them. If all disks were reset to an older state, run `logeion recover`"
         )
     if found is None or found.removed:
         # A node that is cut off must not bring back what a removal has deleted.

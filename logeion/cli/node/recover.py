@@ -87,7 +87,6 @@ def inspect(config_file: Path, data: Path | None) -> None:
 @click.argument("files", nargs=-1, required=True, type=_FILE, metavar="REPORT...")
 @click.option(
     "--lost",
-    required=True,
     multiple=True,
     type=click.IntRange(0),
     metavar="NODE",
