@@ -41,8 +41,8 @@ class Reads:
         self._line = Line(system.pacer, system.loop)
         self._lookups, self._searches = asyncio.Semaphore(LOOKUPS_MAX), asyncio.Semaphore(SEARCHES_MAX)
         self._tasks: dict[asyncio.Task[None], None] = {}
-        # When and why reads have failed, by the partitions' prefixes and the offsets.
-        self._failures: dict[tuple[str, int], tuple[float, str]] = {}
+        # When and why reads have failed, by topic id, partition and offset.
+        self._failures: dict[tuple[str, int, int], tuple[float, str]] = {}
         self._warn_at = 0.0
         self.errors: int = 0
 
@@ -80,13 +80,13 @@ class Reads:
             if offset >= claim.manifest.log_start:
                 self._note(claim, offset, error)
         else:
-            self._failures.pop((claim.remote.prefix, offset), None)
+            self._failures.pop((message.topic_id, message.partition, offset), None)
 
     def _note(self, claim: Claim, offset: int, error: Failure) -> None:
         source, now = claim.manifest.source, self._system.loop.time()
         problem = f"{source.topic}-{source.partition} cannot be read from offset {offset}: {error}"
         self.errors += 1
-        self._failures[claim.remote.prefix, offset] = now, problem
+        self._failures[source.topic_id, source.partition, offset] = now, problem
         if len(self._failures) > FAILURES_MAX:
             del self._failures[next(iter(self._failures))]
         if now >= self._warn_at:
@@ -94,9 +94,15 @@ class Reads:
             log.warning("%s", problem)
 
     def problems(self) -> list[str]:
-        """The reads that have failed lately, and have not succeeded since."""
+        """The reads that have failed lately, unless they have succeeded since, or their records are gone."""
         since = self._system.loop.time() - FAILURE_S
-        return [problem for failed_at, problem in self._failures.values() if failed_at > since]
+        return [
+            problem
+            for (topic_id, partition, offset), (failed_at, problem) in self._failures.items()
+            if failed_at > since
+            and (claim := self._claimed(topic_id, partition))
+            and offset >= claim.manifest.log_start
+        ]
 
     async def _read(self, lane: Lane, request: int, wish: m.ReadRemote, claim: Claim) -> None:
         remote, offset = claim.remote, wish.offset

@@ -71,4 +71,4 @@ def decode(data: bytes, kind: type[T], key: str) -> T:
 
 def damaged(key: str, reason: str) -> DamagedObjectError:
     """The error for a damaged object."""
-    return DamagedObjectError(f"the object {key} is damaged: {reason}. If this lasts, restore it from a back-up")
+    return DamagedObjectError(f"the object {key} is damaged: {reason}. If this lasts, bring back its last good version")
