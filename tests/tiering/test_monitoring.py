@@ -12,8 +12,8 @@ from playwright.sync_api import expect
 
 import logeion
 from logeion.actors import messages as m
-from logeion.actors.gateway.admin.tiers import WAITING_MAX_MS, report
 from logeion.actors.metadata.features import OFFERED_WITH_STORE
+from logeion.actors.storage.tier_report import WAITING_MAX_MS, report
 from logeion.cli.generate import prometheus
 from logeion.log.config import COPY_LAG, NO_COPIES, TIERED
 from tests.actors.controller.controller_world import World

@@ -9,8 +9,8 @@ from logeion.console.view import Metric
 from logeion.wire.apis import DescribeTiersResponse
 
 from ... import messages as m
-from ...gateway.admin.tiers import TIERING_S, report
 from ...metadata.image import MetadataImage
+from ...storage.tier_report import TIERING_S, report
 from .peers import Peers
 
 Reports = dict[int, DescribeTiersResponse]
