@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from logeion.log.checks import held
 from logeion.log.checks.at_rest import LogAtRest
 from logeion.log.checks.verify import verify
 from logeion.log.config import LogConfig
@@ -326,3 +327,16 @@ def test_a_power_cut_spares_the_remote_part_of_a_log_that_was_never_synced(crash
     disk.crash_host(*crash)
     log = opened(disk)
     assert (offsets(log)[:2], log.epochs.entries[:2], 0 in log.producers) == ((0, 2), [(0, 0), (1, 1)], True)
+
+
+def test_a_log_whose_reset_was_interrupted_does_not_count_as_gone() -> None:
+    for steps in count():
+        disk = MemoryDisk()
+        log = filled(disk)
+        held.note(log.store, (TOPIC_ID, 0))
+        disk.crash_at = disk.steps + steps
+        try:
+            log.reset(0)
+            break
+        except Crash:
+            assert not held.is_gone(Store(disk.fork(), str(DIRECTORY)), (TOPIC_ID, 0)), steps

@@ -42,7 +42,8 @@ def is_gone(store: Store, key: tuple[str, int]) -> bool:
     # A log that begins anew has no segment for a moment, but it has written its log start before.
     if names.LOG_START in left or any(name.endswith(names.LOG) for name in left):
         return False
-    return not Survey(store, LogConfig()).certain
+    survey = Survey(store, LogConfig())
+    return not survey.certain and not (survey.tier is not None and survey.tier.resetting)
 
 
 def noted(data: Store) -> list[tuple[str, int]]:
