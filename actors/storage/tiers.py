@@ -39,6 +39,7 @@ class Tiers:
         self._log = of
         self._system = system
         self._leads = leads
+        of.tier.follows = not leads
         self._changed = changed
         self._told: LocalTier | None = None
         self._kept: KeptLane | None = KeptLane(

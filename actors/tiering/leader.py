@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from logeion.log.config import LogConfig
 from logeion.log.formats import names
 from logeion.tiering.manifest import Source
-from logeion.tiering.stores import MissingObjectError
+from logeion.tiering.stores import MissingObjectError, StoreError
 from logeion.wire.errors import StorageError
 
 from ..lanes.lane import Lane
@@ -118,10 +118,14 @@ class Leader(Role):
                 self.claim = await take_claim(self.context, source, self.local)
 
     async def _retain(self, claim: Claim) -> None:
-        spans, self._expires_at = claim.manifest.spans, math.inf
+        spans, self._expires_at, confirmed = claim.manifest.spans, math.inf, False
         while True:
             config, now_ms = self._config(claim), self.context.system.true_ms()
             dropped = machine.first_kept(spans, self.local, config, now_ms)
+            if dropped and not confirmed and spans[dropped - 1].end > self.local.log_start:
+                await self._confirm_settings()
+                confirmed = True
+                continue
             if dropped:
                 self._retained, spans = spans[dropped - 1].end, spans[dropped:]
             if not spans or not spans[0].level:
@@ -131,6 +135,11 @@ class Leader(Role):
         if spans and config.delete and config.retention_ms >= 0:
             left_ms = spans[0].youngest_ms + config.retention_ms + 1 - now_ms
             self._expires_at = self.context.loop.time() + left_ms / 1000
+
+    async def _confirm_settings(self) -> None:
+        """A node that is cut off may have missed a longer retention."""
+        if not await self.context.cluster.confirmation.confirm(machine.CONFIRM_S, began=self.context.loop.time()):
+            raise StoreError("the metadata quorum does not confirm the topic's settings")
 
     async def _update(self, claim: Claim, source: Source) -> None:
         local, manifest = self.local, claim.manifest

@@ -20,6 +20,8 @@ IDLE_S = 60.0
 GRACE_S, SWEEP_S = 3_600.0, 86_400.0
 # A removal is finished when no further object has arrived for this long.
 SETTLE_S = 3.0
+# How long retention waits for the metadata quorum. The uploads wait meanwhile.
+CONFIRM_S = 1.0
 
 
 @dataclass(slots=True)

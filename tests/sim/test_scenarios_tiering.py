@@ -192,3 +192,27 @@ def test_a_follower_serves_no_record_above_its_high_watermark() -> None:
         stage.append(stage.leader())
         stage.wait(lambda: follower.log.end_offset == 2)
         stage.fetch_until("read at a follower", reader, 1)
+
+
+def outlast_retention(stage: TieringStage, node: int) -> None:
+    """The node is cut off, and does not hear that the records shall stay."""
+    stage.faults.configure("retention.ms", "4000")
+    stage.pause(0.3)
+    stage.isolate(node)
+    stage.faults.configure("retention.ms", "-1")
+    stage.pause(5.0)
+
+
+def test_a_leader_that_is_cut_off_does_not_apply_an_old_retention_to_the_store() -> None:
+    with tiered(**APART) as stage:
+        stage.offload(4)
+        outlast_retention(stage, 2)
+
+
+def test_a_follower_that_is_cut_off_keeps_its_log_start() -> None:
+    with tiered(**APART) as stage:
+        stage.offload(4)
+        with stage.store(REFUSED, "put"):
+            stage.write(2)
+            outlast_retention(stage, 3)
+            assert stage.follower(3).log.start_offset == 0

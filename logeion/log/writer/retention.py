@@ -115,6 +115,9 @@ class Retention:
         """How many segments are past the total retention, together with all remote records before them."""
         if not config.delete:
             return 0
+        if self._tier.is_on and self._tier.follows:
+            segments = self._segments
+            return len(segments.by_base) if segments.active.size and segments.start >= segments.end else 0
         newest = self._tier.newest_ms
         remote_is_old = newest is not None and (newest < 0 or now_ms - newest > config.retention_ms)
         too_old = self._too_old(config.retention_ms, now_ms) if remote_is_old else 0

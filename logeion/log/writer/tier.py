@@ -30,6 +30,8 @@ class Tier:
     saved: TierState
     # Local retention may remove the segments below this offset.
     permitted: int = -1
+    # A follower applies no total retention. Its settings may be old, and its log start counts for the store later.
+    follows: bool = False
 
     @property
     def is_on(self) -> bool:
