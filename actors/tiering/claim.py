@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from logeion.tiering import names, objects
 from logeion.tiering.manifest import Manifest, Source
 from logeion.tiering.remote_log import RemoteLog
-from logeion.tiering.stores import MissingObjectError, StoreError
+from logeion.tiering.stores import ConflictError, MissingObjectError, StoreError
 
 from ..messages import LocalTier
 from . import histories, machine
@@ -32,6 +32,14 @@ class Claim:
         self.held: bool = False
         self._context = context
         self._version = version
+
+    async def check(self) -> None:
+        """Raise ``StoreError`` unless the store still has this manifest."""
+        self.held = False
+        found, _ = await self.remote.manifest()
+        if found != self.manifest:
+            raise ConflictError(f"{self.remote.prefix}{names.MANIFEST} has changed")
+        self.held = True
 
     async def write(self, manifest: Manifest, local: LocalTier) -> None:
         """Replace the manifest. Raises ``StoreError``."""

@@ -6,7 +6,8 @@ import asyncio
 import math
 
 from logeion.tiering.manifest import Manifest, Source
-from logeion.tiering.stores import StoreError
+from logeion.tiering.objects import DamagedObjectError
+from logeion.tiering.stores import MissingObjectError, StoreError
 from logeion.wire.errors import KafkaStorageError
 
 from .. import messages as m
@@ -24,6 +25,8 @@ class Follower(Role):
         super().__init__(context, lane, local)
         self._polls, self._finds = Backoff(), Backoff()
         self._finding: asyncio.Task[None] | None = None
+        # The manifest that was read last. It counts while the store does not answer.
+        self._seen: Manifest | None = None
 
     @property
     def error(self) -> str:
@@ -41,17 +44,22 @@ class Follower(Role):
 
     async def work(self, source: Source) -> float:
         context, permitted = self.context, self.told.remote_end if self.told else -1
-        if self.local.wanted_end <= permitted:
+        if (wanted := self.local.wanted_end) <= permitted:
             self._polls.reset()
             return math.inf
         if context.loop.time() >= self._polls.at:
             with context.attempt(self._polls, f"read the manifest of {source.topic}-{source.partition}"):
-                manifest = await self._manifest(source)
-                agreed = machine.agreed_end(manifest, self.local)
-                self.tell(manifest, manifest.log_start, agreed)
-                if agreed > permitted:
+                try:
+                    self._seen = await self._manifest(source)
+                except (MissingObjectError, DamagedObjectError):
+                    self._seen = None
+                    raise
+                if machine.agreed_end(self._seen, self.local) > permitted:
                     self._polls.reset()
                 self._polls.delay(context.loop.time())
+            if (seen := self._seen) is not None:
+                # Later segments may be due only in days, and the store may lose them before.
+                self.tell(seen, seen.log_start, min(machine.agreed_end(seen, self.local), wanted))
         return self._polls.at
 
     def find_state(self, request: int, message: m.FindRemoteState) -> None:

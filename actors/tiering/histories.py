@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from logeion.tiering import names, objects
 from logeion.tiering.manifest import Manifest, SetAside, Span
 from logeion.tiering.remote_log import RemoteLog
-from logeion.tiering.stores import MissingObjectError, StoreError
+from logeion.tiering.stores import MissingObjectError
 
 from ..messages import LocalTier
 from . import machine
@@ -55,7 +55,7 @@ async def _extended(uploader: Uploader, manifest: Manifest, found: Manifest, loc
     if start < found.highest_start:
         # An earlier leader has deleted these records on purpose, and this log has not heard of it.
         return replace(manifest, spans=[], log_start=min(found.highest_start, local.local_start))
-    raise StoreError(
+    raise MissingObjectError(
         f"offsets {start} to {local.local_start - 1} are no longer on disk, and {uploader.remote.store.url} has no "
         f"record of them in {uploader.remote.prefix}{names.MANIFEST}. Check tiering.url, or restore the newest "
         f"version of that object. To give these records up for good, delete those before offset {local.local_start}"

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from logeion.log.config import LogConfig
 from logeion.log.formats import names
 from logeion.tiering.manifest import Source
+from logeion.tiering.objects import DamagedObjectError
 from logeion.tiering.stores import MissingObjectError, StoreError
 from logeion.wire.errors import StorageError
 
@@ -41,6 +42,8 @@ class Leader(Role):
     def __init__(self, context: Context, lane: Lane, local: LocalTier) -> None:
         super().__init__(context, lane, local)
         self.claim: Claim | None = None
+        # Whether the store has lost what ``claim`` says. The local segments may be the last copy then.
+        self._lost = False
         self._backoffs: defaultdict[str, Backoff] = defaultdict(Backoff)
         self._waits_since = now = context.loop.time()
         # The log start that total retention asks for, and when it asks for the next.
@@ -102,7 +105,8 @@ class Leader(Role):
             self._sweep_at = min(self._sweep_at, now + machine.GRACE_S)
         if self.claim is not None:
             manifest = self.claim.manifest
-            self.tell(manifest, max(manifest.log_start, self._retained), manifest.remote_end)
+            remote_end = min(manifest.remote_end, self.local.local_start) if self._lost else manifest.remote_end
+            self.tell(manifest, max(manifest.log_start, self._retained), remote_end)
 
     def _config(self, claim: Claim) -> LogConfig:
         """The topic's present settings. Once its tier id has ended, they ask for nothing."""
@@ -115,7 +119,11 @@ class Leader(Role):
         claim, local = self.claim, self.local
         if claim is None or not claim.held or max(claim.manifest.remote_end, local.log_start) < local.local_start:
             async with self.context.requests:
-                self.claim = await take_claim(self.context, source, self.local)
+                try:
+                    self.claim, self._lost = await take_claim(self.context, source, self.local), False
+                except (MissingObjectError, DamagedObjectError):
+                    self._lost = True
+                    raise
 
     async def _retain(self, claim: Claim) -> None:
         spans, self._expires_at, confirmed = claim.manifest.spans, math.inf, False
@@ -151,6 +159,9 @@ class Leader(Role):
     async def _upload(self, claim: Claim) -> None:
         local, manifest = self.local, claim.manifest
         if segment := machine.next_upload(manifest, local, self._config(claim)):
+            # Nobody would delete what is uploaded after the topic's removal.
+            async with self.context.requests:
+                await claim.check()
             try:
                 span = await claim.uploader.segment(segment, manifest.remote_end, local.epochs)
             except StorageError as error:

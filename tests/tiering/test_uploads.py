@@ -15,7 +15,7 @@ from logeion.actors.metadata.features import OFFERED_WITH_STORE
 from logeion.actors.metadata.image import BrokerRegistered
 from logeion.actors.metadata.tiers import TierEnded
 from logeion.actors.tiering import machine
-from logeion.actors.tiering.removals import Removals
+from logeion.actors.tiering.removals import Removals, remove
 from logeion.log.disk import gaps
 from logeion.log.formats import names as log_names
 from logeion.log.transactions.producers import ProducerStates
@@ -448,3 +448,37 @@ def test_an_older_generation_removes_nothing(rig: Rig, leader: Host) -> None:
     rig.run(30)
     assert (rig.records(), asked.called) == (written, False)
     assert "generation 1" in removals.problems()[0]
+
+
+def test_a_leader_that_has_missed_a_removal_uploads_nothing_more(rig: Rig, leader: Host) -> None:
+    leader.write(1)
+    rig.run()
+    leader.cluster.confirmation.catch_up.return_value = False
+    rig.loop.run_until_complete(remove(Host(rig).context, PREFIX.removesuffix("0/")))
+    leader.write(1)
+    rig.run(300)
+    assert list(rig.bucket.objects) == []
+
+
+@pytest.mark.parametrize(("fate", "kept_from"), [("emptied", 4), ("damaged", 4), ("down", 12)])
+def test_local_retention_goes_on_in_an_outage_but_not_after_the_loss_of_the_manifest(
+    rig: Rig, leader: Host, fate: str, kept_from: int
+) -> None:
+    written = leader.write(3)
+    follower = Host(rig).copy(leader, 4, 8, 12).become("follower")
+    rig.run()
+    follower.wanted_end = 4
+    rig.run()
+    leader.log.tier.raise_floor(4, NOW)
+    if fate == "down":
+        rig.bucket.fault = lambda *_: "refuse"
+    else:
+        rig.bucket.objects = {MANIFEST: rig.bucket.objects[MANIFEST][:-9]} if fate == "damaged" else {}
+    written |= leader.write(1)
+    follower.wanted_end = 12
+    rig.run()
+    assert (leader.free_disk(), follower.free_disk()) == (kept_from, kept_from)
+    if fate == "emptied":
+        leader.log.delete_before(4)
+        rig.run()
+        assert (rig.records(), leader.free_disk(), follower.free_disk()) == (part(written, 4), 16, 12)
