@@ -236,7 +236,7 @@ class Consumer:
         return self._positions[TopicPartition(topic, partition)].next_record
 
     def high_watermark(self, tp: TopicPartition) -> int:
-        """The high watermark at the last fetch; -1 before the first. Raises KeyError if ``tp`` is not assigned."""
+        """The last known high watermark; -1 before the first fetch. Raises KeyError if ``tp`` is not assigned."""
         return self._positions[tp].high_watermark
 
     @property
@@ -494,7 +494,7 @@ class Consumer:
                         continue
                     self._buffered += more
                     self._arrived.set()
-                else:
+                elif entry.high_watermark >= 0:  # -1: the broker cannot tell now
                     position.high_watermark = entry.high_watermark
         for position, _ in asked.values():  # a fetch session leaves out the partitions without news
             position.heard_at = asked_at
