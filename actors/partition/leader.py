@@ -82,7 +82,7 @@ from .feeder import Feeder
 from .inspections import Inspections
 from .machine import ACKS_ALL, Machine
 from .publisher import Publisher
-from .remote_search import search_remote
+from .remote_search import RemoteSearches
 from .verification import Mailbox, Verification
 from .writer import Batch, Writer, as_kafka, checked
 
@@ -153,7 +153,7 @@ class LeaderService:
         # None until the first search by time or DeleteRecords.
         self._slow: Line | None = None
         key = hello.topic_id or "", hello.partition or 0
-        self._search_remote = partial(search_remote, system, path.parent, key, log)
+        self._remote_searches = RemoteSearches(system, path.parent, key, log)
         # None until the first transaction.
         self._verification: Verification | None = None
         self._records_end: RecordsEnd | None = None
@@ -472,7 +472,7 @@ class LeaderService:
         self._check(epoch)
         if self._slow is None:
             self._slow = Line(self._pacer, self.loop)
-        if self._slow.jobs >= SLOW_JOBS_MAX:
+        if self._slow.jobs + self._remote_searches.waiting >= SLOW_JOBS_MAX:
             raise errors.RequestTimedOutError(
                 f"{SLOW_JOBS_MAX} searches and trims wait at this partition; ask again later"
             )
@@ -500,7 +500,7 @@ class LeaderService:
         offset, timestamp, epoch = found or (-1, -1, -1)
         local = OffsetFound(offset=offset, timestamp=timestamp, leader_epoch=epoch)
         if self.log.start_offset < self.log.local_start:
-            self._search_remote(message, local, partial(self._searched, ticket, message))
+            self._remote_searches.add(message, local, partial(self._searched, ticket, message))
         else:
             self._searched(ticket, message, local)
 

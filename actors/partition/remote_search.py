@@ -15,35 +15,40 @@ from ..runtime.system import System
 from ..storage.remote_view import RemoteReads, unanswered
 
 
-def search_remote(
-    system: System,
-    run_dir: Path,
-    key: tuple[str, int],
-    log: Log,
-    wish: FindOffset,
-    local: OffsetFound,
-    done: Callable[[OffsetFound | KafkaError], None],
-) -> None:
-    """Give ``done`` the result for both tiers.
+class RemoteSearches:
+    """The searches of one leader that wait for Tiering. They share a lane, which closes after the last answer."""
 
-    The ``local`` search has just ended, so the segments that left the disk during it are searched here.
-    """
-    reads, newest = RemoteReads(system, run_dir), wish.timestamp == MAX_TIMESTAMP
+    def __init__(self, system: System, run_dir: Path, key: tuple[str, int], log: Log) -> None:
+        self.waiting: int = 0
+        self._system, self._run_dir, self._key, self._log = system, run_dir, key, log
+        self._reads: RemoteReads | None = None
 
-    def on_reply(reply: AnyMessage | LaneError) -> None:
-        reads.close()
-        if isinstance(reply, OffsetFound):
-            done(reply if reply.offset >= 0 else local)
-        else:
-            done(unanswered(reply))
+    def add(self, wish: FindOffset, local: OffsetFound, done: Callable[[OffsetFound | KafkaError], None]) -> None:
+        """Give ``done`` the result for both tiers.
 
-    question = SearchRemote(
-        topic_id=key[0],
-        partition=key[1],
-        epoch=wish.epoch,
-        start=log.start_offset,
-        end=log.local_start,
-        timestamp=max(local.timestamp, 0) if newest else wish.timestamp,
-        newest=newest,
-    )
-    reads.call(question, on_reply)
+        The ``local`` search has just ended, so the segments that left the disk during it are searched here.
+        """
+        reads = self._reads = self._reads or RemoteReads(self._system, self._run_dir)
+
+        def on_reply(reply: AnyMessage | LaneError) -> None:
+            self.waiting -= 1
+            if not self.waiting:
+                self._reads = None
+                reads.close()
+            if isinstance(reply, OffsetFound):
+                done(reply if reply.offset >= 0 else local)
+            else:
+                done(unanswered(reply))
+
+        newest = wish.timestamp == MAX_TIMESTAMP
+        question = SearchRemote(
+            topic_id=self._key[0],
+            partition=self._key[1],
+            epoch=wish.epoch,
+            start=self._log.start_offset,
+            end=self._log.local_start,
+            timestamp=max(local.timestamp, 0) if newest else wish.timestamp,
+            newest=newest,
+        )
+        self.waiting += 1
+        reads.call(question, on_reply)

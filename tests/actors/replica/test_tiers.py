@@ -191,3 +191,19 @@ async def test_only_newer_metadata_ends_the_tier_and_moves_the_log_start(world: 
     leader.slice_changed(world.slice(1))
     await until(lambda: tiering.lane.closed)
     assert await offsets(world) == [4, 4, -1, -1]
+
+
+@running
+async def test_searches_that_wait_for_the_store_share_one_lane_which_ends_with_them(world: World) -> None:
+    _, tiering = await filled(world)
+    tiering.has(4)
+    await tiering.hears(local_start=4)
+    for _ in range(2):
+        search = m.FindOffset(epoch=world.epoch, timestamp=0)
+        answers = asyncio.gather(*(world.lane.request(search, timeout_s=20) for _ in range(50)))
+        requests = {(await tiering.asked.get())[0] for _ in range(50)}
+        assert len(requests) == 50  # each lane numbers its own requests
+        for request in requests:
+            tiering.lane.reply(request, m.OffsetFound(offset=1))
+        assert {found.offset for found in await answers} == {1}
+        await until(lambda: tiering.lane.closed)
