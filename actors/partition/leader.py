@@ -491,6 +491,8 @@ class LeaderService:
             _reply(ticket, LogTrimmed(low_watermark=self.machine.offsets.log_start))
 
     def _search(self, ticket: Ticket, message: FindOffset) -> Steps[None]:
+        # A new leader's search may end below acknowledged records (KIP-207).
+        whole = self.machine.offsets.high_watermark >= self.machine.offsets.epoch_start
         try:
             found = yield from search(self.log, message.timestamp)
             self._check(message.epoch)
@@ -500,17 +502,22 @@ class LeaderService:
         offset, timestamp, epoch = found or (-1, -1, -1)
         local = OffsetFound(offset=offset, timestamp=timestamp, leader_epoch=epoch)
         if self.log.start_offset < self.log.local_start:
-            self._remote_searches.add(message, local, partial(self._searched, ticket, message))
+            self._remote_searches.add(message, local, partial(self._searched, ticket, message, whole))
         else:
-            self._searched(ticket, message, local)
+            self._searched(ticket, message, whole, local)
 
-    def _searched(self, ticket: Ticket, message: FindOffset, found: OffsetFound | errors.KafkaError) -> None:
+    def _searched(
+        self, ticket: Ticket, message: FindOffset, whole: bool, found: OffsetFound | errors.KafkaError
+    ) -> None:
         if isinstance(found, errors.KafkaError):
             self._fail(ticket, found)
-        elif message.read_committed and found.offset >= self.log.last_stable_offset:
-            _reply(ticket, OffsetFound(offset=-1))
-        else:
+            return
+        if message.read_committed and found.offset >= self.log.last_stable_offset:
+            found = OffsetFound(offset=-1)
+        if whole or (found.offset >= 0 and message.timestamp != NEWEST):
             _reply(ticket, found)
+        else:
+            self._fail(ticket, errors.OffsetNotAvailableError("the new leader's watermark is below its epoch's start"))
 
     def _epoch_at(self, offset: int) -> int:
         """The leader epoch of the record at this offset; at the log's end the epoch of the next record."""
