@@ -176,6 +176,7 @@ def test_a_damaged_chunk_is_an_error_that_readers_retry(
 
     assert until(error_code, WAIT_S) == wire.find("damaged", 0, 0).error_code == errors.KafkaStorageError.code
     assert [result.error_code for result in fetched(wire, "damaged", "local")] == [0, 0]
+    assert fetched(wire, "damaged", version=5)[0].error_code == errors.NotLeaderOrFollowerError.code
     assert "is damaged" in console(node, "topic=damaged&order=oldest")["problems"][0]
     with client.queue("damaged", "local", group="patient") as queue:
         with queue.poll(WAIT_S) as job:

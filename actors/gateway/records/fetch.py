@@ -62,6 +62,8 @@ from .wait_lists import WaitingFetch, WaitList
 
 # The first version that names topics by id.
 IDS_SINCE: Final = 13
+# The first version whose clients know KAFKA_STORAGE_ERROR (KIP-112).
+STORAGE_ERROR_SINCE: Final = 6
 
 READ_COMMITTED: Final = 1
 
@@ -225,7 +227,8 @@ class FetchCall(WaitingFetch):
         # Clients pause after an error. That must not slow the partitions that have records.
         if not reading.size:
             for result in reading.store_failed:
-                result.error_code = RemoteReadError.code
+                known = self.exchange.header.api_version >= STORAGE_ERROR_SINCE
+                result.error_code = RemoteReadError.code if known else errors.NotLeaderOrFollowerError.code
         for topic, results in reading.counted:
             _count(self.partitions.traffic[topic.topic_id], results)
         self.visit.settle(reading.response, int(self.began * 1000))
