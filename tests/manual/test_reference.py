@@ -172,11 +172,13 @@ def test_a_node_serves_exactly_these_metrics_with_these_types_and_labels(tmp_pat
                 served.update((path, name, family.type, frozenset(sample.labels) - {"le"}) for sample in family.samples)
         return served >= stated
 
-    with secured_broker() as node, logeion.connect(**node.admin) as client, running_broker(tmp_path) as source:
+    (tmp_path / "store").mkdir()
+    tiering = {"tiering.url": (tmp_path / "store").as_uri()}
+    with secured_broker(tiering) as node, logeion.connect(**node.admin) as client, running_broker(tmp_path) as source:
         with logeion.connect(source.bootstrap) as there:
             there.admin.create_topic("copied")
         client.admin.create_mirror(MirrorDefinition(name="old", source=Source(source.bootstrap)))
-        topic = node.topic()
+        topic = node.topic(configs={"remote.storage.enable": "true"})
         node.produce(topic, b"first")
         client.admin.commit_group_offsets("readers", {logeion.TopicPartition(topic, 0): 0})
         client.queue(topic, group="workers", safe=False).poll(60).accept().result(60)

@@ -135,7 +135,7 @@ def test_a_search_by_time_covers_both_tiers(client: logeion.Client, wire: WireCl
     assert [wire.find(topic, 0, -3).offset for topic in ("times", "peak")] == [COUNT - 1, NEWEST]
     client.admin.delete_records("peak", 0, NEWEST + 1)
     assert [wire.find("peak", 0, when).offset for when in (0, -3)] == [NEWEST + 1, COUNT - 1]
-    assert fetched(wire, "peak")[0].error_code == errors.OffsetOutOfRangeError.code
+    assert fetched(wire, "peak", wait_ms=HOUR_MS)[0].error_code == errors.OffsetOutOfRangeError.code
 
 
 def test_a_queue_delivers_remote_jobs_and_copies_them_into_dead_letters(client: logeion.Client) -> None:

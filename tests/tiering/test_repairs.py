@@ -89,7 +89,7 @@ def test_a_segment_is_repaired_before_its_upload_and_recover_keeps_both_tiers(tm
         send(site, VALUES[3:5])
         await_local_start(site, 4)
         site.wait_healthy()
-        assert any("bytes from other replicas" in site.tail(node) for node in site.nodes)
+        assert any("bytes from other replicas" in command.log.read_text() for command in site.commands.values())
         assert values(site.bootstrap, "t") == VALUES[:5]
 
         site.kill(1)
@@ -175,10 +175,11 @@ def test_a_node_takes_records_stops_and_starts_while_the_store_hangs(tmp_path: P
         os.kill(minio.pid, signal.SIGSTOP)
         send(site, VALUES[3:5])
         with WireClient(site.bootstrap) as wire:
-            remote, local = (wire.fetch({("t", 0): offset}).responses[0].partitions[0] for offset in (0, 2))
+            remote = wire.fetch({("t", 0): 0}).responses[0].partitions[0]
+            local = wire.fetch({("t", 0): 2}, wait_ms=1000 * WAIT_S).responses[0].partitions[0]
         assert not remote.error_code and not remote.records and local.records
         site.stop(1)
-        assert re.search(r"actor exited actor=tiering/1 .* status=0", site.tail(1))
+        assert re.search(r"actor exited actor=tiering/1 .* status=0", site.commands[1].log.read_text())
         site.start(1)
         send(site, VALUES[5:])
         os.kill(minio.pid, signal.SIGCONT)

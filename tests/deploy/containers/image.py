@@ -33,7 +33,9 @@ def fetch() -> None:
         _make_base()
     setup = configparser.ConfigParser()
     setup.read(ROOT / "setup.cfg")
-    wanted = [setup["options"]["install_requires"], setup["options.extras_require"]["schemas"], *compiler.TOOLS]
+    [names] = re.findall(r"/src\[(.*)\]", (ROOT / "Dockerfile").read_text())
+    extras = [setup["options.extras_require"][name] for name in names.split(",")]
+    wanted = [setup["options"]["install_requires"], *extras, *compiler.TOOLS]
     text, stamp = "\n".join(wanted), PACKAGES / "requirements.txt"
     if not stamp.exists() or stamp.read_text() != text:
         print("downloading wheels", flush=True)

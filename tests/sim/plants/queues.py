@@ -92,7 +92,7 @@ def delay_not_stored(patch: pytest.MonkeyPatch) -> None:
 
 def aborted_delivered(patch: pytest.MonkeyPatch) -> None:
     """With read_committed the index of aborted transactions is not read."""
-    patch.setattr(Batches, "_aborted", lambda self, piece: {})
+    patch.setattr(Batches, "_aborted", lambda self, piece: [])
 
 
 def unsent_attempt_counts(patch: pytest.MonkeyPatch) -> None:
