@@ -81,7 +81,7 @@ class S3Store(ThreadedStore):
     def _translated(self, call: Callable[[], T]) -> T:
         try:
             from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
-        except ImportError:
+        except ModuleNotFoundError:
             raise StoreError(NO_EXTRA) from None
         try:
             return call()

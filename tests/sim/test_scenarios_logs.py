@@ -461,7 +461,7 @@ def test_producers_are_known_again_after_a_truncation() -> None:
 def test_only_the_leader_is_read_from() -> None:
     """KAFKA-14372, KAFKA-15390 are about a preferred replica that lags or is fenced (KIP-392).
 
-    Here no other than the leader is ever named: each host's gateway, asked by a consumer of its own rack, refuses with
+    By default only the leader is ever named: each host's gateway, asked by a consumer of its own rack, refuses with
     the leader's name, be the follower beside it in sync, hung, or fenced.
     """
     stage = Stage()
@@ -483,6 +483,7 @@ def test_only_the_leader_is_read_from() -> None:
             cluster=cluster,
             partitions=partitions,
             request=FetchRequest(max_bytes=1_000, rack_id="here"),
+            rack="",
             by_id=True,
             visit=SimpleNamespace(topics=[(stage.key[0], [asked])]),
             exchange=SimpleNamespace(header=SimpleNamespace(api_version=16), connection=Client()),

@@ -23,10 +23,7 @@ STORE_S = 3.0
 
 
 class _NotCachedError(Exception):
-    """The search needs the remote chunk with this offset."""
-
-    def __init__(self, offset: int) -> None:
-        self.offset = offset
+    """The search needs the remote chunk with the offset in ``args``."""
 
 
 class LogSearch:
@@ -66,7 +63,7 @@ class LogSearch:
             try:
                 search(partial(self._batch_at, view), partial(self._fate, view), self._wanted, self._found)
             except _NotCachedError as missing:
-                return missing.offset
+                return int(missing.args[0])
         return None
 
     def _batch_at(self, view: LogView, offset: int) -> ByteRange | None:
