@@ -168,7 +168,7 @@ def test_an_unclean_leader_sets_the_other_history_aside_though_its_own_log_is_lo
             stage.hosts[3].start()
             stage.write(8)
             stage.pause(0.5)
-    assert "set aside" in stage.gateway_judge.counts
+        stage.wait(lambda: "set aside" in stage.gateway_judge.counts)
 
 
 def test_a_follower_sends_its_reader_back_for_remote_records_and_when_it_is_cut_off() -> None:

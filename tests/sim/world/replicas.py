@@ -71,7 +71,7 @@ class LogProcess(ShellProcess):
         log = self.log
         if log is None or self.shell.serving is None:
             return
-        looked = (log.end_offset, log.segment_files.generation, log.high_watermark, log.start_offset)
+        looked = (log.end_offset, log.segment_files.generation, log.high_watermark, log.start_offset, log.local_start)
         if looked != self._looked:
             self._looked = looked
             self.look(log)
