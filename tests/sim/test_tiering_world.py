@@ -43,5 +43,7 @@ def test_one_seed_keeps_the_rules_and_is_one_history() -> None:
 def test_the_judge_sees_a_cut_off_follower_that_keeps_its_reader(monkeypatch: pytest.MonkeyPatch) -> None:
     """Random worlds are too short for this bug, so it is not in ``planted``."""
     monkeypatch.setattr(Confirmation, "unanswered_s", 0.0)
+    # A broken connection to the leader would send the reader back, too.
+    monkeypatch.setattr("tests.sim.world.network.USER_TIMEOUT_S", 60.0)
     with pytest.raises(Violated, match="S5: follower 2 has left the ISR"):
         scenarios.test_a_follower_sends_its_reader_back_for_remote_records_and_when_it_is_cut_off()
