@@ -76,7 +76,7 @@ async def take_claim(context: Context, source: Source, local: LocalTier) -> Clai
             raise StoreError("the metadata quorum does not confirm that the topic is tiered")
         found = Manifest(source=source, generation=context.generation, epoch=local.epoch)
     claim = Claim(context, uploader, found, version)
-    await claim.write(replace(await histories.fitted(uploader, found, local), source=source), local)
+    await claim.write(replace(await histories.fitted(context, uploader, found, local), source=source), local)
     for aside in claim.manifest.set_aside[len(found.set_aside) :]:
         log.error(
             "the leader's log differs from the store: remote offsets %d to %d are set aside partition=%s-%d object=%s",

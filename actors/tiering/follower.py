@@ -12,7 +12,7 @@ from logeion.wire.errors import KafkaStorageError
 
 from .. import messages as m
 from ..lanes.lane import Lane
-from . import machine
+from . import fingerprints
 from .context import Context
 from .machine import Backoff
 from .role import Role
@@ -27,6 +27,8 @@ class Follower(Role):
         self._finding: asyncio.Task[None] | None = None
         # The manifest that was read last. It counts while the store does not answer.
         self._seen: Manifest | None = None
+        # Where its last span ends that has this log's records.
+        self._agreed = 0
 
     @property
     def error(self) -> str:
@@ -50,17 +52,25 @@ class Follower(Role):
         if context.loop.time() >= self._polls.at:
             with context.attempt(self._polls, f"read the manifest of {source.topic}-{source.partition}"):
                 try:
-                    self._seen = await self._manifest(source)
+                    await self._compare(await self._manifest(source))
                 except (MissingObjectError, DamagedObjectError):
                     self._seen = None
                     raise
-                if machine.agreed_end(self._seen, self.local) > permitted:
+                if self._agreed > permitted:
                     self._polls.reset()
                 self._polls.delay(context.loop.time())
             if (seen := self._seen) is not None:
                 # Later segments may be due only in days, and the store may lose them before.
-                self.tell(seen, seen.log_start, min(machine.agreed_end(seen, self.local), wanted))
+                self.tell(seen, seen.log_start, min(self._agreed, wanted))
         return self._polls.at
+
+    async def _compare(self, manifest: Manifest) -> None:
+        self._seen = None
+        async with self.context.requests:
+            spans = await fingerprints.agreed_spans(self.context, manifest, self.local)
+        if spans is None:
+            raise StoreError("it has other records than this log, and the leader has not yet set them aside")
+        self._seen, self._agreed = manifest, spans[-1].end if spans else self.local.local_start
 
     def find_state(self, request: int, message: m.FindRemoteState) -> None:
         """Answer this request instead of an earlier one, which the follower has given up."""

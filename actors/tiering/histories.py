@@ -12,21 +12,24 @@ from logeion.tiering.remote_log import RemoteLog
 from logeion.tiering.stores import MissingObjectError
 
 from ..messages import LocalTier
-from . import machine
+from . import fingerprints, machine
+from .context import Context
 from .uploads import Uploader
 
 
-async def fitted(uploader: Uploader, found: Manifest, local: LocalTier) -> Manifest:
+async def fitted(context: Context, uploader: Uploader, found: Manifest, local: LocalTier) -> Manifest:
     """A manifest that has the log's history, at least up to its local start.
 
     Raises ``StoreError`` and ``StorageError``.
     """
-    agreed = machine.agreed_end(found, local)
+    agreed, log_start = machine.agreed_end(found, local), machine.adopted_start(found, local)
+    if await fingerprints.agreed_spans(context, found, local) is None:
+        agreed, log_start = local.local_start, max(local.log_start, min(log_start, local.local_start))
     spans = await uploader.remote.unpacked(found.spans, agreed)
     kept = [span for span in spans if span.end <= agreed]
-    manifest = await trimmed(uploader.remote, replace(found, spans=kept), machine.adopted_start(found, local))
+    manifest = await trimmed(uploader.remote, replace(found, spans=kept), log_start)
     while manifest.remote_end < local.local_start:
-        manifest = await _extended(uploader, manifest, found, local)
+        manifest = await _extended(context, uploader, manifest, found, local)
     if cut := spans[len(kept) :]:
         manifest = replace(manifest, set_aside=[*found.set_aside, await _set_aside(uploader, found, cut)])
     return manifest
@@ -38,7 +41,9 @@ async def trimmed(remote: RemoteLog, manifest: Manifest, log_start: int) -> Mani
     return replace(manifest, log_start=log_start, highest_start=max(manifest.highest_start, log_start), spans=spans)
 
 
-async def _extended(uploader: Uploader, manifest: Manifest, found: Manifest, local: LocalTier) -> Manifest:
+async def _extended(
+    context: Context, uploader: Uploader, manifest: Manifest, found: Manifest, local: LocalTier
+) -> Manifest:
     """Take back the next records that the log no longer has on disk. This claim or an earlier one has cut them off."""
     start, histories = manifest.remote_end, [found]
     for aside in reversed(found.set_aside):
@@ -48,7 +53,8 @@ async def _extended(uploader: Uploader, manifest: Manifest, found: Manifest, loc
     for history in histories:
         segment, agreed = await uploader.remote.find(history.spans, start), machine.agreed_end(history, local)
         if segment is not None and segment.start <= start and agreed >= min(segment.end, local.local_start):
-            end = segment.end if agreed >= segment.end else local.local_start
+            same = agreed >= segment.end and await fingerprints.agreed_spans(context, history, local) is not None
+            end = segment.end if same else min(segment.end, local.local_start)
             if (start, end) != (segment.start, segment.end):
                 segment = await uploader.part(segment, start, end)
             return replace(manifest, spans=await uploader.paged([*manifest.spans, segment]))

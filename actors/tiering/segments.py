@@ -69,6 +69,7 @@ class SegmentReader:
         self.offset: int = start
         # The time of the last write; -1 for a segment without batches, which has no age.
         self.modified_ms: int = -1
+        self.last_crc: int | None = None
 
     def take(self, most: int) -> list[Batches]:
         """The next chunks."""
@@ -102,6 +103,7 @@ class SegmentReader:
             verify_crc(view, header, at)
             self._check_place(header)
             self._checked, stop = header.next_offset, at + header.size
+            self.last_crc = header.crc if self._checked > self._gaps_end else None
             ended = self._note(header, view[at:stop]) if header.is_transactional else None
             if ended and not ended.commit and ended.last_offset >= self._start:
                 self._aborted.append(ended)

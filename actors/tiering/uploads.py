@@ -67,7 +67,9 @@ class Uploader:
                         stem, len(chunks), await context.in_thread(lambda: reader.take(WINDOW))
                     )
                 aborted, self._outcomes = await context.in_thread(partial(reader.aborted, self._outcomes))
-                return await self._index(stem, Index(chunks, aborted, reader.snapshot), reader.modified_ms)
+                return await self._index(
+                    stem, Index(chunks, aborted, reader.snapshot), reader.modified_ms, reader.last_crc
+                )
             except (StoreError, StorageError):
                 if reader.offset > start:
                     await self._discard(stem, len(chunks) + WINDOW)
@@ -76,7 +78,7 @@ class Uploader:
     async def part(self, segment: Span, start: int, end: int) -> Span:
         """Copy a part of a remote segment. ``end`` is the segment's end, or the base of a local segment."""
         context, stem, index = self._context, self.stem(start, end), await self.remote.index(segment)
-        snapshot = index.snapshot
+        snapshot, crc = index.snapshot, segment.last_crc if end == segment.end else None
         if end < segment.end:
             snapshot = await context.in_thread(partial(snapshot_at, self._directory, end, context.system.true_ms()))
         chunks: list[Chunk] = []
@@ -85,7 +87,7 @@ class Uploader:
                 if chunk.start < end:
                     batches = between(await self.remote.read(chunk.ref), max(chunk.start, start), min(chunk.end, end))
                     chunks += await self._chunks(stem, len(chunks), [batches])
-        return await self._index(stem, Index(chunks, index.aborted_in(start, end), snapshot), segment.youngest_ms)
+        return await self._index(stem, Index(chunks, index.aborted_in(start, end), snapshot), segment.youngest_ms, crc)
 
     async def paged(self, spans: list[Span]) -> list[Span]:
         """The same segments, after the last spans have moved into the pages that they fill."""
@@ -103,11 +105,11 @@ class Uploader:
             chunks.append(Chunk(batches.start, batches.end, batches.max_timestamp, ref))
         return chunks
 
-    async def _index(self, stem: Stem, index: Index, modified_ms: int) -> Span:
+    async def _index(self, stem: Stem, index: Index, modified_ms: int, last_crc: int | None) -> Span:
         ref = await self.put(f"{stem}{names.INDEX}", objects.encode(index))
         size = sum(chunk.ref.size for chunk in index.chunks)
         newest = max(chunk.max_timestamp for chunk in index.chunks)
-        return Span(stem.start, stem.end, size, newest, newest if newest >= 0 else modified_ms, ref)
+        return Span(stem.start, stem.end, size, newest, newest if newest >= 0 else modified_ms, ref, last_crc=last_crc)
 
     async def _discard(self, stem: Stem, count: int) -> None:
         """Delete the chunks of a failed attempt. Otherwise a lasting failure would fill the store before a sweep."""

@@ -32,6 +32,8 @@ class Span(msgspec.Struct, frozen=True, gc=False):
     ref: Ref
     level: int = 0
     segments: int = 1
+    # The CRC of the last batch; None if it is unknown, or if replicas may have compacted that batch differently.
+    last_crc: int | None = None
 
 
 class SetAside(msgspec.Struct, frozen=True):
@@ -126,4 +128,5 @@ def page_span(spans: Sequence[Span], ref: Ref) -> Span:
         ref,
         spans[0].level + 1,
         sum(span.segments for span in spans),
+        spans[-1].last_crc,
     )

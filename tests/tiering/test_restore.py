@@ -19,7 +19,10 @@ import logeion
 from logeion.cli.backups import backlog
 from logeion.cli.kit.common import NOT_FOUND, TIMEOUT, CliError
 from logeion.cli.tiering import restore
+from logeion.client.positions import TopicPartition
+from logeion.log.formats.txn_index import Ended
 from logeion.tiering import names, objects
+from logeion.tiering.chunks import Chunk, Index
 from logeion.tiering.manifest import Manifest, SetAside
 from logeion.wire.batch import iter_headers, stamped
 from logeion.wire.copies import MARK, SOURCE_ID
@@ -259,3 +262,12 @@ def test_mistakes_are_named_before_any_change(restoring: Callable[..., str], tmp
     assert "cannot be tiered" in said and "retention will delete" in said and "unfinished" not in said
     assert "tiering.url is not set" in run("tiering", "list", code=1)
     assert "does not exist" in run("tiering", "list", "--url", f"file://{tmp_path}/absent", code=1)
+
+
+def test_only_an_abort_without_its_marker_gets_a_warning(capsys: pytest.CaptureFixture[str]) -> None:
+    data = pair(0, 1) + pair(2, 2) + marker(5, 2, commit=False) + pair(6, 3)
+    chunk = Chunk(0, 8, 0, objects.Ref.to("chunk", data))
+    index = Index([chunk], [Ended(1, 0, 4, 2), Ended(2, 2, 5, 6), Ended(3, 6, 8, 9)], b"")
+    restore.warn_of_lost_aborts(TopicPartition("orders", 0), index, chunk, data)
+    (warning,) = capsys.readouterr().err.splitlines()
+    assert "marker at offset 4: the aborted records of producer 1 from offset 0 on" in warning

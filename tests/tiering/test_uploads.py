@@ -222,13 +222,56 @@ def test_what_an_unclean_leader_lacks_is_set_aside_until_an_operator_deletes_it(
 
 def test_a_cut_keeps_the_part_of_a_remote_segment_that_the_leader_has_deleted(rig: Rig, leader: Host) -> None:
     old = leader.write(1, 10)
-    second = Host(rig).copy(leader, 3).become("follower")
+    second = Host(rig).copy(leader, 3, 10).become("follower")
     second.wanted_end = 3
     rig.run()
     assert second.free_disk() == 3
-    new = second.copy(leader.become(""), 6).become("leader").write(1)
+    leader.become("")
+    second.log.truncate(6)
+    new = second.become("leader").write(1)
     rig.run(300)
     assert rig.records() == part(old, 0, 6) | new
+
+
+@pytest.mark.parametrize(("freed", "trimmed"), [(0, 0), (3, 0), (0, 12)])
+@pytest.mark.parametrize("segments", [2, 7])
+def test_records_that_are_written_after_a_reset_of_all_disks_replace_those_with_the_same_epochs(
+    rig: Rig, leader: Host, segments: int, freed: int, trimmed: int
+) -> None:
+    old = leader.write(1, 3)
+    reset = Host(rig).copy(leader, 3)
+    old |= leader.become("leader").write(6)
+    first = Host(rig).copy(leader.become(""), 7, 11, 15, 19, 27)
+    rig.epoch = 1
+    first.become("leader").log.delete_before(trimmed)
+    rig.run()
+    first.become("")
+    rig.epoch = 1
+    new = reset.become("leader").write(segments, 7, timestamp=NOW + 1)
+    follower = Host(rig).copy(reset.become(""), 3, 6, reset.log.end_offset).become("follower")
+    follower.wanted_end = 6
+    rig.run()
+    assert follower.free_disk() == 0
+    reset.log.tier.permit(freed)
+    assert reset.free_disk() == freed
+    reset.become("leader")
+    rig.run(300)
+    assert rig.records() == part(old, 0, 3) | new
+    assert {chunk.max_timestamp for index in rig.indexes()[1:] for chunk in index.chunks} == {NOW + 1}
+    (aside,) = rig.manifest.set_aside
+    assert rig.records(rig.loop.run_until_complete(rig.remote.set_aside(aside))) == part(old, trimmed)
+    assert (follower.free_disk(), follower.partitions.problems()) == (6, [])
+
+
+@pytest.mark.parametrize("offset", [6, 7])
+@pytest.mark.parametrize("position", [7, 9, 17, 26, 70], ids=["offset", "length", "crc", "delta", "record"])
+def test_a_damaged_local_batch_sets_nothing_aside(rig: Rig, leader: Host, offset: int, position: int) -> None:
+    written = leader.write(2)
+    rig.run()
+    flip(leader, 4, leader.log.position_of(offset)[1] + position)
+    leader.become("leader")
+    rig.run()
+    assert (rig.records(), rig.manifest.epoch, rig.manifest.set_aside) == (written, 2, [])
 
 
 def test_new_records_below_the_old_log_start_are_not_deleted(rig: Rig, leader: Host) -> None:

@@ -22,7 +22,7 @@ from logeion.client.consumer.scan import for_each
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.log.config import TIERED, is_on
-from logeion.tiering.chunks import Chunk
+from logeion.tiering.chunks import Chunk, Index
 from logeion.tiering.manifest import Manifest
 from logeion.tiering.remote_log import RemoteLog
 from logeion.tiering.stores import ObjectStore
@@ -44,6 +44,17 @@ class Restored(NamedTuple):
     start: int
     end: int
     stable_end: int
+
+
+def warn_of_lost_aborts(tp: TopicPartition, index: Index, chunk: Chunk, data: bytes) -> None:
+    """The new log knows only the markers, and ``log accept-loss`` may have given one up."""
+    markers = {header.base_offset for _, header in iter_headers(data) if header.is_control}
+    for abort in index.aborted:
+        if chunk.start <= abort.last_offset < chunk.end and abort.last_offset not in markers:
+            note(
+                f"warning: {tp.topic}-{tp.partition} lacks the abort marker at offset {abort.last_offset}: the aborted "
+                f"records of producer {abort.producer_id} from offset {abort.first_offset} on may count as committed"
+            )
 
 
 class Restore:
@@ -147,8 +158,11 @@ class Restore:
         offset = max(self._ends[tp], manifest.log_start)
         try:
             while segment := await remote.find(manifest.spans, offset):
-                for chunk in (await remote.index(segment)).chunks_from(offset):
-                    yield chunk, await remote.read(chunk.ref)
+                index = await remote.index(segment)
+                for chunk in index.chunks_from(offset):
+                    data = await remote.read(chunk.ref)
+                    warn_of_lost_aborts(tp, index, chunk, data)
+                    yield chunk, data
                 offset = segment.end
         except UNREADABLE as error:
             if await self._has_dropped(remote, manifest):

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from logeion.actors.gateway.records import follower_reads
 from logeion.actors.replica import readers
 from logeion.actors.storage.remote_view import RemoteReadError
-from logeion.actors.tiering import machine
+from logeion.actors.tiering import fingerprints, machine
 from logeion.actors.tiering.follower import Follower
 from logeion.actors.tiering.role import Role
 from logeion.actors.tiering.segments import SegmentReader
@@ -55,6 +55,7 @@ def old_leader_claims(patch: pytest.MonkeyPatch) -> None:
 def histories_not_compared(patch: pytest.MonkeyPatch) -> None:
     """A claim compares only the ends of the manifest and the log."""
     patch.setattr(machine, "agreed_end", lambda manifest, local: min(manifest.remote_end, local.end))
+    patch.setattr(fingerprints, "_has_batch", lambda *_: True)
 
 
 def sweep_skips_pages(patch: pytest.MonkeyPatch) -> None:

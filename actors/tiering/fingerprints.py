@@ -1,0 +1,59 @@
+"""Tells two histories apart that have the same leader epochs. A reset of all disks makes a cluster reuse its epochs."""
+
+from __future__ import annotations
+
+import contextlib
+from functools import partial
+
+from logeion.log.disk import gaps
+from logeion.log.disk.segment import Segment
+from logeion.log.disk.store import DamageError, Store
+from logeion.log.formats import names
+from logeion.tiering.manifest import Manifest, Span
+
+from ..messages import LocalTier
+from . import machine
+from .context import Context
+
+
+async def agreed_spans(context: Context, manifest: Manifest, local: LocalTier) -> list[Span] | None:
+    """The spans that have the log's leader epochs; None if the log has other records in spite of that.
+
+    The newest span that can be compared decides. Raises ``StoreError`` and ``StorageError``.
+    """
+    agreed, directory = machine.agreed_end(manifest, local), Store(context.system.files, local.directory)
+    unpacked = await context.remote(manifest.source.prefix).unpacked(manifest.spans, agreed)
+    spans = [span for span in unpacked if span.end <= agreed]
+    for span in reversed(spans):
+        if span.end > local.local_start and span.last_crc is not None:
+            same = await context.in_thread(partial(_has_batch, directory, span.end - 1, span.last_crc))
+            if same is not None:
+                return spans if same else None
+    return spans
+
+
+def _has_batch(directory: Store, offset: int, crc: int) -> bool | None:
+    """Whether the batch at this offset has this CRC; None if it is gone, damaged or perhaps compacted."""
+    segment, gaps_end = _segment_at(directory, offset), gaps.end(directory, compact=False)
+    if segment is None or offset < gaps_end:
+        return None
+    with contextlib.suppress(DamageError):
+        if (found := segment.locate(offset)) and found[1].crc == crc:
+            return True
+        # Damage must not look like another history. No CRC covers the offsets, so they are counted from the base.
+        reached = segment.base
+        for _, header in segment.walk(0, check_from=0):
+            if header.base_offset > max(reached, gaps_end):
+                break
+            if (reached := header.next_offset) > offset:
+                return header.crc == crc
+    return None
+
+
+def _segment_at(directory: Store, offset: int) -> Segment | None:
+    sizes = {name: size for name, size, _ in directory.list()}
+    bases = [part.base for name in sizes if (part := names.parse(name)) and part[1:] == (names.LOG, "")]
+    if (base := max((base for base in bases if base <= offset), default=None)) is None:
+        return None
+    stem = names.stem(base)
+    return Segment(directory, base, size=sizes[stem + names.LOG], index_size=sizes.get(stem + names.INDEX, 0))
