@@ -200,7 +200,7 @@ class Visitor(Caller):
         """Returns whether it is answered."""
         if not await self._reach():
             return False
-        truth, end = self.truth, self.world.judge.replica(self._node, self.truth).high_watermark
+        truth, end = self.truth, self.truth.end
         asked = apis.ListOffsetsPartition(
             partition_index=self.key[1], current_leader_epoch=self._epoch, timestamp=timestamp
         )
