@@ -73,13 +73,13 @@ class Connection:
         return self._exactly(int.from_bytes(self._exactly(4)))
 
     def _exactly(self, size: int) -> bytes:
-        data = bytearray()
-        while len(data) < size:
-            chunk = self.socket.recv(size - len(data))
-            if not chunk:
+        chunks = []
+        while size:
+            chunks.append(self.socket.recv(size))
+            if not chunks[-1]:
                 raise ConnectionError("the broker closed the connection")
-            data += chunk
-        return bytes(data)
+            size -= len(chunks[-1])
+        return b"".join(chunks)
 
 
 class RawClient(Connection):
@@ -218,9 +218,12 @@ class RawClient(Connection):
 
     def fetch(self, topic: str, partition: int, offset: int, max_bytes: int) -> bytes:
         """The record batches of one Fetch v4, which waits for at most half a second."""
+        return bytes(self._fetch(topic, partition, offset, max_bytes))
+
+    def _fetch(self, topic: str, partition: int, offset: int, max_bytes: int) -> memoryview:
         body = struct.pack(">iiiib", -1, 500, 1, max_bytes, 0) + struct.pack(">i", 1) + text(topic)
         self.send(FETCH, 4, body, struct.pack(">iiqi", 1, partition, offset, max_bytes))
-        answer = self.receive()
+        answer = memoryview(self.frame())[4:]
         at = 4 + 4 + len(text(topic)) + 4
         index, code, _, _, aborted = struct.unpack_from(">ihqqi", answer, at)
         assert index == partition
@@ -244,7 +247,7 @@ class RawClient(Connection):
         """Reads from `offset` to `end` and parses only the batch headers. Returns the number of bytes received."""
         total = 0
         while offset < end:
-            records = self.fetch(topic, partition, offset, max_bytes)
+            records = self._fetch(topic, partition, offset, max_bytes)
             total += len(records)
             at = 0
             while at + 61 <= len(records):
