@@ -85,7 +85,8 @@ class Uploader:
         async with context.uploads:
             for chunk in index.chunks_from(start):
                 if chunk.start < end:
-                    batches = between(await self.remote.read(chunk.ref), max(chunk.start, start), min(chunk.end, end))
+                    data = bytes(await self.remote.read(chunk.ref))
+                    batches = between(data, max(chunk.start, start), min(chunk.end, end))
                     chunks += await self._chunks(stem, len(chunks), [batches])
         return await self._index(stem, Index(chunks, index.aborted_in(start, end), snapshot), segment.youngest_ms, crc)
 

@@ -40,12 +40,12 @@ class Ref(msgspec.Struct, frozen=True, gc=False):
         """The reference to an object with these bytes."""
         return Ref(name, len(data), checksum(data))
 
-    def matches(self, data: bytes) -> bool:
+    def matches(self, data: bytes | memoryview) -> bool:
         """Whether these are the object's bytes."""
         return len(data) == self.size and checksum(data) == self.checksum
 
 
-def checksum(data: bytes) -> int:
+def checksum(data: bytes | memoryview) -> int:
     """The CRC-32 of zlib. Batches have a CRC with another polynomial, so the two checks are independent."""
     return crc32.iso_hdlc(data)
 
@@ -56,7 +56,7 @@ def encode(value: object) -> bytes:
     return b"logeion-tier %d %08x\n%b" % (FORMAT, checksum(body), body)
 
 
-def decode(data: bytes, kind: type[T], key: str) -> T:
+def decode(data: bytes | memoryview, kind: type[T], key: str) -> T:
     """The value in the object ``key``. Raises ``DamagedObjectError``, or ``StoreError`` for an unknown format."""
     head = _HEAD.match(data)
     if head is not None and int(head[1]) != FORMAT:

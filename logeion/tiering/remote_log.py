@@ -57,7 +57,7 @@ class RemoteLog:
             raise objects.damaged(key, f"it belongs to {found.source.prefix}")
         return found, version
 
-    async def read(self, ref: Ref) -> bytes:
+    async def read(self, ref: Ref) -> bytes | memoryview:
         """The bytes of a chunk, or of another immutable object."""
         data, _ = await self.store.get(self.prefix + ref.name, bytes_max=ref.size)
         if not ref.matches(data):

@@ -96,7 +96,7 @@ class S3Store(ThreadedStore):
         answer = self._client().get(self._prefix + key)
         meta = answer.meta
         self._check_size(meta["size"], bytes_max)
-        return Stored(b"".join(answer.stream(min_chunk_size=max(1, meta["size"]))), meta["e_tag"] or "")
+        return Stored(memoryview(answer.bytes()), meta["e_tag"] or "")
 
     def _put(self, key: str, data: bytes) -> None:
         self._client().put(self._prefix + key, data, use_multipart=False)

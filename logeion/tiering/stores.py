@@ -35,7 +35,7 @@ class ConflictError(StoreError):
 class Stored(NamedTuple):
     """An object's content, and its version tag. Equal contents may have equal tags."""
 
-    data: bytes
+    data: bytes | memoryview
     version: str
 
 

@@ -146,7 +146,7 @@ class ClusterView:
             subjects.append(heapq.heappop(self._awaited))
         self.waiters.changed(subjects)
 
-    def follow(self, run_dir: str, on_applied: Callable[[Committed], None]) -> MetadataLane:
+    def follow(self, run_dir: Path, on_applied: Callable[[Committed], None]) -> MetadataLane:
         """Keep this view current, in a process that is no Gateway. ``on_applied`` runs before the waiters."""
 
         def take(message: Committed) -> None:

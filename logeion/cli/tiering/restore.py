@@ -160,7 +160,7 @@ class Restore:
             while segment := await remote.find(manifest.spans, offset):
                 index = await remote.index(segment)
                 for chunk in index.chunks_from(offset):
-                    data = await remote.read(chunk.ref)
+                    data = bytes(await remote.read(chunk.ref))
                     warn_of_lost_aborts(tp, index, chunk, data)
                     yield chunk, data
                 offset = segment.end
