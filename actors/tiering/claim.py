@@ -28,7 +28,7 @@ class Claim:
     def __init__(self, context: Context, uploader: Uploader, manifest: Manifest, version: str | None) -> None:
         self.uploader = uploader
         self.remote: RemoteLog = uploader.remote
-        self.manifest = manifest
+        self.manifest: Manifest = manifest
         self.held: bool = False
         self._context = context
         self._version = version

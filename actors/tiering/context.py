@@ -41,9 +41,10 @@ class Context:
         self.system: System = cluster.system
         self.loop: asyncio.AbstractEventLoop = cluster.loop
         self.generation: int = cluster.config.cluster.generation
-        self.uploads = asyncio.Semaphore(UPLOADS_MAX)
-        self.requests = asyncio.Semaphore(REQUESTS_MAX)
-        self.uploaded_bytes = self.errors = 0
+        self.uploads: asyncio.Semaphore = asyncio.Semaphore(UPLOADS_MAX)
+        self.requests: asyncio.Semaphore = asyncio.Semaphore(REQUESTS_MAX)
+        self.uploaded_bytes: int = 0
+        self.errors: int = 0
         self._decoded = Decoded()
         self._threads = self.system.threads(THREADS, "upload")
 

@@ -19,7 +19,7 @@ class Role(ABC):
     def __init__(self, context: Context, lane: Lane, local: LocalTier) -> None:
         self.context = context
         self.lane = lane
-        self.local = local
+        self.local: LocalTier = local
         self.told: RemoteTier | None = None
         self._woken = asyncio.Event()
         self._task = context.spawn(self._run())
