@@ -14,6 +14,7 @@ from tests.sim.tiering_clients import Visitor
 from tests.sim.tiering_faults import TieringFaults
 from tests.sim.tiering_world import BUSY, Plan, TieringWorld
 from tests.sim.world.bucket import DAMAGED, LATE, REFUSED
+from tests.sim.world.world import TOPIC
 
 PAIR = {"nodes": 2, "replicas": 2, "assigned": [1, 2]}
 # The only voter has no replica, so it outlives both.
@@ -199,7 +200,10 @@ def outlast_retention(stage: TieringStage, node: int) -> None:
     stage.faults.configure("retention.ms", "4000")
     stage.pause(0.3)
     stage.isolate(node)
-    stage.faults.configure("retention.ms", "-1")
+    # The request goes to a random host, which may be the one that is cut off.
+    while stage.judge.image.topic_config(TOPIC, "retention.ms") != "-1":
+        stage.faults.configure("retention.ms", "-1")
+        stage.pause(0.1)
     stage.pause(5.0)
 
 
