@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from logeion.actors.settings.config import Config, keys, load, parse_address, show_address
-from logeion.cli.node.config import config as command
+from logeion.cli.main import cli as root
 from logeion.errors import ConfigError
 
 
@@ -216,15 +216,15 @@ def test_a_command_has_defaults_of_its_own() -> None:
 
 def test_config_show_tells_values_and_origins(tmp_path: Path) -> None:
     file = write(tmp_path, "[listeners]\nport = 1234\n")
-    shown = CliRunner().invoke(command, ["show", "--origin", "-o", "json", "--config", str(file)])
+    shown = CliRunner().invoke(root, ["config", "show", "--origin", "-o", "json", "--config", str(file)])
     assert shown.exit_code == 0
     found = {load["setting"]: load for load in json.loads(shown.output)}
     assert found["listeners.port"] == {"setting": "listeners.port", "value": 1234, "origin": f"file {file}"}
-    table = CliRunner().invoke(command, ["show"])
+    table = CliRunner().invoke(root, ["config", "show"])
     assert "listeners.port" in table.output and "9092" in table.output
 
 
 def test_config_show_refuses_a_wrong_file_with_its_cause(tmp_path: Path) -> None:
-    shown = CliRunner().invoke(command, ["show", "--config", str(write(tmp_path, "[listener]\n"))])
+    shown = CliRunner().invoke(root, ["config", "show", "--config", str(write(tmp_path, "[listener]\n"))])
     assert shown.exit_code == 1
     assert "did you mean listeners?" in shown.output

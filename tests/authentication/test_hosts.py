@@ -23,7 +23,7 @@ from logeion.actors.lanes.new_connection import NewConnection
 from logeion.actors.messages import Ping, Pong
 from logeion.actors.settings.config import ClusterSection, Config
 from logeion.certificates import files_of
-from logeion.cli.generate.generate import generate
+from logeion.cli.main import cli as root
 from logeion.wire.apis import MetadataRequest
 from tests.actors.lanes.lane_table_world import Actor, hello, until
 from tests.harness.ports import free_ports
@@ -133,7 +133,7 @@ async def test_the_second_session_needs_a_certificate_and_the_same_answer(
 @pytest.mark.second_tier
 def test_a_running_cluster_changes_from_the_secret_to_certificates(tmp_path: Path) -> None:
     certs = tmp_path / "certs"
-    made = CliRunner().invoke(generate, ["certs", "--out", str(certs), *["--node", "127.0.0.1,localhost"] * 2])
+    made = CliRunner().invoke(root, ["generate", "certs", "--out", str(certs), *["--node", "127.0.0.1,localhost"] * 2])
     assert made.exit_code == 0, made.output
     context = ssl.create_default_context(cafile=certs / "ca.pem")
     with served(tmp_path, "ab") as cluster:

@@ -13,7 +13,7 @@ from logeion.actors.tree.options import located
 from logeion.actors.tree.ports import Ports
 from logeion.actors.tree.secured import check_hosts, check_listeners
 from logeion.actors.tree.several_nodes import plan
-from logeion.cli.generate.generate import generate
+from logeion.cli.main import cli as root
 from logeion.wire.errors import ConfigError
 from tests.harness.secured import Secrets
 
@@ -37,7 +37,7 @@ def checked(settings: str) -> Config:
 
 
 def certs(*arguments: str) -> Result:
-    return CliRunner().invoke(generate, ["certs", *arguments])
+    return CliRunner().invoke(root, ["generate", "certs", *arguments])
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from click.testing import CliRunner, Result
 
-from logeion.cli.node.log import log as command
+from logeion.cli.main import cli as root
 from logeion.log.checks.verify import verify
 from tests.log.world import append, open_log
 
@@ -38,7 +38,7 @@ def directory(tmp_path: Path) -> Iterator[Path]:
 
 
 def _run(*arguments: str) -> Result:
-    return CliRunner().invoke(command, arguments)
+    return CliRunner().invoke(root, ["log", *arguments])
 
 
 def test_a_whole_log_verifies_while_it_is_open(directory: Path) -> None:

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from logeion.actors.tree.claim import META, NODES, StartError
 from logeion.actors.tree.options import Options, check_kind, held_by
-from logeion.cli.node import up as module
+from logeion.cli.main import cli as root
 
 
 def test_a_command_repeats_the_flags_that_were_given() -> None:
@@ -29,9 +29,9 @@ def test_the_command_is_taken_as_it_was_given(monkeypatch: pytest.MonkeyPatch) -
         "logeion.actors.tree.several_nodes.run", lambda options, count, *_, **__: seen.append((options, count)) or 0
     )
     flags = ["-n", "3", "--port", "5", "--admin-port", "0", "--data", "a b", "--advertise", "h:1", "--ready-file", "r"]
-    CliRunner().invoke(module.up, flags)
+    CliRunner().invoke(root, ["up", *flags])
     [(options, count)] = seen
-    CliRunner().invoke(module.up, shlex.split(options.command(count))[2:])
+    CliRunner().invoke(root, shlex.split(options.command(count))[1:])
     assert seen[1] == seen[0]
 
 
