@@ -149,15 +149,17 @@ def compile_programs() -> None:
 
 
 def fetch_node() -> None:
-    stamp = TOOLS / "node/fetched.json"
-    if stamp.exists() and stamp.read_bytes() == NODE_PACKAGE.read_bytes():
+    """Installs the locked versions. CONTRIBUTING.md says how to renew the lock."""
+    folder, lock = NODE_MODULES.parent, NODE_PACKAGE.with_name("package-lock.json")
+    stamp, wanted = folder / "fetched.txt", NODE_PACKAGE.read_bytes() + lock.read_bytes()
+    if stamp.exists() and stamp.read_bytes() == wanted:
         return
-    folder = TOOLS / "node"
     folder.mkdir(parents=True, exist_ok=True)
-    shutil.copyfile(NODE_PACKAGE, folder / "package.json")
-    command = ["npm", "install", "--no-audit", "--no-fund", "--no-package-lock", "--loglevel=error"]
+    shutil.copy(NODE_PACKAGE, folder)
+    shutil.copy(lock, folder)
+    command = ["npm", "ci", "--no-audit", "--no-fund", "--loglevel=error"]
     subprocess.run(command, cwd=folder, check=True, stdin=subprocess.DEVNULL)
-    shutil.copyfile(NODE_PACKAGE, stamp)
+    stamp.write_bytes(wanted)
 
 
 def fetch_tansu() -> None:
