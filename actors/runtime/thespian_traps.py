@@ -11,9 +11,11 @@ import contextlib
 import logging
 import multiprocessing
 import os
+import selectors
 import signal
 import socket
 import sys
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 # Read by thespian when it is first imported. A message to a stuck peer must neither live long nor stop all others.
@@ -37,6 +39,7 @@ _import_quietly()
 import thespian.system.admin.adminCore as admin_core  # noqa: E402
 import thespian.system.logdirector as logdirector  # noqa: E402
 import thespian.system.multiprocCommon as multiproc  # noqa: E402
+import thespian.system.transport.TCPTransport as tcp  # noqa: E402
 import thespian.system.utilis as thespian_log  # noqa: E402
 from thespian.actors import Actor  # noqa: E402
 
@@ -213,9 +216,29 @@ def _start_admin(*arguments: Any) -> None:
     os._exit(0)
 
 
+_original_interrupt_wait = tcp.TCPTransport.interrupt_wait
 _original_start_admin = multiproc.startAdmin
 _original_start_child = multiproc.startChild
 _original_start_logger = multiproc.startupASLogger
+
+
+class _Selector(selectors.PollSelector):
+    """Thespian makes a selector for each wait. This one, unlike epoll, works while the process can open no file."""
+
+    def register(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
+        key = super().register(fileobj, events, data)
+        # Thespian finds closed descriptors by EBADF at this point.
+        os.fstat(key.fd)
+        return key
+
+
+def _interrupt_wait(*arguments: Any, **flags: bool) -> None:
+    """Thespian opens a socket to wake its own loop, and would end where that fails.
+
+    The Supervisor does not need this socket: its signal handlers raise flags that the loop watches.
+    """
+    with contextlib.suppress(OSError):
+        _original_interrupt_wait(*arguments, **flags)
 
 
 def keep_open(descriptor: int) -> None:
@@ -242,6 +265,8 @@ def install(node: int | str) -> None:
     admin_core.AdminCore.logDefs = property(lambda admin: admin.logdefs)
     # Switch off Thespian's own log file, which would stay behind unread in the temporary directory.
     thespian_log.thesplog_control(logging.CRITICAL, False, 0)
+    tcp.selectors = SimpleNamespace(**vars(selectors) | {"DefaultSelector": _Selector})
+    tcp.TCPTransport.interrupt_wait = _interrupt_wait
     host.raise_descriptor_limit()
 
 

@@ -85,11 +85,12 @@ def test_an_actor_that_cannot_be_forked_is_started_once_there_are_open_files_aga
         cluster.wait_healthy()
         supervisor = cluster.actor("supervisor", node=cluster.nodes[0]).pid
         limits = resource.prlimit(supervisor, resource.RLIMIT_NOFILE)
-        # The gateway's end frees a few descriptors.
-        fewer = len(list(Path(f"/proc/{supervisor}/fd").iterdir())) - 4
+        # The limit is below the descriptors that the gateway's end frees, so that no file can be opened.
+        fewer = len(list(Path(f"/proc/{supervisor}/fd").iterdir())) // 2
         gateway = cluster.actor("gateway", node=cluster.nodes[0])
         resource.prlimit(supervisor, resource.RLIMIT_NOFILE, (fewer, limits[1]))
         cluster.kill(gateway)
         until(lambda: "cannot start actor=gateway" in cluster.tail(5_000), 30, "the Supervisor reports the failed fork")
         resource.prlimit(supervisor, resource.RLIMIT_NOFILE, limits)
         cluster.wait_healthy()
+        assert cluster.actor("supervisor", node=cluster.nodes[0]).pid == supervisor

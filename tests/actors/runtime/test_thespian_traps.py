@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import inspect
 import io
 import logging
@@ -62,6 +63,25 @@ def test_signals_are_set_before_the_actor_is_made() -> None:
     text = source(thespian_traps._original_start_child)
     assert text.index("set_signal_handler(each") < text.index("am.run()")
     assert "self._createInstance()" in source(sys.modules["thespian.system.actorManager"].ActorManager.run)
+
+
+def test_the_transport_waits_without_a_free_descriptor_and_still_finds_a_closed_one() -> None:
+    assert "selectors.DefaultSelector()" in source(tcp.TCPTransport._runWithExpiry)
+    program = """
+import os, resource
+from logeion.actors.runtime.thespian_traps import install, tcp
+install(1)
+reader, _ = os.pipe()
+resource.setrlimit(resource.RLIMIT_NOFILE, (3, 3))
+tcp.TCPTransport._check_fd(reader)
+os.close(reader)
+try:
+    tcp.TCPTransport._check_fd(reader)
+except OSError as error:
+    print(error.errno)
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60)
+    assert done.stdout == f"{errno.EBADF}\n", done.stderr
 
 
 def test_the_transport_uses_the_names_that_are_sealed() -> None:
