@@ -50,7 +50,7 @@ def test_every_example_is_a_valid_command(line: str, tmp_path: Path, monkeypatch
     command, words = cli, shlex.split(line, comments=True)
     while isinstance(command, click.Group):
         command = command.get_command(click.Context(command), words.pop(0))
-    with command.make_context("logeion", words) as context:
+    with command.make_context("logeion", words, **cli.context_settings) as context:
         assert context.args == []
 
 

@@ -14,7 +14,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import click
 import httpx
 import pytest
 from click.testing import CliRunner
@@ -24,7 +23,6 @@ import logeion
 from docs.tools import reference
 from logeion.actors.settings.resources import TABLES
 from logeion.cli.main import cli
-from logeion.cli.main import cli as root
 from logeion.client import Cluster, Consumer, Producer, settings
 from logeion.testing import secured_broker
 from logeion.wire.mirrors import MirrorDefinition, Source
@@ -97,19 +95,10 @@ def test_every_fixture_is_there(tmp_path: Path) -> None:
     assert {name: cells[0] for name, cells in rows(sections(PAGES["python/testing.md"])["Fixtures"]).items()} == ours
 
 
-def forget_help_option(path: str) -> None:
-    """click keeps a command's first help option. It lacks -h if an earlier test has parsed without the root command."""
-    command = root
-    for word in path.split()[1:]:
-        command = command.get_command(click.Context(command), word)
-    command._help_option = None
-
-
 def test_every_command_and_flag_is_there() -> None:
     entries, paths = sections(PAGES["commands.md"], "###?"), ["logeion"]
     flag = re.compile(r"(?<![\w-])--?[a-zA-Z][\w-]*")
     for path in paths:
-        forget_help_option(path)
         options, _, below = output(*path.split()[1:], "--help").partition("\nCommands:\n")
         paths += [f"{path} {name}" for name in re.findall(r"^  ([a-z][\w-]*)  ", below, re.M)]
         heads = re.findall(r"^  (-.*?)(?:  |$)", options.partition("\nOptions:\n")[2], re.M)

@@ -101,6 +101,13 @@ def test_ctrl_c_ends_the_command_and_not_the_shell(terminal, command, shown):
     assert command in (terminal.folder / "logeion/history").read_text()
 
 
+def test_a_command_that_was_first_watched_has_its_short_help_option(terminal):
+    terminal.type("watch 1 topic trim orders --all", "Enter")
+    terminal.shows("add --yes")
+    terminal.type("topic trim -h", "Enter")
+    terminal.shows("-h, --help")
+
+
 def test_output_is_a_table_or_json(terminal):
     for form, shown in (("json", '"group": "billing"'), ("table", "^billing ")):
         terminal.type(f"output {form}", "Enter")

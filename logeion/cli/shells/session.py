@@ -152,7 +152,8 @@ class Session:
 
     def _watch(self, words: list[str], interval_s: float) -> None:
         command, depth = resolve(words)
-        given = command.make_context(None, words[depth:], resilient_parsing=True).params
+        # click keeps the help option of a command's first parse, so that must have the root's -h.
+        given = command.make_context(None, words[depth:], resilient_parsing=True, **cli.context_settings).params
         if given.get("watch") or given.get("follow") or words[0] in ("top", "trace", "produce"):
             raise click.UsageError("watch needs a command that ends by itself")
         if "yes" in given and not {"-y", "--yes"} & set(words):
