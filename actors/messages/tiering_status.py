@@ -21,7 +21,6 @@ class TierStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, 
     local_bytes: int
     remote_end: int = -1
     remote_bytes: int = 0
-    remote_segments: int = 0
     lag_segments: int = 0
     lag_bytes: int = 0
     waiting_ms: int = 0
@@ -36,12 +35,11 @@ class DescribeTiering(Message, frozen=True, kw_only=True):
 class TieringDescribed(Message, frozen=True, kw_only=True):
     """Tiering to Node. ``problems`` are the other present errors, such as those of followers and removals.
 
-    ``uploaded_bytes`` and ``errors`` count from the start of the process.
+    ``errors`` counts from the start of the process.
     """
 
     partitions: list[TierStatus]
     problems: list[str] = []
-    uploaded_bytes: int = 0
     errors: int = 0
 
 

@@ -82,6 +82,5 @@ class TieringShell(Shell):
         return m.TieringDescribed(
             partitions=self.partitions.statuses(),
             problems=[*self._removals.problems(), *self.partitions.problems(), *self.reads.problems()][:PROBLEMS_MAX],
-            uploaded_bytes=self.context.uploaded_bytes,
             errors=self.context.errors + self.reads.errors,
         )

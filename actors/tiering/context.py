@@ -43,7 +43,6 @@ class Context:
         self.generation: int = cluster.config.cluster.generation
         self.uploads: asyncio.Semaphore = asyncio.Semaphore(UPLOADS_MAX)
         self.requests: asyncio.Semaphore = asyncio.Semaphore(REQUESTS_MAX)
-        self.uploaded_bytes: int = 0
         self.errors: int = 0
         self._decoded = Decoded()
         self._threads = self.system.threads(THREADS, "upload")

@@ -51,9 +51,7 @@ def _has_batch(directory: Store, offset: int, crc: int) -> bool | None:
 
 
 def _segment_at(directory: Store, offset: int) -> Segment | None:
-    sizes = {name: size for name, size, _ in directory.list()}
-    bases = [part.base for name in sizes if (part := names.parse(name)) and part[1:] == (names.LOG, "")]
-    if (base := max((base for base in bases if base <= offset), default=None)) is None:
+    indexes, sizes = directory.sizes(names.INDEX), directory.sizes(names.LOG)
+    if (base := max((base for base in sizes if base <= offset), default=None)) is None:
         return None
-    stem = names.stem(base)
-    return Segment(directory, base, size=sizes[stem + names.LOG], index_size=sizes.get(stem + names.INDEX, 0))
+    return Segment(directory, base, size=sizes[base], index_size=indexes.get(base, 0))

@@ -70,7 +70,6 @@ class Leader(Role):
             local_bytes=local.size,
             remote_end=manifest.remote_end if manifest else -1,
             remote_bytes=manifest.size if manifest else 0,
-            remote_segments=manifest.segments if manifest else 0,
             lag_segments=local.lag_segments,
             lag_bytes=local.lag_bytes,
             waiting_ms=int((self.context.loop.time() - self._waits_since) * 1000) if local.lag_segments else 0,
@@ -171,7 +170,6 @@ class Leader(Role):
                 self.context.tell_node(ReadFailed(topic_id=local.topic_id, partition=local.partition, offset=offset))
                 raise
             await claim.write(replace(manifest, spans=await claim.uploader.paged([*manifest.spans, span])), local)
-            self.context.uploaded_bytes += span.size
             self._waits_since = self.context.loop.time()
             self.wake()
 

@@ -171,9 +171,7 @@ class SegmentReader:
 
     def _files(self, kind: str, first: int) -> Iterator[tuple[str, int]]:
         """Name and size of the files of one kind, from this base offset on."""
-        for name, size, _ in self._directory.list():
-            if (part := names.parse(name)) and part[1:] == (kind, "") and part.base >= first:
-                yield name, size
+        return ((names.stem(base) + kind, size) for base, size in self._directory.sizes(kind).items() if base >= first)
 
     def _later_ends(self) -> Iterator[Ended]:
         """The transactions that end in the later segments."""

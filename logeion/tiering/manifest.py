@@ -103,10 +103,6 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
         return sum(span.size for span in self.spans)
 
     @property
-    def segments(self) -> int:
-        return sum(span.segments for span in self.spans)
-
-    @property
     def youngest_ms(self) -> int:
         return max((span.youngest_ms for span in self.spans), default=-1)
 

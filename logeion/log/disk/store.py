@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from logeion.wire.errors import MalformedError, StorageError
 
-from ..formats.names import METADATA
+from ..formats.names import METADATA, parse
 from .files import Data, Entry, Files
 
 FULL = frozenset((errno.ENOSPC, errno.EDQUOT))
@@ -88,6 +88,14 @@ class Store:
             return sorted(self.files.list(self.directory))
         except OSError as error:
             raise failed(error, "list", self.directory) from error
+
+    def sizes(self, kind: str) -> dict[int, int]:
+        """The sizes of the segments' files of one kind, such as ``.log``, by ascending base offset."""
+        found: dict[int, int] = {}
+        for entry in self.list():
+            if (parts := parse(entry.name)) is not None and parts.kind == kind and not parts.state:
+                found[parts.base] = entry.size
+        return found
 
     def open_read(self, name: str) -> int:
         """A descriptor for reading."""

@@ -36,10 +36,7 @@ def snapshot_at(store: Store, base: int, now_ms: int) -> bytes:
     """
     if data := sound_snapshot(store, base):
         return data
-    segments: SortedDict[int, Segment] = SortedDict()
-    for entry in store.list():
-        if (parts := names.parse(entry.name)) is not None and parts[1:] == (names.LOG, ""):
-            segments[parts.base] = Segment(store, parts.base, size=entry.size)
+    segments = SortedDict({at: Segment(store, at, size=size) for at, size in store.sizes(names.LOG).items()})
     if base not in segments:
         raise StorageError(f"no segment begins at offset {base} in {store.directory} any more", store.directory)
     tier, start = tier_file.read(store) or TierState(), base
