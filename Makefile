@@ -132,16 +132,20 @@ mac: compile ## on a Mac: try the broker, and write what happens into mac-report
 matrix: install ## the compiled wheel on each Python and on Debian's kernel, the plain one, and fresh clones (PARTS="3.14 kernel")
 	$(PY) -m tests.matrix $(PARTS)
 
-.PHONY: sim
-sim: install ## simulate a whole cluster, transactions, queues, mirrors, tiered storage, a group's machine and the quorum's Raft: SEEDS=10000 worlds each from SEED=0 on
-	$(PY) -m tests.sim.cluster_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
-	$(PY) -m tests.sim.transaction_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
-	$(PY) -m tests.sim.queue_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
-	$(PY) -m tests.sim.mirror_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
-	$(PY) -m tests.sim.tiering_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
-	$(PY) -m tests.sim.group_world --start $(SEED) --seeds $(SEEDS) --protocol classic
-	$(PY) -m tests.sim.group_world --start $(SEED) --seeds $(SEEDS) --protocol consumer
+WORLDS := $(addprefix sim-,cluster transaction queue mirror tiering)
+.PHONY: sim $(WORLDS) sim-group sim-raft sim-planted
+sim: $(WORLDS) sim-group sim-raft sim-planted ## all simulators, SEEDS=10000 worlds each from SEED=0 on; one alone: sim-cluster, -transaction, -queue, -mirror, -tiering, -group, -raft, -planted
+
+$(WORLDS): sim-%: install
+	$(PY) -m tests.sim.$*_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep --go-on
+
+sim-group: install
+	echo classic consumer | xargs -n 1 -P 2 $(PY) -m tests.sim.group_world --start $(SEED) --seeds $(SEEDS) --protocol
+
+sim-raft: install
 	$(PY) -m tests.sim.raft_world --start $(SEED) --seeds $(SEEDS)
+
+sim-planted: install
 	$(PY) -m tests.sim.planted --jobs 2
 
 .PHONY: fuzz

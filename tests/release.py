@@ -17,9 +17,10 @@ from collections.abc import Sequence
 from bench.harness import report, results
 from tests.harness.tools import ROOT
 
+SIMULATORS = ("cluster", "transaction", "queue", "mirror", "tiering", "group", "raft", "planted")
 PARTS = {
     "tests": ["long-tests"],
-    "sim": ["sim"],
+    "sim": [f"sim-{name}" for name in SIMULATORS],
     "chaos": ["chaos"],
     "kills": ["transaction-kills", "queue-kills", "registry-kills", "stream-kills", "mirror-kills", "tiering-kills"],
     "upgrades": ["upgrades", "rolling"],

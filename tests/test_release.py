@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+
 import pytest
 
 from bench.harness import report, results
@@ -29,5 +31,8 @@ def test_a_failed_target_is_recorded_and_the_next_one_runs(tmp_path, monkeypatch
 
 
 def test_each_part_has_its_targets_in_the_makefile():
-    text = (ROOT / "Makefile").read_text()
-    assert [name for names in release.PARTS.values() for name in names if f"\n{name}:" not in text] == []
+    def commands(*targets):
+        return subprocess.check_output(["make", "--dry-run", "--old-file=install", *targets], cwd=ROOT, text=True)
+
+    assert [name for names in release.PARTS.values() for name in names if " tests" not in commands(name)] == []
+    assert commands(*release.PARTS["sim"]) == commands("sim")
