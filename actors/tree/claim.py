@@ -259,7 +259,10 @@ def _make_run_dir(directory: Path) -> None:
     run_dir = directory / "run"
     if run_dir.exists() and run_dir.stat().st_uid != os.geteuid():
         # A container may come back as another user of the same group, and only the owner can change a mode.
-        shutil.rmtree(run_dir)
+        try:
+            run_dir.rmdir()  # needs no right to read the folder
+        except OSError:
+            shutil.rmtree(run_dir)
     run_dir.mkdir(mode=0o700, exist_ok=True)
     run_dir.chmod(0o700)
     clear_run(run_dir)

@@ -13,7 +13,6 @@ import logging
 import os
 import select
 import shlex
-import shutil
 import signal
 import sys
 import time
@@ -241,7 +240,9 @@ class Command:
                 self._drain()
                 self._stop_tree()
                 if not cause or self._stopped():
-                    shutil.rmtree(self.directory / "run", ignore_errors=True)
+                    # The folder stays: on a full disk, the next start could not make it again.
+                    with contextlib.suppress(OSError):
+                        clear_run(self.directory / "run")
                     return 0
                 if reloads and self._held.lost() is None:
                     reload(self._stopped)

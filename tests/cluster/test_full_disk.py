@@ -163,7 +163,7 @@ def test_a_node_starts_serves_and_deletes_while_another_program_takes_all_space(
         clients.send("trimmed", 1)
 
 
-@pytest.mark.parametrize("kind", ["tmpfs", pytest.param("ext4", marks=pytest.mark.release)])
+@pytest.mark.parametrize("kind", ["tmpfs", "ext4"])
 def test_several_gateways_start_and_serve_reads_on_a_full_disk_with_a_spent_reserve(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:

@@ -122,7 +122,7 @@ def test_a_signal_stops_all_nodes_in_order(several: Several, number: signal.Sign
     # Under nohup the tests ignore SIGHUP, and so would the nodes.
     several.start(preexec_fn=lambda: signal.signal(number, signal.SIG_DFL))
     assert several.stop(number) == 0
-    assert not list(several.data.glob("node-*/run")) and not (several.data / "run").exists()
+    assert not list(several.data.glob("node-*/run/*")) and not (several.data / "run").exists()
     assert "Traceback" not in several.said() and " CRITICAL " not in several.said()
 
 

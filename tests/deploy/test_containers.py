@@ -99,6 +99,9 @@ def test_a_volume_is_erased_without_its_own_folder_and_passes_to_another_user_of
     with as_user(USER + 1):
         assert not check_usable(volume)
         claim(volume, fresh=False).release()
+    # The other user has left an empty, private run/.
+    with as_user():
+        claim(volume, fresh=False).release()
 
 
 def test_a_back_up_in_a_volume_of_root_is_private(volume: Path) -> None:
