@@ -176,6 +176,8 @@ def test_a_damaged_file_ends_the_start_with_one_error(
     data = tmp_path / "data"
     shutil.copytree(left, data)
     path = data / name
+    if path.is_dir():
+        path.rmdir()
     path.unlink(missing_ok=True)
     if content is not None:
         path.write_bytes(content)
