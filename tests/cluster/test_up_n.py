@@ -65,7 +65,7 @@ def test_three_nodes_are_one_cluster_from_the_first_screen_on(several: Several) 
         assert all(map(serves, node["listeners"]))
         assert psutil.Process(node["pid"]).ppid() == several.pid
         assert {actor["kind"] for actor in node["actors"]} >= {"supervisor", "controller", "node", "gateway"}
-    screen = until(lambda: several.said() if "Try, in" in several.said() else None, 30.0, "the screen")
+    screen = until(lambda: several.said() if "topic describe" in several.said() else None, 30.0, "the screen")
     said = SAID.search(screen)
     assert said is not None and int(said[1]) == NODES
     header, *rows = re.findall(r"^ *(?:NODE +ROLE|\d +controller,broker|\d +broker).*$", screen, re.MULTILINE)
