@@ -95,6 +95,17 @@ def test_an_index_that_cannot_be_written_costs_no_append(disk: MemoryDisk, log: 
     assert len(records_of(log)) == 11
 
 
+def test_the_newest_timestamp_outlives_a_crash_though_its_index_entry_was_not_written(disk: MemoryDisk) -> None:
+    log = open_log(disk, index_interval_bytes=1)
+    log.become_leader(1)
+    append(log, b"newest", timestamp=9_000)
+    disk.fail("write", ".timeindex", errno.ENOSPC)
+    append(log, b"older", timestamp=1_000)
+    log.close(clean=False)
+    disk.crash_process()
+    assert open_log(disk).active.newest() == (9_000, 0)
+
+
 def test_a_failed_sync_fences_the_log_for_good_and_the_directory_says_so(disk: MemoryDisk, log: Log) -> None:
     append(log, b"second")
     disk.fail("sync", ".log", errno.EIO)

@@ -153,11 +153,14 @@ class Segment:
                 self.since_index = 0
             self.since_index += batch.size
         self._newest = newest
-        if offsets and self._extend(self.index_fd, INDEX, offsets, self.index_count * indexes.OFFSET_ENTRY.size):
-            self.index_count += len(offsets)
-        if times and self._extend(self.time_fd, TIME_INDEX, times, self.time_count * indexes.TIME_ENTRY.size):
+        # The time index comes first: a start trusts it for all batches before the last entry of the offset index.
+        if times:
+            if not self._extend(self.time_fd, TIME_INDEX, times, self.time_count * indexes.TIME_ENTRY.size):
+                return
             self.time_count += len(times)
             self.indexed_time = indexed_time
+        if offsets and self._extend(self.index_fd, INDEX, offsets, self.index_count * indexes.OFFSET_ENTRY.size):
+            self.index_count += len(offsets)
 
     def _cut_back(self) -> None:
         self.store.cut(self.fd, self.name + LOG, self.size)
@@ -336,8 +339,8 @@ class Segment:
         builder.finish()
         was_open = self.fd >= 0
         self.close()
-        self.store.replace(self.name + INDEX, bytes(builder.offsets), durable=True)
         self.store.replace(self.name + TIME_INDEX, bytes(builder.times), durable=True)
+        self.store.replace(self.name + INDEX, bytes(builder.offsets), durable=True)
         self.take_index(builder)
         if was_open:
             self.open_for_append()
