@@ -172,7 +172,9 @@ class Application(Person):
                     while listed and listed[0].first_offset < entry.next:
                         dropping.add(listed.popleft().producer_id)
                     if entry.control:
-                        dropping.discard(entry.producer)
+                        # As in Kafka's clients, a marker that compaction has emptied ends nothing.
+                        if entry.records:
+                            dropping.discard(entry.producer)
                     elif entry.producer not in dropping:
                         kept += [record for record in entry.records if record.offset >= position]
                     position = entry.next

@@ -259,6 +259,12 @@ class UncleanJudge(Judge):
         line = Line(truth, awaited.epoch)
         if log_start <= truth.end:
             line.batches = {base: batch for base, batch in truth.batches.items() if batch.next <= cut}
+        # The last line may begin after records that this host has kept from an earlier one, perhaps only in the store.
+        unknown = range(log_start + 1, min(cut, truth.start) + 1)
+        for last in [batch for batch in vouched.batches if batch.next in unknown][-1:]:
+            for earlier in lines.truths:
+                if (same := earlier.batches.get(last.base)) and (same.epoch, same.body) == (last.epoch, last.body):
+                    line.batches |= {at: b for at, b in earlier.batches.items() if log_start < b.next <= last.next}
         line.start, line.end = max(min(truth.start, cut), log_start), cut
         here.refresh()
         for batch in here.holding(cut):
