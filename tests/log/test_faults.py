@@ -106,6 +106,23 @@ def test_the_newest_timestamp_outlives_a_crash_though_its_index_entry_was_not_wr
     assert open_log(disk).active.newest() == (9_000, 0)
 
 
+def test_a_failed_index_write_leaves_no_entry_behind(disk: MemoryDisk, monkeypatch: pytest.MonkeyPatch) -> None:
+    log = open_log(disk, index_interval_bytes=1)
+    log.become_leader(1)
+    append(log, b"first", timestamp=1_000)
+    write_all = type(disk).write_all
+
+    def write_and_fail(self, fd, buffers, at):
+        written = write_all(self, fd, buffers, at)
+        if fd == log.active.time_fd:
+            raise OSError(errno.ENOSPC, "full")
+        return written
+
+    monkeypatch.setattr(type(disk), "write_all", write_and_fail)
+    append(log, b"second", timestamp=2_000)
+    assert log.store.sizes(".timeindex") == {0: 0}
+
+
 def test_a_failed_sync_fences_the_log_for_good_and_the_directory_says_so(disk: MemoryDisk, log: Log) -> None:
     append(log, b"second")
     disk.fail("sync", ".log", errno.EIO)

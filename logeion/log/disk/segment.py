@@ -7,7 +7,7 @@ writing. A segment grows only by appends, and a failed append leaves it as it wa
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from struct import Struct
 from typing import final
 
@@ -170,7 +170,9 @@ class Segment:
         try:
             self.store.files.write_all(fd, [b"".join(entries)], at)
         except OSError:
-            # The next entry overwrites the bytes that were written; a start ignores an incomplete entry.
+            # A start would take the last of the written entries for the newest, also behind a later one.
+            with suppress(StorageError):
+                self.store.cut(fd, self.name + suffix, at)
             return False
         return True
 
