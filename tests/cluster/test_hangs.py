@@ -86,7 +86,8 @@ def test_an_actor_that_cannot_be_forked_is_started_once_there_are_open_files_aga
         supervisor = cluster.actor("supervisor", node=cluster.nodes[0]).pid
         limits = resource.prlimit(supervisor, resource.RLIMIT_NOFILE)
         # The limit is below the descriptors that the gateway's end frees, so that no file can be opened.
-        fewer = len(list(Path(f"/proc/{supervisor}/fd").iterdir())) // 2
+        # It is above the number of watched descriptors, or poll would refuse them.
+        fewer = len(list(Path(f"/proc/{supervisor}/fd").iterdir())) - 10
         gateway = cluster.actor("gateway", node=cluster.nodes[0])
         resource.prlimit(supervisor, resource.RLIMIT_NOFILE, (fewer, limits[1]))
         cluster.kill(gateway)
