@@ -16,6 +16,7 @@ from logeion.log.batches.copies import REQUEST_OFFSETS, SPAN_MAX, STEP_OFFSETS, 
 from logeion.log.checks.at_rest import LogAtRest
 from logeion.log.checks.scrub import Scrub
 from logeion.log.checks.verify import verify
+from logeion.log.cleaner.compacted_batch import emptied
 from logeion.log.log import Log
 from logeion.log.reading.records_end import RecordsEnd
 from logeion.wire import errors
@@ -134,3 +135,22 @@ def test_padding_expires_with_the_records_beside_it(tmp_path: Path) -> None:
         assert (log.start_offset, list(records_of(log))) == (6, [9])
         log.apply_retention(NOW + 900)
         assert log.start_offset == 12
+
+
+@pytest.mark.parametrize("emptied_marker", [False, True])
+def test_an_emptied_batch_opens_no_transaction(tmp_path: Path, emptied_marker: bool) -> None:
+    """The source's compaction may drop or empty the marker between two fetches of a mirror."""
+    producer = {"producer_id": 7, "producer_epoch": 0, "transactional": True}
+    records = emptied(read_header(source(0, base_sequence=0, **producer)))
+    if emptied_marker:
+        records += emptied(read_header(source(1, control=True, **producer)))
+    records += source(2) + source(3, base_sequence=1, **producer)
+    log = open_log(None, tmp_path / "t-0", compact=True)
+    log.append_fetched(adopt(records), now_ms=NOW)
+    log.advance_high_watermark(4)
+    before_the_crash = log.last_stable_offset
+    log.close(clean=False)
+    with closing(open_log(None, tmp_path / "t-0", compact=True)) as log:
+        settle(log)
+        assert (before_the_crash, log.last_stable_offset) == (3, 3)
+        assert_sound(log, [2, 3])

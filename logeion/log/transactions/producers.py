@@ -103,7 +103,8 @@ class ProducerStates:
         first, start, delta = header.base_sequence, known.transaction_start, header.last_offset_delta
         if header.attributes & TRANSACTIONAL:
             first = max(first, 0)
-            if start < 0:
+            # A batch that compaction has emptied opens nothing: a mirror may never get its marker.
+            if start < 0 and header.count:
                 start = self._open[header.producer_id] = first_offset
         batch = ProducerBatch(first, (first + delta) & MAX_SEQUENCE, first_offset, first_offset + delta)
         epoch = header.producer_epoch
