@@ -75,7 +75,7 @@ class S3Store(ThreadedStore):
         super().__init__(url.rstrip("/"), timeout_s)
         self._bucket, _, self._prefix = f"{self.url}/".removeprefix("s3://").partition("/")
         self._access = access
-        self._made: tuple[Access, obstore.store.S3Store] | None = None
+        self._made: dict[bool, tuple[Access, obstore.store.S3Store]] = {}
         self._making = threading.Lock()
 
     def _translated(self, call: Callable[[], T]) -> T:
@@ -109,7 +109,8 @@ class S3Store(ThreadedStore):
             except MissingObjectError:
                 raise ConflictError("the object is gone") from None
         mode: Any = "create" if version is None else {"e_tag": version}
-        return self._client().put(self._prefix + key, data, mode=mode, use_multipart=False)["e_tag"] or ""
+        # MinIO closes the connection of a refused write, and obstore does not repeat a conditional write after a reset.
+        return self._client(pooled=False).put(self._prefix + key, data, mode=mode, use_multipart=False)["e_tag"] or ""
 
     def _delete(self, keys: Sequence[str]) -> None:
         self._client().delete([self._prefix + key for key in keys])
@@ -122,21 +123,25 @@ class S3Store(ThreadedStore):
             for meta in next(pages, ())
         ]
 
-    def _client(self) -> obstore.store.S3Store:
+    def _client(self, *, pooled: bool = True) -> obstore.store.S3Store:
+        """Unless ``pooled``, each request has a connection of its own."""
         with self._making:
             access = self._access()
-            if self._made is None or self._made[0] != access:
-                self._made = access, _connect(self._bucket, access, timedelta(seconds=self._timeout_s))
-            return self._made[1]
+            if pooled not in self._made or self._made[pooled][0] != access:
+                client = _connect(self._bucket, access, timedelta(seconds=self._timeout_s), pooled=pooled)
+                self._made[pooled] = access, client
+            return self._made[pooled][1]
 
 
-def _connect(bucket: str, access: Access, timeout: timedelta) -> obstore.store.S3Store:
+def _connect(bucket: str, access: Access, timeout: timedelta, *, pooled: bool) -> obstore.store.S3Store:
     from obstore.store import S3Store as Client
 
     # obstore takes from AWS_* variables what is not given here.
     config: Any = {"conditional_put": "etag", "skip_signature": False}
     options: Any = {"timeout": timeout, "allow_http": access.endpoint.startswith("http://")}
     options["allow_invalid_certificates"] = False
+    if not pooled:
+        options["pool_max_idle_per_host"] = "0"
     if access.endpoint:
         config |= {"endpoint": access.endpoint, "aws_endpoint_url_s3": access.endpoint}
     if access.region:

@@ -7,7 +7,9 @@ import contextlib
 import fcntl
 import json
 import os
+import socket
 import ssl
+import struct
 import sys
 import threading
 import traceback
@@ -134,7 +136,8 @@ async def test_one_of_many_conditional_writes_wins(store: ObjectStore) -> None:
     for turn in range(10):
         writes = (store.put_if("p/manifest", bytes([turn, writer]), version) for writer in range(8))
         results = await asyncio.gather(*writes, return_exceptions=True)
-        [version] = [result for result in results if not isinstance(result, ConflictError)]
+        [version, *others] = [result for result in results if not isinstance(result, ConflictError)]
+        assert not others, results
         assert await store.get("p/manifest") == (bytes([turn, results.index(version)]), version)
 
 
@@ -248,6 +251,25 @@ async def test_a_store_that_is_down_or_silent_is_named(mock: Mock, keys: str) ->
         await all_fail(mock.store(keys_file=keys, timeout_ms=100), "no answer")
     finally:
         over.set()
+
+
+@pytest.mark.asyncio
+async def test_a_conditional_write_does_not_meet_the_closing_connection_of_a_refused_one(mock: Mock, keys: str) -> None:
+    class Refusing(Handler):
+        """As MinIO does, it closes the connection without notice. That happens here when the next request comes."""
+
+        def do_PUT(self) -> None:
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.wfile.write(b"HTTP/1.1 412 X\r\nContent-Length: 0\r\n\r\n")
+            self.rfile.read(1)
+            self.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            self.connection.close()
+
+    mock.RequestHandlerClass = Refusing
+    store = mock.store(keys_file=keys)
+    for _ in range(5):
+        with pytest.raises(ConflictError):
+            await store.put_if("a", b"x", None)
 
 
 @pytest.mark.asyncio
