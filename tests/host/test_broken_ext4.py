@@ -26,7 +26,9 @@ from tests.log.world import append, open_log
 pytestmark = pytest.mark.second_tier
 
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
-JOURNAL_AT_MB = 56
+LOOP_SET_STATUS64, LOOP_GET_STATUS64, LOOP_INFO_BYTES, SIZE_LIMIT_AT = 0x4C04, 0x4C05, 232, 32
+# The journal fills the end of the image, so that no file lies behind it.
+JOURNAL_AT_MB = 60
 
 
 class Ext4(Files):
@@ -73,8 +75,12 @@ class Ext4(Files):
 
     def lose_journal(self) -> None:
         """The device takes the files' bytes, but not the journal's."""
-        os.truncate(self.image, JOURNAL_AT_MB << 20)
-        run("losetup", "--set-capacity", f"/dev/{self.device.name}")
+        # Truncating the image is not enough: a write that is under way would extend it again.
+        with open(f"/dev/{self.device.name}", "rb") as device:
+            status = bytearray(fcntl.ioctl(device, LOOP_GET_STATUS64, bytes(LOOP_INFO_BYTES)))
+            struct.pack_into("Q", status, SIZE_LIMIT_AT, JOURNAL_AT_MB << 20)
+            fcntl.ioctl(device, LOOP_SET_STATUS64, status)
+            assert device.seek(0, os.SEEK_END) == JOURNAL_AT_MB << 20
         # Another program may have synced all file systems a moment ago. The next sync must still need the journal.
         for path in (*self.root.glob("orders-*/*.log"), *self.root.glob("top/segment")):
             size = path.stat().st_size
