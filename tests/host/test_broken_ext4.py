@@ -59,8 +59,12 @@ class Ext4(Files):
 
     def _inject(self) -> None:
         fault, self.fault = self.fault, ""
-        if fault:
-            getattr(self, fault)()
+        try:
+            if fault:
+                getattr(self, fault)()
+        except OSError as error:
+            # The product would take it for the disk's error.
+            pytest.fail(f"cannot inject {fault}: {error}")
 
     def remount(self, options: str) -> None:
         run("nsenter", "-m", "-t", str(self.holder), "mount", "-o", f"remount,{options}", self.image.with_name("disk"))

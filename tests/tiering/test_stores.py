@@ -324,7 +324,8 @@ async def test_a_file_of_keys_is_read_as_people_save_it(mock: Mock, keys: str) -
     ):
         Path(keys).write_text(f"{good}export AWS_SESSION_TOKEN={written}\n", encoding, newline=newline)
         await store.put("a", b"x")
-        assert mock.requests[-1].headers["x-amz-security-token"] == token
+        await store.put_if("a", b"x", None)
+        assert [request.headers["x-amz-security-token"] for request in mock.requests[-2:]] == [token, token]
 
 
 @pytest.mark.asyncio
