@@ -21,6 +21,8 @@ KAFKA_SETTINGS = peers.KAFKA_FOR_TESTS | {
     # A killed broker can register again only when its old session has ended.
     "broker.session.timeout.ms": "4000",
     "broker.heartbeat.interval.ms": "300",
+    # At the end of a controlled shutdown, a lone broker lists no broker. librdkafka 2.16 may then never reconnect.
+    "controlled.shutdown.enable": "false",
 }
 
 
