@@ -198,7 +198,7 @@ class Cluster:
             task = asyncio.create_task(self._refresh(key, auto_create))
             self._refreshing[key] = task
             task.add_done_callback(lambda done: self._forget_refresh(key, done))
-        await asyncio.shield(task)
+        await _shared(task)
 
     def _forget_refresh(self, key: frozenset[str] | None, done: asyncio.Task[None]) -> None:
         if self._refreshing.get(key) is done:
@@ -323,7 +323,7 @@ class Cluster:
             task = asyncio.create_task(self._open(address, learned_from))
             self._opening[key] = task
             task.add_done_callback(lambda done: self._opened(key, done))
-        return await asyncio.shield(task)
+        return await _shared(task)
 
     async def _open(self, address: Address, learned_from: str) -> Connection:
         """Connects to an address, with one attempt. Raises ConnectError.
@@ -405,6 +405,12 @@ class Cluster:
         for key, connection in list(self._connections.items()):
             if len(key) == 3 and connection.silent_s >= PATIENCE_S and self.metadata.brokers.get(key[0]) != key[1]:
                 connection.close(f"{connection.address} does not answer, and the other brokers do not list it any more")
+
+
+async def _shared(task: asyncio.Task[T]) -> T:
+    """Like ``asyncio.shield``, which since Python 3.14 logs the task's error if one of its callers was cancelled."""
+    await asyncio.wait([task])
+    return task.result()
 
 
 def _as_known(error: ConnectError, learned_from: str) -> ConnectError:
