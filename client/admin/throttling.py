@@ -11,6 +11,8 @@ from logeion.wire.errors import UnknownTopicOrPartitionError, for_code
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
 from .admin import BROKER_RESOURCE, DELETE, INCREMENTAL_ALTER_CONFIGS, SET, TOPIC_RESOURCE
+from .controller import Controller
+from .departures import again_if_a_broker_leaves
 from .operations import PartitionState
 
 APPEND, SUBTRACT = 2, 3
@@ -71,24 +73,31 @@ class Throttling:
 
     async def _topics(self, changes: Mapping[str, list[Change]]) -> None:
         if changes:
-            known = self._cluster.metadata
-            node = known.controller_id if known.controller_id in known.brokers else None
-            await _alter(self._cluster, [_resource(TOPIC_RESOURCE, *change) for change in changes.items()], node)
+            cluster, resources = self._cluster, [_resource(TOPIC_RESOURCE, *change) for change in changes.items()]
+            await again_if_a_broker_leaves(cluster, lambda: _alter(cluster, resources, Controller(cluster).node))
 
-    async def _brokers(self, nodes: Iterable[int], changes: list[Change]) -> None:
+    async def _brokers(self, nodes: Sequence[int], changes: list[Change]) -> None:
         """Changes settings of these brokers, each by a request to the broker itself, as Kafka requires.
 
         A broker that is down is skipped: it copies nothing either.
         """
-        for node in nodes:
-            if node in self._cluster.metadata.brokers:
-                await alter_broker(self._cluster, node, changes)
+
+        async def alter() -> None:
+            for node in nodes:
+                if node in self._cluster.metadata.brokers:
+                    await alter_at(self._cluster, node, BROKER_RESOURCE, str(node), changes)
+
+        await again_if_a_broker_leaves(self._cluster, alter)
 
 
 async def alter_broker(cluster: Cluster, node: int, changes: list[Change]) -> None:
     """Changes settings of one broker. If that broker is down, another one is asked, which only Logeion allows."""
-    asked = node if node in cluster.metadata.brokers else None
-    await alter_at(cluster, asked, BROKER_RESOURCE, str(node), changes)
+
+    async def alter() -> None:
+        asked = node if node in cluster.metadata.brokers else None
+        await alter_at(cluster, asked, BROKER_RESOURCE, str(node), changes)
+
+    await again_if_a_broker_leaves(cluster, alter)
 
 
 async def alter_at(cluster: Cluster, node: int | None, kind: int, name: str, changes: list[Change]) -> None:

@@ -63,7 +63,12 @@ def config(
         own = await configs_of(cluster, kind, str(asked), None, asked)
         return own if node is not None else _of_all(own, await configs_of(cluster, kind, "", None, asked), asked)
 
-    print_settings(run_client(bootstrap, timeout_s, work), output)
+    async def at_a_live_node(cluster: Cluster) -> list[ConfigValue]:
+        from logeion.client.admin.departures import again_if_a_broker_leaves
+
+        return await again_if_a_broker_leaves(cluster, lambda: work(cluster))
+
+    print_settings(run_client(bootstrap, timeout_s, at_a_live_node), output)
 
 
 def _of_all(own: list[ConfigValue], shared: list[ConfigValue], node: int) -> list[ConfigValue]:

@@ -136,17 +136,24 @@ def find_nodes(bootstrap: str, timeout_s: float, *, patience_s: float = 5.0) -> 
         import asyncio
 
         from logeion.client.admin.admin import Admin
+        from logeion.client.errors import ClientError
+        from logeion.errors import LogeionError
 
         admin = Admin(cluster)
         brokers = (await admin.cluster()).brokers
         if not brokers:
             raise CliError(f"the cluster at {bootstrap} lists no broker", "start most of its nodes", NO_CONNECTION)
         tasks = [asyncio.create_task(ask(admin, node, brokers[node].host)) for node in sorted(brokers)]
-        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        for answer in asyncio.as_completed(tasks):
+            # A dead broker refuses the connection sooner than a live one answers.
+            with contextlib.suppress(LogeionError, CliError):
+                await answer
+                break
         done, late = await asyncio.wait(tasks, timeout=patience_s)
         for task in late:
             task.cancel()
         found = [task.result() for task in tasks if task in done and not task.exception()]
-        return found or [done.pop().result()]
+        # A broker's refusal says more than a failed connection.
+        return found or [min(done, key=lambda task: isinstance(task.exception(), ClientError)).result()]
 
     return run_client(bootstrap, timeout_s, work)

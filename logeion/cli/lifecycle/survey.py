@@ -9,6 +9,7 @@ from typing import NamedTuple, cast
 from logeion.cli.kit.common import NOT_AUTHORISED, NOT_FOUND, CliError, count
 from logeion.cli.kit.hints import again
 from logeion.client.admin.admin import TOPIC_RESOURCE, Admin
+from logeion.client.admin.departures import again_if_a_broker_leaves
 from logeion.client.admin.operations import NodeState, Operations, PartitionState, Reassignment
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
@@ -116,6 +117,10 @@ async def known_as_cordoned(cluster: Cluster) -> dict[int, bool]:
 
 async def survey(cluster: Cluster) -> Survey:
     """Raises CliError if the user may not see all topics: a plan would leave their replicas behind."""
+    return await again_if_a_broker_leaves(cluster, lambda: _survey(cluster))
+
+
+async def _survey(cluster: Cluster) -> Survey:
     quorum = await cluster.retrying(Operations(cluster).quorum, what="the metadata quorum")
     await cluster.refresh(())
     # One node answers everything. Two nodes could disagree about whether a reassignment has ended.

@@ -11,9 +11,12 @@ import click
 
 from logeion.cli.kit.common import NOT_FOUND, TIMEOUT, CliError
 from logeion.cli.kit.steering import AnyNode
-from logeion.client.admin.operations import NodeState
+from logeion.cli.kit.terminal import note
+from logeion.client.admin.departures import again_if_a_broker_leaves
+from logeion.client.admin.operations import NodeState, Operations
 from logeion.client.net.cluster import Cluster
 from logeion.console.steering import NodeOrder
+from logeion.errors import LogeionError
 
 
 class Switch:
@@ -25,16 +28,17 @@ class Switch:
     async def check(self, cluster: Cluster, node: NodeState) -> None:
         """Finds out early whether the node would take the order."""
         if self._command is None:
-            await self._order(cluster, NodeOrder(node=node.node, restart=self._restart, dry_run=True))
+            await self._order(cluster, node, dry_run=True)
 
     async def press(self, cluster: Cluster, node: NodeState) -> None:
         """Gives the order. The node may still run afterwards."""
         if self._command is None:
-            await self._order(cluster, NodeOrder(node=node.node, restart=self._restart))
+            await self._order(cluster, node, dry_run=False)
         else:
             await self._run(filled_in(self._command, node))
 
-    async def _order(self, cluster: Cluster, order: NodeOrder) -> None:
+    async def _order(self, cluster: Cluster, node: NodeState, *, dry_run: bool) -> None:
+        order = NodeOrder(node=node.node, restart=self._restart, dry_run=dry_run)
         context = click.get_current_context()
         await cluster.refresh(())
         brokers = AnyNode(",".join(map(str, cluster.metadata.brokers.values())), cluster.deadline_s)
@@ -46,6 +50,9 @@ class Switch:
         try:
             await asyncio.to_thread(post)
         except CliError as error:
+            if not self._restart and await _has_ended(cluster, node.node):
+                note(f"node {node.node} took no order to stop, and is fenced now: {error.message}")
+                return
             verb = "restart" if self._restart else "stop"
             own = f"give your own command: --run 'ssh {{host}} sudo systemctl {verb} logeion'"
             hint = f"{error.hint}; or {own}" if error.hint and error.exit_code != NOT_FOUND else own
@@ -65,6 +72,20 @@ class Switch:
             await process.wait()
         if code:
             raise CliError(f"`{line}` ended with exit code {code}", "correct the cause, and check that the node runs")
+
+
+async def _has_ended(cluster: Cluster, node: int) -> bool:
+    """Whether the node is fenced. If it does not answer, waits for that until the cluster's deadline."""
+
+    async def fenced() -> bool:
+        if node in cluster.metadata.brokers:
+            await Operations(cluster, node).features()
+        return node not in cluster.metadata.brokers
+
+    try:
+        return await again_if_a_broker_leaves(cluster, fenced)
+    except LogeionError:
+        return False
 
 
 def filled_in(command: str, node: NodeState) -> str:
