@@ -20,7 +20,11 @@ LogeionError
 
 from __future__ import annotations
 
-from logeion.wire.errors import KafkaError, LogeionError, for_code
+from logeion.wire.errors import ConfigError, KafkaError, LogeionError, for_code
+
+
+class ArgumentError(ConfigError, TypeError):
+    """An argument or a setting has the wrong type. The message names it. It is a TypeError too."""
 
 
 class ClientError(LogeionError):

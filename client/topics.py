@@ -254,6 +254,14 @@ class Topic(Generic[K, V]):
         return Record(where.topic, where.partition, raw.offset, raw.timestamp, key, value, raw.headers)
 
 
+TopicName = str | Topic[Any, Any]
+
+
+def name_of(topic: TopicName) -> str:
+    """The name of a topic that is given as a ``Topic`` or as its name."""
+    return topic.name if isinstance(topic, Topic) else topic
+
+
 def raw_topic(name: str) -> Topic[bytes, bytes]:
     """A topic whose keys and values are bytes: what a plain topic name stands for."""
     return Topic(name)

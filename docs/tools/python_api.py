@@ -173,7 +173,8 @@ class Api:
         node = definition(function)
         keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
         head = name if node.name == "__init__" else f"{keyword} {name}"
-        lines = [*(f"@{ast.unparse(mark)}" for mark in node.decorator_list), signature(head, function)]
+        marks = [mark for mark in map(ast.unparse, node.decorator_list) if mark != "checks_arguments"]
+        lines = [*(f"@{mark}" for mark in marks), signature(head, function)]
         yield fenced("\n".join(lines))
         yield doc(function)
         yield self.see(function, lines[-1], follow=node.name != "__init__")

@@ -1,0 +1,234 @@
+"""Checks the arguments of public functions against their annotations. Pure.
+
+>>> @checks_arguments
+... def drop(names: Iterable[str], *, force: bool = False) -> object:
+...     return names, force
+>>> drop("orders", force="false")
+(['orders'], False)
+>>> drop(["orders", 7])
+Traceback (most recent call last):
+logeion.client.errors.ArgumentError: drop(): an item of names must be a str, not int
+
+A value whose meaning is plain is converted:
+
+- a flag may be 0, 1, None, "true" or "false";
+- an int may be a float without a fraction, or NumPy's int;
+- one str stands for a list of one, and any iterable for a list;
+- a plain tuple stands for a named one, and a ``Topic`` for the name in a field ``topic``.
+
+An annotation must not name what is imported only for type checkers. Only types are checked.
+The function checks ranges, and the values of a ``Literal``.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import operator
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from decimal import Decimal
+from numbers import Real
+from types import NoneType, UnionType
+from typing import Any, Literal, TypeVar, Union, cast, get_args, get_origin, get_type_hints
+
+from .errors import ArgumentError
+from .topics import Topic
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+_LISTS = (Iterable, Collection, Sequence, list)
+_WORDS: dict[object, str] = {NoneType: "None", bool: "True or False", int: "a whole number", float: "a number"}
+_WRONG = object()
+
+
+def checks_arguments(target: F) -> F:
+    """Makes a function pass each argument through ``checked_argument``, but for ``**settings``.
+
+    On a class it does so for ``__init__`` and all public methods, inherited ones too. A call takes about a microsecond
+    longer, so leave it off a method that runs for each record.
+    """
+    if not isinstance(target, type):
+        return cast(F, _checking(target))
+    for name in dir(target):
+        method = inspect.getattr_static(target, name)
+        is_public = name == "__init__" or not name.startswith("_")
+        if is_public and inspect.isfunction(method) and not hasattr(method, "_checks_arguments"):
+            code = inspect.unwrap(method).__code__
+            if code.co_argcount + code.co_kwonlyargcount > 1 or code.co_flags & inspect.CO_VARARGS:
+                setattr(target, name, _checking(method))
+    return cast(F, target)
+
+
+def checked_argument(name: str, value: Any, hint: Any) -> Any:
+    """``value`` as the type ``hint``. Raises ArgumentError, whose message begins with ``name``."""
+    found = _converted(name, value, hint)
+    if found is _WRONG:
+        # The value may be a password, so the message has only its type.
+        raise ArgumentError(f"{name} must be {_wanted(hint)}, not {'None' if value is None else type(value).__name__}")
+    return found
+
+
+def _checking(function: Callable[..., Any]) -> Callable[..., Any]:
+    parameters: _Parameters | None = None  # made at the first call: annotations may name classes that come later
+
+    def checked(args: tuple[Any, ...], named: dict[str, Any]) -> Sequence[Any]:
+        nonlocal parameters
+        if parameters is None:
+            parameters = _Parameters(function)
+        return parameters.checked(args, named)
+
+    def call(*args: Any, **named: Any) -> Any:
+        given = checked(args, named)
+        return function(*given, **named)
+
+    async def wait(*args: Any, **named: Any) -> Any:
+        given = checked(args, named)
+        return await function(*given, **named)
+
+    wrapper = functools.wraps(function)(wait if inspect.iscoroutinefunction(function) else call)
+    vars(wrapper)["_checks_arguments"] = True
+    return wrapper
+
+
+class _Parameters:
+    """The types that one function takes."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        scope = inspect.unwrap(function).__globals__
+        self._title = function.__qualname__.removesuffix(".__init__").rpartition(".")[2]
+        self._hints: dict[str, Any] = {}
+        self._positional: list[str] = []
+        self._rest = ""
+        for name, parameter in inspect.signature(function).parameters.items():
+            hint = parameter.annotation
+            if hint is not parameter.empty and parameter.kind is not parameter.VAR_KEYWORD:
+                self._hints[name] = eval(hint, scope) if isinstance(hint, str) else hint
+            if parameter.kind is parameter.VAR_POSITIONAL:
+                self._rest = name
+            elif parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD):
+                self._positional.append(name)
+        self._exact = {name: _plain(hint) for name, hint in self._hints.items()}
+
+    def checked(self, args: tuple[Any, ...], named: dict[str, Any]) -> Sequence[Any]:
+        """The positional arguments, converted. Converts ``named`` in place."""
+        given, exact, positional = list(args), self._exact, self._positional
+        for index, value in enumerate(args):
+            name = positional[index] if index < len(positional) else self._rest
+            if name in exact and type(value) not in exact[name]:
+                given[index] = self._checked(name, value)
+        for name, value in named.items():
+            if name in exact and name != self._rest and type(value) not in exact[name]:
+                named[name] = self._checked(name, value)
+        return given
+
+    def _checked(self, name: str, value: Any) -> Any:
+        try:
+            return checked_argument(f"each of {name}" if name == self._rest else name, value, self._hints[name])
+        except ArgumentError as error:
+            raise ArgumentError(f"{self._title}(): {error}") from None
+
+
+def _branches(hint: Any) -> tuple[Any, ...]:
+    """The alternatives of a type. Those of a ``Literal`` are the types of its values."""
+    if get_origin(hint) in (Union, UnionType):
+        return tuple(branch for part in get_args(hint) for branch in _branches(part))
+    return tuple(map(type, get_args(hint))) if get_origin(hint) is Literal else (hint,)
+
+
+@functools.cache
+def _plain(hint: Any) -> frozenset[type]:
+    """The classes whose instances are of this type without a closer look."""
+    return frozenset(kind for kind in _branches(hint) if isinstance(kind, type) and not issubclass(kind, tuple))
+
+
+def _converted(name: str, value: Any, hint: Any) -> Any:
+    if type(value) in _plain(hint):
+        return value
+    for branch in _branches(hint):
+        if (found := _as(name, value, get_origin(branch) or branch, get_args(branch))) is not _WRONG:
+            return found
+    return _WRONG
+
+
+def _as(name: str, value: Any, kind: Any, parts: tuple[Any, ...]) -> Any:
+    if kind is Any or not isinstance(kind, type):
+        return value
+    if kind is bool:
+        return _flag(value)
+    if kind is int or kind is float:
+        return _number(value, whole=kind is int)
+    if kind in (Mapping, dict):
+        if not hasattr(value, "items"):
+            return _WRONG
+        of_keys, of_values = parts or (Any, Any)
+        return {
+            checked_argument(f"a key of {name}", key, of_keys): checked_argument(f"{name}[{key!r}]", item, of_values)
+            for key, item in value.items()
+        }
+    if kind in _LISTS:
+        if isinstance(value, bytes | bytearray) or not isinstance(value, Iterable):
+            return _WRONG
+        items = [value] if isinstance(value, str) else value
+        return [checked_argument(f"an item of {name}", item, parts[0] if parts else Any) for item in items]
+    if issubclass(kind, tuple) and hasattr(kind, "_fields"):
+        return _named_tuple(name, value, kind)
+    if getattr(kind, "_is_protocol", False):
+        methods = (method for method, body in vars(kind).items() if inspect.isfunction(body) and method != "__init__")
+        return value if all(hasattr(value, method) for method in methods) and value is not None else _WRONG
+    return value if isinstance(value, kind) else _WRONG
+
+
+def _flag(value: Any) -> Any:
+    if isinstance(value, str):
+        return {"true": True, "false": False}.get(value.lower(), _WRONG)
+    is_number = isinstance(value, int) or getattr(value, "shape", None) == ()  # the second is a scalar of NumPy
+    return bool(value) if value is None or (is_number and value in (0, 1)) else _WRONG
+
+
+def _number(value: Any, *, whole: bool) -> Any:
+    if isinstance(value, bool):
+        return _WRONG
+    if isinstance(value, Real | Decimal):
+        if not whole:
+            return value if isinstance(value, int) else float(value)
+        if not hasattr(value, "__index__"):
+            return int(float(value)) if float(value).is_integer() else _WRONG
+    try:
+        return operator.index(value)
+    except TypeError:
+        return _WRONG
+
+
+def _named_tuple(name: str, value: Any, kind: Any) -> Any:
+    fields = _fields(kind)
+    if not isinstance(value, tuple) or not len(fields) - len(kind._field_defaults) <= len(value) <= len(fields):
+        return _WRONG
+    items = (
+        item.name
+        if field == "topic" and isinstance(item, Topic)
+        else checked_argument(f"the {field} of {name}", item, hint)
+        for (field, hint), item in zip(fields.items(), value, strict=False)
+    )
+    return kind(*items)
+
+
+@functools.cache
+def _fields(kind: Any) -> dict[str, Any]:
+    return dict.fromkeys(kind._fields, Any) | get_type_hints(kind)
+
+
+def _wanted(hint: Any) -> str:
+    words = []
+    for branch in _branches(hint):
+        kind: Any = get_origin(branch) or branch
+        noun = (
+            "dict"
+            if kind is Mapping
+            else "list"
+            if kind in _LISTS
+            else "function"
+            if kind is Callable
+            else kind.__name__
+        )
+        words.append(_WORDS.get(kind) or f"{'an' if noun[0] in 'AEIO' else 'a'} {noun}")
+    return " or ".join(dict.fromkeys(words))
