@@ -59,6 +59,7 @@ class Claim:
 
 async def take_claim(context: Context, source: Source, local: LocalTier) -> Claim:
     """Claim the manifest, or create it. Raises ``StoreError`` and ``StorageError``."""
+    await context.proof.require()
     uploader = Uploader(context, context.remote(source.prefix), local)
     try:
         found, version = await uploader.remote.manifest()

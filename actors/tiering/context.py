@@ -19,6 +19,7 @@ from ..lanes.kept_lane import raise_errors
 from ..messages import LocalTier, Message
 from ..runtime.system import System
 from .machine import Backoff
+from .proof import Proof
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -43,6 +44,7 @@ class Context:
         self.generation: int = cluster.config.cluster.generation
         self.uploads: asyncio.Semaphore = asyncio.Semaphore(UPLOADS_MAX)
         self.requests: asyncio.Semaphore = asyncio.Semaphore(REQUESTS_MAX)
+        self.proof: Proof = Proof(cluster, store)
         self.errors: int = 0
         self._decoded = Decoded()
         self._threads = self.system.threads(THREADS, "upload")

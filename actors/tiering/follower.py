@@ -51,6 +51,7 @@ class Follower(Role):
             return math.inf
         if context.loop.time() >= self._polls.at:
             with context.attempt(self._polls, f"read the manifest of {source.topic}-{source.partition}"):
+                await context.proof.require()
                 try:
                     await self._compare(await self._manifest(source))
                 except (MissingObjectError, DamagedObjectError):

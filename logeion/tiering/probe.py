@@ -8,6 +8,8 @@ import uuid
 from .stores import ConflictError, MissingObjectError, ObjectStore, StoreError
 
 PROBES = "logeion-check/"
+# No object has this version.
+NO_VERSION = f'"{"0" * 32}"'
 
 
 async def probe(store: ObjectStore) -> None:
@@ -18,20 +20,41 @@ async def probe(store: ObjectStore) -> None:
     try:
         second = await store.put_if(key, b"second", first)
         for stale in (None, first):
-            with contextlib.suppress(ConflictError):
-                await store.put_if(key, b"stale", stale)
-                raise StoreError(
-                    f"{store.url} ignores If-Match or If-None-Match, so an old leader could overwrite a manifest; "
-                    "use a store with conditional writes"
-                )
+            await expect_refusal(store, key, stale)
         try:
             listed = [found.key for found in await store.list(folder)]
         except MissingObjectError as error:
             raise StoreError(f"{error}; leave the bucket's name out of tiering.endpoint") from None
         if await store.get(key) != (b"second", second) or listed != [key]:
             raise StoreError(f"{store.url} does not show what was just written; use a strongly consistent store")
+        await _expect_missing(store, folder + "absent")
     except StoreError:
         with contextlib.suppress(StoreError):
             await store.delete([key])
         raise
     await store.delete([key])
+
+
+class UnconditionalError(StoreError):
+    """The store has taken a write whose condition does not hold."""
+
+
+async def expect_refusal(store: ObjectStore, key: str, version: str | None) -> None:
+    """Try a write whose condition does not hold. Raises ``StoreError`` unless the store refuses it for that reason."""
+    with contextlib.suppress(ConflictError):
+        await store.put_if(key, b"stale", version)
+        raise UnconditionalError(
+            f"{store.url} ignores If-Match or If-None-Match, so an old leader could overwrite a manifest; "
+            "use a store with conditional writes"
+        )
+
+
+async def _expect_missing(store: ObjectStore, key: str) -> None:
+    """A partition begins only when the store says that it has no manifest."""
+    try:
+        await store.get(key)
+    except MissingObjectError:
+        return
+    except StoreError as error:
+        raise StoreError(f"{error}. The store must answer NoSuchKey for an object that does not exist") from None
+    raise StoreError(f"{store.url} returns an object that was never written; check tiering.endpoint")

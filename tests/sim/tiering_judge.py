@@ -23,6 +23,7 @@ from logeion.tiering import names, objects
 from logeion.tiering.chunks import Index
 from logeion.tiering.manifest import Manifest, Span
 from logeion.tiering.objects import Ref
+from logeion.tiering.probe import PROBES
 from tests.sim.transaction_judge import decision_of
 from tests.sim.world.cluster_judge import Judge, Key, Replica, Truth
 from tests.sim.world.configs import DATA
@@ -272,7 +273,8 @@ class TieringJudge:
             # The failed attempts among set-aside segments go with these.
             stems = ((key, names.parse(key.removeprefix(manifest.source.prefix))) for key in world.bucket.objects)
             expected |= {key for key, stem in stems for aside in manifest.set_aside if stem and aside.keeps(stem)}
-        left = sorted(world.bucket.objects.keys() - expected)
+        # A node that dies in its check of the store leaves one small object, which its next check replaces.
+        left = sorted(key for key in world.bucket.objects.keys() - expected if PROBES not in key)
         return f"nothing names {left}" if left else ""
 
     def _late_retention(self, truth: Truth, manifest: Manifest) -> str:

@@ -65,6 +65,8 @@ class Bucket:
         self.objects: dict[str, bytes] = {}
         self.fault: Callable[[str, str], object] = lambda kind, key: None
         self.requests = 0
+        # The conditions that it ignores: "If-Match", "If-None-Match".
+        self.ignored: set[str] = set()
         self._times: dict[str, int] = {}
         self._now_ms = now_ms
 
@@ -90,7 +92,7 @@ class Bucket:
             raise StoreError("no answer")
 
     async def put_if(self, key: str, data: bytes, version: str | None) -> str:
-        if version != self._version(key):
+        if version != self._version(key) and ("If-Match" if version else "If-None-Match") not in self.ignored:
             raise ConflictError("the object has changed")
         await self.put(key, data)
         return self._version(key)

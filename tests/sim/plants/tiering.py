@@ -18,7 +18,7 @@ from logeion.actors.tiering.time_search import TimeSearch
 from logeion.actors.tiering.uploads import Uploader
 from logeion.log.log import Log
 from logeion.log.transactions.producers import ProducerStates
-from logeion.tiering.names import CHUNK
+from logeion.tiering.names import CHUNK, MANIFEST
 from logeion.tiering.objects import Ref
 from logeion.tiering.remote_log import RemoteLog
 from logeion.wire.errors import OffsetOutOfRangeError
@@ -44,7 +44,12 @@ def later_aborts_unlisted(patch: pytest.MonkeyPatch) -> None:
 
 def manifest_written_blindly(patch: pytest.MonkeyPatch) -> None:
     """The manifest is written without a condition."""
-    patch.setattr(Bucket, "put_if", lambda self, key, data, version: self.put(key, data))
+    honest = Bucket.put_if
+
+    def put_if(self: Bucket, key: str, data: bytes, version: str | None) -> Any:
+        return self.put(key, data) if key.endswith(MANIFEST) else honest(self, key, data, version)
+
+    patch.setattr(Bucket, "put_if", put_if)
 
 
 def old_leader_claims(patch: pytest.MonkeyPatch) -> None:
