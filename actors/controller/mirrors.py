@@ -88,7 +88,9 @@ def _altered(mirror: MirrorChanged, change: Alter) -> MirrorChanged:
     before = mirror.definition
     source, secrets = change.access or (before.source, mirror.secrets)
     rate = before.bytes_per_second if change.bytes_per_second is None else change.bytes_per_second
-    return replace(mirror, definition=replace(before, source=source, bytes_per_second=rate), secrets=secrets)
+    follow_start = before.follow_start if change.follow_start is None else change.follow_start
+    after = replace(before, source=source, bytes_per_second=rate, follow_start=follow_start)
+    return replace(mirror, definition=after, secrets=secrets)
 
 
 def _unpromoted(image: MetadataImage, name: str) -> MirrorChanged:
@@ -108,7 +110,8 @@ def _check(image: MetadataImage, mirror: MirrorChanged) -> None:
         raise errors.InvalidRequestError("the source is this cluster itself: give the address of another one")
     if definition.bytes_per_second < 0:
         raise errors.InvalidRequestError("the limit of bytes a second must not be negative; 0 means no limit")
-    if len(definition.topics) > PATTERNS_MAX or not all(0 < len(topic) <= NAME_MAX for topic in definition.topics):
+    patterns = (*definition.topics, *definition.exclude)
+    if len(patterns) > PATTERNS_MAX or not all(0 < len(pattern) <= NAME_MAX for pattern in patterns):
         raise errors.InvalidRequestError(
             f"a mirror takes up to {PATTERNS_MAX} names or patterns of topics, each of 1 to {NAME_MAX} characters"
         )

@@ -55,7 +55,9 @@ SUPPORTED: dict[str, list[int]] = {
 
 # A node reports the ends of its logs and their losses. This is never finalised: it is used while all nodes offer it.
 LOG_REPORTS = "log.reports"
-OFFERED: dict[str, list[int]] = {**SUPPORTED, LOG_REPORTS: [0, 1]}
+# Likewise: a node knows a mirror's ``exclude`` and ``follow_start``, and keeps the ``CopyProgress`` of its partitions.
+MIRROR_OPTIONS = "mirror.options"
+OFFERED: dict[str, list[int]] = {**SUPPORTED, LOG_REPORTS: [0, 1], MIRROR_OPTIONS: [0, 1]}
 
 # A node with ``tiering.url`` offers this. An older Controller records a new feature, but would drop a new field.
 STORE = "tiering.store"

@@ -173,7 +173,7 @@ class ConfigChanged(MetadataEntry, frozen=True, kw_only=True):
 
 
 class ProducerIdsReserved(MetadataEntry, frozen=True, kw_only=True):
-    """The producer ids below ``next_id`` are taken."""
+    """The producer ids below ``next_id`` are taken, counted from the cluster's first id (``rules/producer_ids``)."""
 
     next_id: int
 

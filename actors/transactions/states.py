@@ -15,6 +15,7 @@ from logeion.wire import errors
 
 from ..messages import EndTransaction, Enlist, InitProducer, NamedPartition
 from ..metadata.features import EPOCH_PER_TRANSACTION
+from ..rules.producer_ids import LOWEST_ID
 from ..rules.transactions_topic import LAST_EPOCH, STATE_NAMES
 
 EMPTY, ONGOING, PREPARE_COMMIT, PREPARE_ABORT, COMPLETE_COMMIT, COMPLETE_ABORT = range(6)
@@ -49,6 +50,11 @@ class Transaction(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         """The producer id and epoch of the next transaction."""
         return (self.producer_id, self.epoch) if self.next_id < 0 else (self.next_id, 0)
 
+    def has_had(self, producer_id: int) -> bool:
+        """Whether a producer with this id is the present one or a fenced one, and no stranger."""
+        renumbered = 0 <= producer_id == self.previous_id < LOWEST_ID <= self.producer_id
+        return renumbered or producer_id in (self.producer_id, self.granted[0])
+
     def is_current(self, request: Request) -> bool:
         """Whether the request has the newest producer id and epoch."""
         return (request.producer_id, request.producer_epoch) == self.granted and request.producer_epoch <= LAST_EPOCH
@@ -63,7 +69,7 @@ def check_producer(known: Transaction | None, request: Request) -> Transaction:
     """The id's state, if the request comes from the id's present producer."""
     if known is not None and known.is_current(request):
         return known
-    if known is None or request.producer_id not in (known.producer_id, known.granted[0]):
+    if known is None or not known.has_had(request.producer_id):
         raise errors.InvalidProducerIdMappingError(
             f"producer {request.producer_id} does not have this transactional id"
         )
@@ -88,7 +94,10 @@ def initialised(known: Transaction | None, request: InitProducer, now_ms: int) -
     producer_id, epoch, previous_id = request.spare_id, 0, request.producer_id
     if known is not None:
         next_epoch = known.epoch if known.is_behind(request) else known.epoch + 1
-        if next_epoch <= LAST_EPOCH:
+        if known.granted[0] < LOWEST_ID <= request.spare_id:
+            # An earlier release gave out that id, and a mirror's source may have given it out too.
+            previous_id = known.granted[0] if request.producer_id < 0 else request.producer_id
+        elif next_epoch <= LAST_EPOCH:
             producer_id, epoch, previous_id = known.producer_id, next_epoch, known.previous_id
     return Transaction(
         producer_id=producer_id,

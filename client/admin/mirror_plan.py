@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Awaitable, Iterator, Mapping
+from fnmatch import filter as filter_names
 from fnmatch import fnmatchcase
 from typing import TypeVar, cast
 
@@ -26,6 +27,9 @@ from .mirror_rules import SCHEMAS_TOPIC, TopicState, some
 
 # Any of these settings says that a topic has records in an object store.
 TIERED = ("remote.storage.enable", "confluent.tier.enable", "redpanda.remote.write")
+# Kafka's default of delete.retention.ms.
+TOMBSTONES_MS = 86_400_000
+OLD_FORMATS = ("0.8", "0.9", "0.10")
 
 T = TypeVar("T")
 
@@ -101,6 +105,8 @@ async def _readable_topics(definition: MirrorDefinition, source: Cluster) -> dic
     topics, failed = await reads.topic_states(source, definition)
     # The list of all topics hides those without the right Describe. A question by name tells why a topic is missing.
     named = {name for name in definition.topics if not any(wildcard in name for wildcard in "*?[")}
+    if excluded := [name for name in named if not definition.selects(name)]:
+        raise ClientError(f"{some(excluded)} is both named and excluded", "leave it out of one list")
     request = apis.MetadataRequest(
         [apis.MetadataRequestTopic(name=name) for name in sorted({*named, *topics, *failed})],
         allow_auto_topic_creation=False,
@@ -137,9 +143,16 @@ def _topic_warnings(
             yield f"no topic matches {pattern!r}: a pattern is not a regular expression, and * alone matches any text"
         else:
             yield f"no topic matches {pattern!r} yet, or the mirror's user lacks the right Describe on such topics"
+    unnamed = topics.keys() - set(definition.topics)
+    if own := {pattern: names for pattern in rules.PLATFORMS_TOPICS if (names := filter_names(unnamed, pattern))}:
+        yield (
+            f"the source's platform may keep writing its own topics ({some(set().union(*own.values()))}), and promote "
+            f"then refuses: add {' '.join(f'--exclude {pattern!r}' for pattern in own)}"
+        )
     found: dict[str, list[str]] = {}
     for topic in topics.values():
         texts = [f"Logeion has no setting {name}" for name in rules.unknown_settings(topic, defaults)]
+        texts += _likely_stops(topic)
         if any(topic.settings.get(name) == "true" for name in TIERED):
             texts.append(
                 "tiered storage does not follow: all records need room on the nodes' disks, "
@@ -156,6 +169,20 @@ def _topic_warnings(
         for text in texts:
             found.setdefault(text, []).append(topic.name)
     yield from (f"{text} ({some(names)})" for text, names in found.items())
+
+
+def _likely_stops(topic: TopicState) -> Iterator[str]:
+    kept_ms = topic.settings.get("delete.retention.ms", "")
+    if "compact" in topic.settings.get("cleanup.policy", "") and kept_ms.isdecimal() and int(kept_ms) < TOMBSTONES_MS:
+        yield (
+            f"delete.retention.ms is only {kept_ms}, and a copy that is behind for longer may miss tombstones and "
+            "stop: raise it at the source until the promotion"
+        )
+    if topic.settings.get("message.format.version", "").startswith(OLD_FORMATS):
+        yield (
+            "the copy stops at records in a format from before Kafka 0.11: raise message.format.version at the source "
+            "and let the old records expire, or add --exclude"
+        )
 
 
 async def _plan_groups(plan: Plan, source: Cluster, topics: Mapping[str, TopicState]) -> None:

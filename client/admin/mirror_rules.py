@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from logeion.wire.acls import WILDCARD
 from logeion.wire.copies import MARK, RESTORE, SOURCE_ID
+from logeion.wire.fields import ZERO_UUID
 from logeion.wire.mirrors import MirrorDefinition
 
 from ..acls import Acl
@@ -28,6 +29,12 @@ BROKERS_TOPICS = (
     "__remote_log_metadata",
     "__amazon_msk_canary*",
     "_redpanda.*",
+)
+# The topics that a platform keeps writing for itself. They would make a promotion refuse.
+PLATFORMS_TOPICS = (
+    *("_confluent*", "confluent-audit-log-events", "__CruiseControlMetrics", "__KafkaCruiseControl*"),
+    *("strimzi.cruisecontrol.*", "__strimzi*", "__amazon_msk_*", "__redpanda.*"),
+    *("heartbeats", "*.heartbeats", "*.checkpoints.internal", "mm2-*.internal"),
 )
 # The beginnings of the settings that stay this cluster's: safety, placement, tiering, and the mirror's own.
 OURS = (
@@ -67,7 +74,8 @@ def obstacle(mirror: str, source: TopicState, here: TopicState, *, has_records: 
     if mark and mark != mirror:
         return "a restore is filling it" if mark == RESTORE else f"it belongs to the mirror {mark}"
     if is_copy(mirror, here):
-        if here.settings[SOURCE_ID] != source.topic_id:
+        # A source that gains topic ids in an upgrade still has the same topics.
+        if here.settings[SOURCE_ID] not in (source.topic_id, ZERO_UUID):
             return "it is the copy of another topic of this name; delete it here to copy the present one"
     elif has_records:
         unmark = f", or unset its {MARK} to make it writable" if mark else ""

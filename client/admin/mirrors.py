@@ -32,7 +32,8 @@ class Mirrors(AdminBase):
 
         Unlike ``logeion mirror create``, this does not try the source first. The types are in ``logeion.wire.mirrors``.
         """
-        await self._command(mirrors.Create(uuid.uuid4().hex, definition, secrets or Secrets()))
+        new_options = bool(definition.exclude or definition.follow_start)
+        await self._command(mirrors.Create(uuid.uuid4().hex, definition, secrets or Secrets(), new_options))
 
     async def alter_mirror(
         self,
@@ -41,12 +42,16 @@ class Mirrors(AdminBase):
         source: Source | None = None,
         secrets: Secrets | None = None,
         bytes_per_second: int | None = None,
+        follow_start: bool | None = None,
     ) -> None:
-        """Changes how the source is reached, or the limit (0 for none). A new ``source`` drops the stored secrets."""
+        """Changes how the source is reached, the limit (0 for none), or whether the source's deletions follow.
+
+        A new ``source`` drops the stored secrets.
+        """
         if secrets is not None and source is None:
             raise errors.ConfigError("a mirror's secrets change only together with its source: give both")
         access = None if source is None else (source, secrets or Secrets())
-        await self._command(mirrors.Alter(name, access, bytes_per_second))
+        await self._command(mirrors.Alter(name, access, bytes_per_second, follow_start))
 
     async def mirrors(self) -> list[MirrorDescription]:
         """All mirrors, sorted by name, without their progress."""

@@ -296,9 +296,17 @@ class Admin:
         source: Source | None = None,
         secrets: Secrets | None = None,
         bytes_per_second: int | None = None,
+        follow_start: bool | None = None,
     ) -> None:
-        """Changes how the source is reached, or the limit (0 for none). A new ``source`` drops the stored secrets."""
-        self._run(self._core.alter_mirror(name, source=source, secrets=secrets, bytes_per_second=bytes_per_second))
+        """Changes how the source is reached, the limit (0 for none), or whether the source's deletions follow.
+
+        A new ``source`` drops the stored secrets.
+        """
+        self._run(
+            self._core.alter_mirror(
+                name, source=source, secrets=secrets, bytes_per_second=bytes_per_second, follow_start=follow_start
+            )
+        )
 
     def mirrors(self) -> list[MirrorDescription]:
         """All mirrors, sorted by name, without their progress."""

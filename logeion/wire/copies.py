@@ -10,7 +10,7 @@ MARK, SOURCE_ID = "logeion.mirror", "logeion.mirror.source.id"
 # The mark of a topic that is being restored from a backup. No mirror has this name.
 RESTORE = ".restore"
 
-# This bit is set in each copied producer id. A cluster counts its own ids from 0, and never reaches the bit.
+# This bit is set in each copied producer id. A cluster's own ids never reach the bit.
 COPIED_PRODUCER = 1 << 62
 
 # The ``expected_end`` that only asks where the log ends.

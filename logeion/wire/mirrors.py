@@ -85,9 +85,15 @@ class MirrorDefinition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
     """Whether the source's ACLs are copied too."""
     bytes_per_second: int = 0
     """The limit for all nodes together; 0 for no limit."""
+    exclude: tuple[str, ...] = ()
+    """Names or patterns of topics that are not copied, although ``topics`` includes them."""
+    follow_start: bool = False
+    """Whether the records that the source deletes, by retention or by request, are deleted here too."""
 
     def selects(self, topic: str) -> bool:
-        """Whether ``topics`` includes this topic."""
+        """Whether ``topics`` includes this topic, and ``exclude`` does not."""
+        if any(fnmatchcase(topic, pattern) for pattern in self.exclude):
+            return False
         return not self.topics or any(fnmatchcase(topic, pattern) for pattern in self.topics)
 
 
@@ -106,6 +112,8 @@ class PartitionStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     """The end offset at the source; -1 if unknown."""
     error: str = ""
     """Why the copy does not advance, and what to do."""
+    source_start: int = -1
+    """The first offset at the source; -1 if unknown."""
 
     @property
     def lag(self) -> int | None:
@@ -163,11 +171,15 @@ class _Command(msgspec.Struct, frozen=True, tag=True, omit_defaults=True, forbid
 
 
 class Create(_Command, frozen=True):
-    """Create a mirror. The client draws ``mirror_id`` at random, so a retry is told from a second mirror."""
+    """Create a mirror. The client draws ``mirror_id`` at random, so a retry is told from a second mirror.
+
+    ``new_options`` makes a node refuse the command if it would ignore ``exclude`` or ``follow_start``.
+    """
 
     mirror_id: str
     definition: MirrorDefinition
     secrets: Secrets
+    new_options: bool = False
 
 
 class Alter(_Command, frozen=True):
@@ -176,6 +188,7 @@ class Alter(_Command, frozen=True):
     name: str
     access: tuple[Source, Secrets] | None = None
     bytes_per_second: int | None = None
+    follow_start: bool | None = None
 
 
 class Pause(_Command, frozen=True):

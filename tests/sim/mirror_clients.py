@@ -149,8 +149,6 @@ class Application(Person):
         granted = await self._ask(0, INIT, apis.InitProducerIdRequest(transactional_id=None), lambda answer: answer)
         producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
         for index in range(len(self.world.partitions(TOPIC))):
-            if any(entry.producer == granted.producer_id for entry in self.source.logs[index].history.entries):
-                self.world.count("producer id of the source")
             try:
                 await self._produce(index, base_sequence=0, **producer)
             except errors.KafkaError as error:

@@ -303,7 +303,7 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     jobs.test_read_committed_skips_an_aborted_transaction: [
         Plant(queues.aborted_delivered, "T1: a reader", QUEUES),
     ],
-    moves.test_a_copy_refuses_clients_until_its_promotion_and_then_takes_a_producer_with_an_id_of_the_source: [
+    moves.test_a_copy_refuses_clients_until_its_promotion_and_then_takes_a_new_producer: [
         Plant(mirrors.source_producer_ids_kept, "I2: an ack .* where a batch of producer 0", MIRRORS),
         Plant(mirrors.source_leader_epochs_kept, "M3: .* has the leader epoch", MIRRORS),
         Plant(mirrors.copy_is_writable, "M2: a client has written", MIRRORS),

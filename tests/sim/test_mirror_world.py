@@ -16,7 +16,7 @@ FAULTS = {
 }
 REACHED = {
     *("marker copied", "padded", "trimmed", "trimmed inside a batch", "offset followed", "offset capped"),
-    *("stopped: truncated", "stopped: records deleted", "write refused", "producer id of the source"),
+    *("stopped: truncated", "stopped: records deleted", "write refused"),
     *("promotion refused", "promoted in order", "promoted by force", "aborted by the promotion"),
     *("abort listed", "read", "read after compaction here"),
 }

@@ -49,10 +49,10 @@ def mirrored(nodes: int = 1, **plan: Any) -> Iterator[MirrorStage]:
         stage.finish()
 
 
-def test_a_copy_refuses_clients_until_its_promotion_and_then_takes_a_producer_with_an_id_of_the_source() -> None:
+def test_a_copy_refuses_clients_until_its_promotion_and_then_takes_a_new_producer() -> None:
     with mirrored() as stage:
         stage.application.do(stage.application.intrude(0))
-    assert {"write refused", "producer id of the source", "promoted in order"} <= set(stage.gateway_judge.counts)
+    assert {"write refused", "promoted in order"} <= set(stage.gateway_judge.counts)
 
 
 def test_a_source_that_was_truncated_and_has_grown_again_stops_the_copy() -> None:

@@ -12,7 +12,7 @@ from logeion.wire.mirrors import PROMOTED, MirrorDescription, PromotionReport, R
 from ... import messages as m
 from ...lanes.lane import LaneError, socket_path
 from ...metadata.image import MetadataImage
-from ...rules.mirrors import check_level, copies_of, mirror_named
+from ...rules.mirrors import check_level, check_options, copies_of, mirror_named
 from ..core.cluster_view import ClusterView
 from ..core.lane_errors import MIRROR, Reply, as_kafka, checked
 from ..core.requests import AGAIN_S, Deadline, ask_applied, ask_controller, error_text, until_applied
@@ -66,6 +66,7 @@ async def _carry_out(cluster: ClusterView, command: mirrors.Command, deadline: D
         case mirrors.Promote():
             return Result(report=await _promote(cluster, command, deadline))
         case _:
+            check_options(cluster.image, command)
             change = m.ChangeMirror(change=command, now_ms=cluster.system.now_ms())
             try:
                 reply = await ask_controller(cluster, change, m.Recorded, deadline)

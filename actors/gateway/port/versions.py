@@ -16,7 +16,7 @@ from logeion.wire import apis
 from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import InvalidRequestError
 
-from ...metadata.features import LOG_REPORTS, STORE, kafkas
+from ...metadata.features import LOG_REPORTS, MIRROR_OPTIONS, STORE, kafkas
 from .clients import Clients
 from .connection import Exchange
 
@@ -95,6 +95,6 @@ def versions_of(clients: Clients, header: RequestHeader, request: apis.ApiVersio
     own = cluster.image.brokers.get(cluster.node)
     # Tools would try to finalise every feature that they are told of.
     offered = own.features if own else {}
-    supported = {name: levels for name, levels in offered.items() if name not in (LOG_REPORTS, STORE)}
+    supported = {name: levels for name, levels in offered.items() if name not in (LOG_REPORTS, MIRROR_OPTIONS, STORE)}
     features = Features(supported, cluster.image.features, cluster.applied)
     return answer(request, header.api_version, clients.handlers, features)

@@ -11,6 +11,7 @@ from logeion.wire import errors
 from logeion.wire.apis import InitProducerIdRequest, InitProducerIdResponse
 
 from ... import messages as m
+from ...rules.producer_ids import first_id
 from ..core.cluster_view import ClusterView
 from ..core.requests import Deadline, ask_through
 from ..port.connection import Exchange
@@ -33,7 +34,7 @@ class ProducerIds:
         self._asking = asyncio.Lock()
 
     async def take(self) -> int:
-        """An id that no producer of the cluster has had. Raises ``KafkaError``."""
+        """An id that no producer of this or another cluster has had. Raises ``KafkaError``."""
         deadline = Deadline(TIMEOUT_S)
         try:
             async with asyncio.timeout(TIMEOUT_S):
@@ -51,7 +52,8 @@ class ProducerIds:
         # If the controller's answer is lost, the ids of that block are never used, which does no harm.
         message = m.AllocateProducerIds(node=self._cluster.node)
         block, _ = await ask_through(self._cluster, message, m.ProducerIdsAllocated, deadline)
-        self._next, self._end = block.first, block.first + block.count
+        self._next = first_id(self._cluster.image.cluster_id) + block.first
+        self._end = self._next + block.count
 
 
 async def init_producer_id(

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from logeion.wire.mirrors import MirrorDefinition, PartitionStatus, Secrets, Source
 
 FROM_HELP = "The source: HOST:PORT, a profile, or a client.properties file."
+FOLLOW_START_HELP = "Delete here what the source deletes, by its retention or by request."
 
 _name = click.argument("name")
 _throttle = click.option("--throttle", metavar="RATE", help="The limit for all nodes together, such as 50MB/s, or off.")
@@ -50,6 +51,8 @@ def mirror() -> None:
 @_name
 @click.argument("topics", nargs=-1)
 @click.option("--from", "origin", required=True, metavar="ADDRESS|PROFILE", help=FROM_HELP)
+@click.option("--exclude", multiple=True, metavar="PATTERN", help="Do not copy these topics. May be repeated.")
+@click.option("--follow-start", is_flag=True, help=FOLLOW_START_HELP)
 @click.option("--acls", is_flag=True, help="Also copy the ACLs of these topics, of groups and of transactional ids.")
 @_throttle
 @click.option("--dry-run", is_flag=True, help="Only say what would be copied, and what would not.")
@@ -59,6 +62,8 @@ def create(
     name: str,
     topics: tuple[str, ...],
     origin: str,
+    exclude: tuple[str, ...],
+    follow_start: bool,
     acls: bool,
     throttle: str | None,
     dry_run: bool,
@@ -77,9 +82,15 @@ def create(
     from logeion.wire.mirrors import MirrorDefinition
 
     source, secrets = _source(origin)
-    # MirrorMaker's lists have commas, which no topic's name has.
-    topics = tuple(part.strip() for topic in topics for part in topic.strip(",").split(","))
-    wanted = MirrorDefinition(name=name, source=source, topics=topics, acls=acls, bytes_per_second=_rate(throttle) or 0)
+    wanted = MirrorDefinition(
+        name=name,
+        source=source,
+        topics=_patterns(topics),
+        exclude=_patterns(exclude),
+        follow_start=follow_start,
+        acls=acls,
+        bytes_per_second=_rate(throttle) or 0,
+    )
     name_cluster()
 
     async def work(cluster: Cluster) -> Plan:
@@ -96,6 +107,11 @@ def create(
     else:
         _print_plan(name, plan, dry_run=dry_run)
     raise_each([CliError(obstacle) for obstacle in plan.obstacles])
+
+
+def _patterns(words: tuple[str, ...]) -> tuple[str, ...]:
+    """MirrorMaker's lists have commas, which no topic's name has."""
+    return tuple(part.strip() for word in words for part in word.strip(",").split(","))
 
 
 def _source(origin: str) -> tuple[Source, Secrets]:
@@ -175,15 +191,18 @@ def _print_plan(name: str, plan: Plan, *, dry_run: bool) -> None:
 @_name
 @click.option("--from", "origin", metavar="ADDRESS|PROFILE", help=FROM_HELP)
 @_throttle
+@click.option("--follow-start/--no-follow-start", default=None, help=FOLLOW_START_HELP)
 @connection_options
-def alter(name: str, origin: str | None, throttle: str | None, bootstrap: str, timeout_s: float) -> None:
-    """Change a mirror's limit, or the address and credentials of its source."""
+def alter(
+    name: str, origin: str | None, throttle: str | None, follow_start: bool | None, bootstrap: str, timeout_s: float
+) -> None:
+    """Change a mirror's limit, whether deletions follow, or the address and credentials of its source."""
     from msgspec.structs import replace
 
     from logeion.client.admin.admin import Admin
 
-    if origin is None and throttle is None:
-        raise click.UsageError("nothing to change: add --from or --throttle")
+    if origin is None and throttle is None and follow_start is None:
+        raise click.UsageError("nothing to change: add --from, --throttle or --follow-start")
     source, secrets = (None, None) if origin is None else _source(origin)
     rate = _rate(throttle)
     name_cluster()
@@ -193,7 +212,7 @@ def alter(name: str, origin: str | None, throttle: str | None, bootstrap: str, t
         old = next((each.definition for each in await admin.mirrors() if each.definition.name == name), None)
         if old is not None and source is not None and secrets is not None:
             await _plan(replace(old, source=source), secrets, cluster)
-        await admin.alter_mirror(name, source=source, secrets=secrets, bytes_per_second=rate)
+        await admin.alter_mirror(name, source=source, secrets=secrets, bytes_per_second=rate, follow_start=follow_start)
 
     run_client(bootstrap, timeout_s, work)
     say(f"changed {name}")
@@ -226,7 +245,9 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         return
     definition = found.definition
     limit = f", at most {size_text(definition.bytes_per_second)}/s" if definition.bytes_per_second else ""
-    what = (" ".join(definition.topics) or "all topics") + (" with ACLs" if definition.acls else "")
+    but = f" except {' '.join(definition.exclude)}" if definition.exclude else ""
+    limit += ", following its deletions" if definition.follow_start else ""
+    what = (" ".join(definition.topics) or "all topics") + but + (" with ACLs" if definition.acls else "")
     say(f"{name} is {found.state}: {what} from {definition.source.bootstrap_servers}{limit}")
     _print_progress(found.partitions, found.problems, found.notes)
 

@@ -19,8 +19,14 @@ from logeion.wire.copies import MARK
 # The leader
 
 
+def producer_ids_from_zero(patch: pytest.MonkeyPatch) -> None:
+    """This cluster counts its producer ids from 0, as its source does."""
+    patch.setattr("logeion.actors.gateway.transactions.producer_ids.first_id", lambda cluster_id: 0)
+
+
 def source_producer_ids_kept(patch: pytest.MonkeyPatch) -> None:
-    """A copied batch keeps its producer id, so a new producer here is taken for that of the source."""
+    """A copied batch keeps its producer id, so a producer from before the upgrade is taken for the source's."""
+    producer_ids_from_zero(patch)
     patch.setattr("logeion.log.batches.copies.COPIED_PRODUCER", 0)
 
 
