@@ -24,6 +24,7 @@ PAGES = {
     "logeion.streams": ("streams.md", "Streams API"),
     "logeion.testing": ("testing.md", "Testing API"),
     "logeion.otel": ("otel.md", "OpenTelemetry API"),
+    "logeion.csv": ("csv.md", "CSV API"),
     "logeion.errors": ("errors.md", "Errors"),
     "logeion.compat.kafka": ("kafka-python.md", "kafka-python API"),
     "logeion.compat.kafka.errors": ("kafka-python-errors.md", "kafka-python errors"),

@@ -10,14 +10,15 @@ from typing import TYPE_CHECKING, Literal
 
 import click
 
-from logeion.cli.kit.common import CliError, connection_options, milliseconds, output_option, run_client
+from logeion.cli.kit.common import CliError, connection_options, milliseconds, run_client
 from logeion.cli.kit.progress import Progress
 from logeion.cli.kit.registry import registry_option
 from logeion.cli.kit.terminal import note, on_terminal, writing
+from logeion.cli.records.csv_options import column_names, one_character
 
 if TYPE_CHECKING:
     from logeion.cli.records.decoding import Decoding
-    from logeion.cli.records.record_format import Printer
+    from logeion.cli.records.record_format import BatchPrinter
     from logeion.client.consumer.consumer import Consumer
     from logeion.client.net.cluster import Cluster
     from logeion.client.positions import Start, TopicPartition
@@ -73,7 +74,17 @@ def _is_format(word: str) -> bool:
     "%d time, %T time in ms, %V and %K lengths, \\n a new line.",
 )  # fmt: skip
 @click.option("--raw", is_flag=True, help="Print the bytes of records that name a schema, and ask no registry.")
-@output_option
+@click.option(
+    "-o", "--output", type=click.Choice(["table", "json", "csv"]), default="table", show_default=True,
+    help="Print each value; json: each record as an object; csv: a column for each field of the values.",
+)  # fmt: skip
+@click.option("--key-column", metavar="NAME", help="CSV: write the key into this column.")
+@click.option(
+    "--columns", metavar="A,B,…", callback=column_names,
+    help="CSV: write only these fields.  [default: those of the first records]",
+)  # fmt: skip
+@click.option("--separator", metavar="CHAR", callback=one_character, help=r"CSV: such as ';' or '\t'.  [default: ,]")
+@click.option("--bom", is_flag=True, help="CSV: begin with a byte-order mark, by which Excel recognises UTF-8.")
 @registry_option
 @connection_options
 def consume(
@@ -88,24 +99,36 @@ def consume(
     form: str | None,
     raw: bool,
     output: str,
+    key_column: str | None,
+    columns: tuple[str, ...],
+    separator: str | None,
+    bom: bool,
     bootstrap: str,
     timeout_s: float,
 ) -> None:
-    """Print the records of topics: each value on a line; with -o json an object for each record.
+    """Print the records of topics: each value on a line; with -o json an object for each record; or as CSV.
 
     Keys and values that name a schema of the registry are printed as JSON.
     """
     start = parse_start(begin if begin is not None else "end" if follow and group is None else "start")
     if group is not None and (partitions or start.kind not in ("start", "end")):
         raise click.UsageError("with --group the group chooses partitions and offsets; `logeion group reset` moves it")
-    line = _printer(form, output)
+    if output != "csv" and (key_column or columns or separator or bom):
+        raise click.UsageError("--key-column, --columns, --separator and --bom need -o csv")
+    printer: BatchPrinter
+    if output == "csv" and form is None:
+        from logeion.cli.records.csv_table import CsvTable
+
+        printer = CsvTable(key_column, columns, separator or ",", bom, on_terminal(), note).lines
+    else:
+        printer = _printer(form, output)
     isolation: Isolation = "read_committed" if committed else "read_uncommitted"
 
     async def work(cluster: Cluster) -> None:
         from logeion.cli.kit.names import existing_topic
         from logeion.client.consumer.consumer import Consumer
 
-        lines = _Lines(line, None if raw else cluster)
+        lines = _Lines(printer, None if raw else cluster)
         for topic in topics:
             await existing_topic(cluster, topic)
         if group is not None:
@@ -128,8 +151,8 @@ def consume(
 class _Lines:
     """The printed form of records. With a ``cluster``, records that name a schema are decoded."""
 
-    def __init__(self, line: Printer, cluster: Cluster | None) -> None:
-        self._line = line
+    def __init__(self, printer: BatchPrinter, cluster: Cluster | None) -> None:
+        self._printer = printer
         self._cluster = cluster
         self._decoding: Decoding | None = None
 
@@ -140,7 +163,7 @@ class _Lines:
 
             self._decoding = self._decoding or Decoding(self._cluster)
             shown = await self._decoding.decoded(tp, records)
-        return b"".join([self._line(tp, record) for record in shown])
+        return self._printer(tp, shown)
 
 
 def _may_name_schema(record: Record) -> bool:
@@ -149,17 +172,16 @@ def _may_name_schema(record: Record) -> bool:
     return (record.value or b"")[:1] == b"\0" or (record.key or b"")[:1] == b"\0"
 
 
-def _printer(form: str | None, output: str) -> Printer:
+def _printer(form: str | None, output: str) -> BatchPrinter:
     from logeion.cli.records.record_format import by_format, by_output
 
-    if form is None:
-        return by_output(output, on_terminal())
-    if output == "json":
-        raise click.UsageError("--format and -o json both say how to print: leave one out")
+    if form is not None and output != "table":
+        raise click.UsageError(f"--format and -o {output} both say how to print: leave one out")
     try:
-        return by_format(form, on_terminal())
+        line = by_output(output, on_terminal()) if form is None else by_format(form, on_terminal())
     except ValueError as cause:
         raise click.UsageError(f"--format: {cause}") from None
+    return lambda tp, records: b"".join([line(tp, record) for record in records])
 
 
 async def _print(consumer: Consumer, follow: bool, lines: _Lines, most: int) -> int:

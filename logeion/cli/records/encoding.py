@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
@@ -10,14 +10,26 @@ from logeion.cli.kit.registry import existing_version
 from logeion.cli.records.record_json import Encode
 from logeion.client.codecs import parsed
 from logeion.client.registry.api import Registry
+from logeion.schemas import Schema
 from logeion.schemas.json_input import json_encoder
 
 
-async def encoder(registry: Registry, subject: str, version: int | None = None, message: str | None = None) -> Encode:
-    """A function from JSON to a key or value in Confluent's wire format. It raises ValueError; null gives None."""
+class Subject(NamedTuple):
+    """One version of a subject. ``indexes`` lead to a Protobuf message.
+
+    ``encode`` turns JSON into a key or value in Confluent's wire format. It raises ValueError; null gives None.
+    """
+
+    schema: Schema
+    indexes: tuple[int, ...]
+    encode: Encode
+
+
+async def look_up(registry: Registry, subject: str, version: int | None = None, message: str | None = None) -> Subject:
+    """The subject's latest version, unless one is given."""
     stored = await existing_version(registry, subject, version, serialized=True)
     schema: Any = parsed(await registry.source(stored))
     if message is not None and stored.format != "PROTOBUF":
         raise click.UsageError(f"--message is for Protobuf, but {subject} is {stored.format}")
     indexes = (0,) if message is None else schema.indexes_of(message)
-    return json_encoder(schema, stored.id, indexes)
+    return Subject(schema, tuple(indexes), json_encoder(schema, stored.id, indexes))

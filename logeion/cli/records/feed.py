@@ -49,7 +49,7 @@ class Feed:
             data = b"-"
             while data:
                 try:
-                    data = _some(file)
+                    data = read_some(file)
                 except OSError as error:
                     self._hand_over(error)
                     return
@@ -71,7 +71,7 @@ class Feed:
         self._news.set()
 
 
-def _some(file: IO[bytes]) -> bytes:
+def read_some(file: IO[bytes]) -> bytes:
     """The data that is available now, without waiting for a full buffer."""
     try:
         number = file.fileno()

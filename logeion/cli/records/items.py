@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from logeion.cli.kit.common import count
 from logeion.cli.records.lines import Lines, UnreadableError
@@ -44,6 +44,19 @@ class Form(NamedTuple):
     def plain(self) -> bool:
         """Whether each line is a value as it stands, even an empty line."""
         return not self.json and self.separator is None and self.encode_value is None
+
+
+class Source(Protocol):
+    """What turns the input into records: ``Items``, or ``CsvItems``."""
+
+    notes: list[str]
+
+    @property
+    def where(self) -> str:
+        """The place, for messages, of the record that was returned last."""
+
+    def take(self, data: bytes) -> Iterator[Item]:
+        """The records in the next part of a file. An empty part ends the file. Raises BadLineError."""
 
 
 class Items:

@@ -47,6 +47,10 @@ class Outcome:
         self.unanswered += sum(self._counts.values())
         self._counts.clear()
 
+    def of_total(self, records: int) -> None:
+        """Takes the number of all records of the input, which gives the exact number of unsent ones."""
+        self.unsent, self.more = max(0, records - self.published - self.failed - self.unanswered), False
+
     def summary(self) -> str:
         """A text with the number of published and of other records."""
         lost = self.failed + self.unanswered + self.unsent

@@ -1,11 +1,11 @@
-"""``logeion produce``: publishes lines or JSON records from files or stdin to a topic."""
+"""``logeion produce``: publishes lines, JSON records or rows of CSV from files or stdin to a topic."""
 
 from __future__ import annotations
 
 import os
 import sys
 from functools import partial
-from typing import IO, TYPE_CHECKING
+from typing import IO, TYPE_CHECKING, Any
 
 import click
 
@@ -22,12 +22,17 @@ from logeion.cli.kit.common import (
 from logeion.cli.kit.paths import UserFile
 from logeion.cli.kit.registry import registry_option, run_registry
 from logeion.cli.kit.terminal import note, on_terminal, person_at_stdin
+from logeion.cli.records.csv_options import csv_options, reader_options
 
 if TYPE_CHECKING:
-    from logeion.cli.records.items import Form
+    from collections.abc import Callable, Sequence
+
+    from logeion.cli.records.encoding import Subject
+    from logeion.cli.records.items import Form, Source
     from logeion.cli.records.outcome import Outcome
     from logeion.client.net.cluster import Cluster
     from logeion.client.registry.api import Registry
+    from logeion.csv import Options
 
 # The exit code that shells use for a command ended by SIGTERM.
 TERMINATED = 143
@@ -62,8 +67,9 @@ def _headers(context: click.Context, option: click.Parameter, texts: tuple[str, 
 @click.argument("topic")
 @click.argument("files", nargs=-1, type=UserFile("rb"), metavar="[FILE…]")
 @click.option(
-    "--input", "form", type=click.Choice(["lines", "json"]), default="lines", show_default=True,
-    help="Each line is a value; json: each object is a record, as consume -o json, kcat -J or rpk write it.",
+    "--input", "form", type=click.Choice(["lines", "json", "csv"]), default="lines", show_default=True,
+    help="Each line is a value; json: each object is a record, as consume -o json, kcat -J or rpk write it; "
+    "csv: each row becomes a JSON object.",
 )  # fmt: skip
 @click.option("-k", "--key", callback=_bytes, help="The key of every record.")
 @click.option(
@@ -96,6 +102,15 @@ def _headers(context: click.Context, option: click.Parameter, texts: tuple[str, 
 @click.option("--schema-version", type=click.IntRange(min=1), metavar="N", help="Take this version of --subject.")
 @click.option("--message", metavar="NAME", help="Take this Protobuf message of --subject.  [default: the first]")
 @click.option("--key-subject", metavar="SUBJECT", help="Each key is JSON: encode it by this subject.")
+@click.option(
+    "--transaction", is_flag=True,
+    help="Publish all of the input or nothing, and only once: a second try with the same input adds nothing.",
+)  # fmt: skip
+@click.option(
+    "--transaction-timeout", type=click.IntRange(1, 2_000_000), metavar="SECONDS",
+    help="Abort the --transaction after this time.  [default: 60 to 900, by the input's size]",
+)  # fmt: skip
+@csv_options
 @output_option
 @registry_option
 @connection_options
@@ -113,13 +128,17 @@ def produce(
     schema_version: int | None,
     message: str | None,
     key_subject: str | None,
+    transaction: bool,
+    transaction_timeout: int | None,
     output: str,
     bootstrap: str,
     timeout_s: float,
+    **of_csv: Any,
 ) -> None:
     """Publish a record for each line of the FILEs (default: stdin) to TOPIC.
 
     Each line is sent as soon as it is read. Ctrl-C ends the command, which says how many records are published.
+    With --input csv, files are checked first, so that a bad row stops the command before anything is published.
     """
     from asyncio import CancelledError
 
@@ -127,22 +146,40 @@ def produce(
     from logeion.cli.records.items import BadLineError, Form
     from logeion.cli.records.publishing import Publishing
 
-    if form == "json" and key_separator is not None:
-        raise click.UsageError("-K is for lines of text; with --input json, each object has its own key")
+    if form != "lines" and key_separator is not None:
+        instead = "each object has its own key" if form == "json" else "--key-column names the key"
+        raise click.UsageError(f"-K is for lines of text; with --input {form}, {instead}")
     if subject is None and (schema_version or message):
         raise click.UsageError("--schema-version and --message need --subject")
-    shape = Form(form == "json", key_separator, key, partition, headers=headers)
+    if transaction_timeout and not transaction:
+        raise click.UsageError("--transaction-timeout needs --transaction")
+    if transaction and acks != "all":
+        raise click.UsageError("--transaction needs --acks all")
+    options = reader_options(form == "csv", of_csv)
+    if key is not None and of_csv["key_column"] is not None:
+        raise click.UsageError("-k and --key-column both give the key: leave one out")
+    if key_subject and key is None and key_separator is None and form != "json" and of_csv["key_column"] is None:
+        raise click.UsageError("--key-subject needs keys: add -k, -K, --key-column or --input json")
+    subjects: tuple[Subject | None, Subject | None] = None, None
     if subject is not None or key_subject is not None:
-        encoding = partial(_with_schemas, shape, subject, schema_version, message, key_subject)
-        shape = run_registry(bootstrap, timeout_s, encoding)
+        subjects = run_registry(bootstrap, timeout_s, partial(_subjects, subject, schema_version, message, key_subject))
     if not files and person_at_stdin():
         note("type a record on each line; end with Ctrl-D")
     # A service may run with stdin closed. That counts as empty input.
-    sources = files or ((sys.stdin.buffer,) if sys.stdin is not None else ())
+    sources: Sequence[IO[bytes]] = files or ((sys.stdin.buffer,) if sys.stdin is not None else ())
+    names = [file.name if files else "" for file in sources]
+    items = _source(names, Form(form == "json", key_separator, key, partition, headers=headers), options, *subjects)
+    rows, once = None, None
+    if transaction or (options is not None and total_bytes(sources) is not None):
+        from logeion.cli.records.first_pass import first_pass
+        from logeion.cli.records.once import Once
+
+        sources, fingerprint, rows = first_pass(sources, items() if options is not None else None)
+        once = Once(topic, fingerprint, transaction_timeout) if transaction else None
     total = total_bytes(sources)
     # The place of each record is only printed for input that is typed or piped, not for files.
     each = on_terminal() and total is None and output != "json"
-    publishing = Publishing(topic, sources, [file.name if files else "" for file in sources], shape, each, total)
+    publishing = Publishing(topic, sources, items(), each, total)
     outcome = publishing.outcome
 
     async def work(cluster: Cluster) -> None:
@@ -152,52 +189,74 @@ def produce(
         await topic_to_write(cluster, topic)
         if partition is not None:
             await named(cluster, [f"{topic}:{partition}"])
-        settings = {"acks": acks if acks == "all" else int(acks), "compression_type": compression}
-        async with Producer(cluster, delivery_timeout_ms=int(timeout_s * 1000), **settings) as producer:  # type: ignore[arg-type]
+        settings: dict[str, Any] = {
+            "acks": acks if acks == "all" else int(acks),
+            "compression_type": compression,
+            "delivery_timeout_ms": int(timeout_s * 1000),
+        }
+        if once is not None:
+            await once.publish(cluster, publishing, settings)
+            return
+        async with Producer(cluster, **settings) as producer:
             await producer.prepare(topic)
             await publishing.run(producer)
+
+    def summary() -> str:
+        if rows is not None:
+            outcome.of_total(rows)
+        return outcome.summary() if once is None else once.summary()
 
     try:
         run_client(bootstrap, timeout_s, work)
     except KeyboardInterrupt:
-        note(f"interrupted: {outcome.summary()}")
+        note(f"interrupted: {summary()}")
         raise
     except CancelledError:
-        note(f"terminated: {outcome.summary()}")
+        note(f"terminated: {summary()}")
         sys.exit(TERMINATED)
     except BadLineError as error:
-        raise CliError(f"{error}; {outcome.summary()}", error.hint) from error
+        raise CliError(f"{error}; {summary()}", error.hint) from error
     finally:
+        for text in publishing.items.notes:
+            note(f"note: {text}")
         if output == "json":
-            print_json({"topic": topic, "records": outcome.published, "failed": outcome.failed})
-    for text in publishing.items.notes:
-        note(f"note: {text}")
+            published = outcome.published if once is None or once.committed else 0
+            print_json({"topic": topic, "records": published, "failed": outcome.failed})
     if output != "json" and not each:
         note(f"{count(outcome.published, 'record')} -> {topic}")
     _raise_refused(outcome)
 
 
-async def _with_schemas(
-    form: Form,
-    subject: str | None,
-    version: int | None,
-    message: str | None,
-    key_subject: str | None,
-    registry: Registry,
-) -> Form:
-    from logeion.cli.records.encoding import encoder
+async def _subjects(
+    subject: str | None, version: int | None, message: str | None, key_subject: str | None, registry: Registry
+) -> tuple[Subject | None, Subject | None]:
+    """The subjects of values and of keys."""
+    from logeion.cli.records.encoding import look_up
 
-    if subject is not None:
-        form = form._replace(encode_value=await encoder(registry, subject, version, message))
-    if key_subject is None:
-        return form
-    if form.key is None and form.separator is None and not form.json:
-        raise click.UsageError("--key-subject needs keys: add -k, -K or --input json")
-    encode = await encoder(registry, key_subject)
-    try:
-        return form._replace(encode_key=encode, key=None if form.key is None else encode(form.key))
-    except ValueError as cause:
-        raise click.UsageError(f"--key: {cause}") from None
+    return (
+        None if subject is None else await look_up(registry, subject, version, message),
+        None if key_subject is None else await look_up(registry, key_subject),
+    )
+
+
+def _source(
+    names: Sequence[str], form: Form, options: Options | None, values: Subject | None, keys: Subject | None
+) -> Callable[[], Source]:
+    """A function that makes a reader for one pass over the input."""
+    from logeion.cli.records.items import Items
+
+    form = form._replace(encode_value=values.encode if values else None, encode_key=keys.encode if keys else None)
+    if keys is not None and form.key is not None:
+        try:
+            form = form._replace(key=keys.encode(form.key))
+        except ValueError as cause:
+            raise click.UsageError(f"--key: {cause}") from None
+    if options is None:
+        return partial(Items, names, form)
+    from logeion.cli.records.csv_items import CsvItems
+    from logeion.cli.records.csv_subjects import by_subjects
+
+    return partial(CsvItems, names, form, *by_subjects(options, values, keys))
 
 
 def _raise_refused(outcome: Outcome) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import IO
 
@@ -13,7 +13,7 @@ from logeion.cli.kit.hints import again
 from logeion.cli.kit.progress import Progress
 from logeion.cli.kit.terminal import flush, note, say
 from logeion.cli.records.feed import Feed
-from logeion.cli.records.items import BadLineError, Form, Items
+from logeion.cli.records.items import BadLineError, Items, Source
 from logeion.cli.records.outcome import Outcome
 from logeion.cli.records.record_json import Item
 from logeion.client.errors import BufferFullError, said
@@ -33,11 +33,10 @@ class Publishing:
     ``each`` prints the place of each record. ``total`` is the size of the input in bytes, None for a pipe or terminal.
     """
 
-    def __init__(
-        self, topic: str, sources: Sequence[IO[bytes]], names: Sequence[str], form: Form, each: bool, total: int | None
-    ) -> None:
+    def __init__(self, topic: str, sources: Sequence[IO[bytes]], items: Source, each: bool, total: int | None) -> None:
         self.outcome: Outcome = Outcome()
-        self.items: Items = Items(names, form)
+        self.items: Source = items
+        self.on_read: Callable[[bytes], object] | None = None  # gets each piece of the input
         self._topic = topic
         self._sources = sources
         self._each = each
@@ -80,6 +79,8 @@ class Publishing:
         done = 0
         while (piece := await self._next(feed)) is not None:
             now = time.time_ns() // 1_000_000
+            if self.on_read is not None:
+                self.on_read(piece)
             outcome.unsent = 1  # the current record
             for item in self.items.take(piece):
                 value, key, headers, partition, stamp = item
@@ -100,10 +101,12 @@ class Publishing:
             else:
                 await asyncio.sleep(0)
             outcome.settle()
+            if producer.transaction_state is not None:
+                producer.transaction_state.raise_failure()
             if outcome.first_error is not None and not self._warned:
                 self._warned = True
                 note(f"not published: {said(outcome.first_error)}; other records are still being published")
-            progress.at(done, f"{outcome.published:,} records published")
+            progress.at(done, f"{outcome.published:,} records {'sent' if producer.transaction_state else 'published'}")
 
     async def _next(self, feed: Feed) -> bytes | None:
         try:
@@ -145,6 +148,9 @@ class Publishing:
         For a file these are all remaining lines, as far as COUNTING_S allows. For a pipe they are only the lines that
         were already read from it.
         """
+        if not isinstance(self.items, Items):
+            self.outcome.more = True  # rows of CSV cannot be counted without reading them
+            return
         rest = self.items.skip()
         until = time.monotonic() + COUNTING_S
         while feed.waiting or self._total is not None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from logeion.cli.kit.terminal import harmless, harmless_json
 from logeion.cli.records.lines import separator
@@ -12,6 +12,7 @@ from logeion.client.record_lines import Decoded, iso, write_line
 from logeion.wire.records import Record
 
 Printer = Callable[[TopicPartition, Record | Decoded], bytes]
+BatchPrinter = Callable[[TopicPartition, Sequence[Record | Decoded]], bytes]
 Field = Callable[[TopicPartition, Record], bytes]
 
 

@@ -1,0 +1,60 @@
+"""Measures the memory of `logeion produce --input csv` for a file, and for one with ten times its rows.
+
+`python -m bench.csv_import` publishes 100,000 and a million typed rows, each file as one transaction. The run fails if
+the larger file takes over a tenth more memory.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from bench.harness import report, systems
+
+FLAGS = "--input csv --key-column order --type amount=number --transaction -o json"
+
+
+def publish(bootstrap: str, file: Path, rows: int) -> tuple[int, float, float]:
+    """The rows, and the command's CPU seconds and peak MiB."""
+    with file.open("w") as out:
+        out.write("order;customer;amount\n")
+        out.writelines(f"{n:010};customer {n % 997};{n % 500},50-\n" for n in range(rows))
+    command = [sys.executable, "-m", "logeion", "produce", f"rows-{rows}", str(file), *FLAGS.split(), "-b", bootstrap]
+    peak_kib = 0
+    before = os.times()
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        while process.returncode is None:
+            # The peak that wait4 reports would include the memory of this process, from before the exec.
+            status = Path(f"/proc/{process.pid}/status").read_text().partition("VmHWM:")[2]
+            peak_kib = int(status.split()[0]) if status else peak_kib
+            try:
+                process.wait(0.02)
+            except subprocess.TimeoutExpired:
+                continue
+        said = process.communicate()[0]
+    if process.returncode or json.loads(said)["records"] != rows:
+        sys.exit(f"the command has not published {rows} rows")
+    return rows, sum(os.times()[2:4]) - sum(before[2:4]), peak_kib / 1024
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--rows", type=int, default=1_000_000, help="of the larger file")
+    rows = parser.parse_args().rows
+    with (
+        tempfile.TemporaryDirectory(prefix="logeion-bench-") as name,
+        systems.logeion(Path(name, "node"), flush="os") as node,
+    ):
+        small, large = (publish(node.bootstrap, Path(name, "rows.csv"), count) for count in (rows // 10, rows))
+    print(report.heading("CSV import"))
+    print(report.table(["rows", "CPU seconds", "peak MiB"], [list(small), list(large)]))
+    sys.exit("the larger file takes more memory" if large[2] > 1.1 * small[2] else None)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,192 @@
+"""Finds a file's separator and header in its first lines. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from itertools import pairwise
+from typing import NamedTuple
+
+from .options import CsvError, Options, folded, shown
+from .records import Record, is_dashed, split
+
+SEPARATORS = ",;\t|"
+# A number, a date or a time in any spelling. Such a cell is hardly the name of a column.
+FIGURE = re.compile(r"[-+\u2212($€£ ]*\d[-+\d.,:/'\sTZEe]*[)%$€£]?")
+_YEAR = re.compile(r"(19|20)\d\d")
+_NO_VALUE = re.compile(r"|-+|\?|#.*|n/?a|nan|null|none|unknown|-?inf(inity)?", re.IGNORECASE)
+# A second header or a row of units is looked for in so many rows below the header.
+_NEAR = 12
+
+Rows = dict[int, Record]  # those with cells, by number
+
+
+class Layout(NamedTuple):
+    """``header`` is a row's number, or 0. ``names`` has "" for a column without a name."""
+
+    separator: str
+    quotes: bool
+    boxed: bool  # SAP's list format: each row is between two bars
+    header: int
+    names: list[str]
+    widths: set[int]  # how many cells a row may have
+
+
+def find_layout(lines: list[str], last: bool, options: Options) -> Layout | None:
+    """None if the lines have no cells. ``last``: they are the whole file. Raises CsvError."""
+    declared = re.match(r'"?sep=([^"\r\n])"?[,;]*\s*\Z', lines[0]) if lines else None
+    given = options.separator or (declared[1] if declared else None)
+    boxed = given in (None, "|") and _is_boxed(lines)
+    quotes = not (boxed or options.no_quotes)
+    tables = {
+        separator: {
+            number: record
+            for number, record in enumerate(split(lines, separator, quotes, last), 1)
+            if record.cells and number not in options.skip_rows and number >= (options.header_row or 1 + bool(declared))
+            if not boxed or record.text.lstrip().startswith("|")
+        }
+        for separator in ("|" if boxed else given or SEPARATORS)
+    }
+    separator = _separator(tables, options)
+    if not (rows := tables[separator]):
+        return None
+    if options.columns:
+        header, names = options.header_row or 0, list(options.columns)
+        names = ["", *names, ""] if boxed else names
+    else:
+        header = options.header_row or _header(rows, options)
+        if header not in rows:
+            raise CsvError(f"row {header} is empty", "--header-row takes the row with the names of the columns")
+        names = [" ".join(name.split()) if "\n" in name else name for name in rows[header].cells]
+        if len(names) == 1 and not given and "  " in names[0] and '"' not in rows[header].text:
+            raise CsvError(
+                f"row {header}: only spaces divide {shown(names[0])}",
+                "save the file with separators; if it has one column, add --separator ,",
+            )
+    below = [record.cells for number, record in rows.items() if number > header]
+    if not names[0] and below and all(cells[0] for cells in below):
+        names[0] = "column_1"  # the index of a data frame
+    # Some programs end each row with a separator, but not the header; or the other way round.
+    named = max(column for column, name in enumerate(names, 1) if name or column == 1)
+    usual = Counter(map(len, below)).most_common(1)[0][0] if below else 0
+    trailing = usual >= named and not boxed and (usual < len(names) or all(not any(c[named:]) for c in below))
+    return Layout(separator, quotes, boxed, header, names, {len(names), usual} if trailing else {len(names)})
+
+
+def _is_boxed(lines: list[str]) -> bool:
+    """Whether a dashed line touches a row between bars, and no quotes have been opened above."""
+    for pair in pairwise(line.strip() for line in lines):
+        if any(is_dashed(a) and not is_dashed(b) and b[:1] == "|" == b[-1:] for a, b in (pair, pair[::-1])):
+            return True
+        if re.search(r'(^|[,;\t])"', pair[0]):
+            break
+    return False
+
+
+def _usual(rows: Rows) -> list[Record]:
+    """The rows with the table's number of cells. Titles have fewer cells, so they count less."""
+    counts = Counter(len(record.cells) for record in rows.values())
+    width = max(counts, key=lambda cells: (counts[cells] * (cells - 1), counts[cells]), default=0)
+    return [record for record in rows.values() if len(record.cells) == width]
+
+
+def _has_wanted(record: Record, options: Options) -> bool:
+    """Whether the row has the names that the options give. That shows the header."""
+    have = set(map(folded, record.cells))
+    needed = {*options.types, *filter(None, [options.key_column])} - set(options.optional)
+    return all(folded(name) in have for name in needed) and any(folded(n) in have for n in (*needed, *options.optional))
+
+
+def _separator(tables: dict[str, Rows], options: Options) -> str:
+    """The separator that gives the most lines the same number of cells."""
+    scores = {}
+    for separator, rows in tables.items():
+        usual = _usual(rows)
+        if usual and len(usual[0].cells) > 1:
+            wanted = any(len(record.cells) > 1 and _has_wanted(record, options) for record in rows.values())
+            fits = len(usual[0].cells) == len(options.columns)
+            # The header may differ from the rows by a separator at its end.
+            near = [record for record in rows.values() if 1 < len(record.cells) >= len(usual[0].cells) - 1]
+            scores[separator] = (wanted or fits, sum(r.lines for r in near), len(usual), separator == "\t")
+    best = [separator for separator in scores if scores[separator] == max(scores.values())]
+    if len(best) > 1:
+        raise CsvError(
+            f"row {min(tables[best[0]])}: the separator may be {best[0]!r} or {best[1]!r}",
+            f"name it, such as --separator {best[1]!r}",
+        )
+    return best[0] if best else next(iter(tables))
+
+
+def _header(rows: Rows, options: Options) -> int:
+    """The first row that names the columns which have values. Raises CsvError if another row may be the header."""
+    usual = _usual(rows)
+    filled = Counter(column for record in usual for column, cell in enumerate(record.cells) if cell)
+    used = {column for column, count in filled.items() if 2 * count >= len(usual)}
+    full = [
+        number
+        for number, record in rows.items()
+        if all(any(record.cells[column : column + 1]) for column in used - {0} or used)
+    ]
+    wanted = [number for number in [*full, *rows] if _has_wanted(rows[number], options)]
+    header = (wanted or full or list(rows))[0]
+    cells = rows[header].cells
+    choose = "name the header's row, such as --header-row {}; for a file without a header, name the --columns A,B,…"
+    if not wanted:
+        figures = [cell for cell in cells if FIGURE.fullmatch(cell)]
+        if figures and not (1 < len(figures) < len(cells) and all(map(_YEAR.fullmatch, figures))):
+            raise CsvError(
+                f"row {header}, column {cells.index(figures[0]) + 1}: {shown(figures[0])} is hardly a column's name",
+                choose.format(header),
+            )
+        if (rival := _rival(rows, header)) is not None:
+            first, second = sorted((header, rival))
+            raise CsvError(f"the header may be row {first} or row {second}", choose.format(first))
+    below = [number for number in rows if number > header]
+    for at, number in enumerate(below[:_NEAR]):
+        if at == 0 or number - 1 not in rows:
+            column = _label(rows[number].cells, [rows[later].cells for later in below[at + 1 :]])
+            if column is not None and rows[number].cells != cells:
+                raise CsvError(
+                    f"row {number}, column {column + 1}: {shown(rows[number].cells[column])} stands above numbers, "
+                    "like a unit or a name",
+                    f"--skip-row {number} leaves the row out, --header-row {number} makes it the header, "
+                    f"and --header-row {header} keeps it as data",
+                )
+    return header
+
+
+def _rival(rows: Rows, header: int) -> int | None:
+    """Another row that may be the header."""
+    width, earlier = len(rows[header].cells), [number for number in rows if number < header]
+    if width == 1:
+        return (
+            min(set(rows) - {header}, default=None)
+            if header + 1 not in rows and "  " not in rows[header].text
+            else None
+        )
+    if earlier and header == max(rows) and len(rows[earlier[-1]].cells) != width and header - 1 in rows:
+        return earlier[0]
+    for number in earlier:
+        cells = rows[number].cells
+        count = sum(map(bool, cells))
+        if cells[0].startswith("#") or re.search(r":( |$)", cells[0]):
+            continue  # a comment, or a detail such as "Exported: today"
+        # A title has few cells, or an empty row below it. A header that lacks a name has neither.
+        touches = all(between in rows for between in range(number, header))
+        if touches and (2 * count > width or len(cells) == width - 1 or (1 < count == len(cells))):
+            return number
+        if count > 1 and count >= width - 1 and width > 3:
+            return number
+    return None
+
+
+def _label(cells: list[str], below: list[list[str]]) -> int | None:
+    """A column where a row without any figure has a word above figures."""
+    if any(map(FIGURE.fullmatch, cells)):
+        return None
+    columns = []
+    for column, cell in enumerate(cells):
+        values = [row[column] for row in below if column < len(row) and row[column]]
+        if not _NO_VALUE.fullmatch(cell) and all(map(FIGURE.fullmatch, values)):
+            columns += [column] * len(values)
+    return columns[0] if len(columns) > 1 else None

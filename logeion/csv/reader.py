@@ -1,0 +1,281 @@
+"""Turns the bytes of a CSV file into rows. Pure: it is given what was read."""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Iterator
+from itertools import accumulate, pairwise
+from typing import Any, NamedTuple
+
+from .cells import AmbiguousError, CellError, Cells
+from .layout import FIGURE, Layout, find_layout
+from .options import CsvError, Options, folded, shown
+from .records import Record, split
+from .text import NAME_ENCODING, ROW_MAX, UNDECODED, Text
+
+# So many lines show the separator and the header.
+SAMPLE_LINES = 200
+# A row with an ambiguous cell waits for a later row that decides, but only for so many characters.
+WAITING_MAX = 1_000_000
+_TOTAL = re.compile(r"\*+|((grand |sub-?)?totals?|sum|(gesamt|zwischen|end)?summe|gesamt(ergebnis)?):?", re.IGNORECASE)
+
+
+class Row(NamedTuple):
+    """A row of data."""
+
+    cells: dict[str, Any]
+    """The values, by the names of their columns."""
+    key: Any
+    """The value in ``Options.key_column``, or None without that option."""
+    number: int
+    """The row's number in a spreadsheet."""
+    line: int
+    """The row's first line in the file. It differs from ``number`` below a cell with a line end."""
+
+    @property
+    def where(self) -> str:
+        """The row's place, for a message."""
+        return _place(self.number, self.line)
+
+
+def read(
+    data: Iterable[bytes], options: Options | None = None, on_note: Callable[[str], object] | None = None
+) -> Iterator[Row]:
+    """The rows of a file that is opened with "rb", or of any pieces of bytes. Raises CsvError.
+
+    ``on_note`` gets each of ``Reader.notes`` after the last row.
+    """
+    reader = Reader(options)
+    for piece in filter(None, data):
+        yield from reader.feed(piece)
+    yield from reader.feed(b"")
+    if on_note is not None:
+        for note in reader.notes:
+            on_note(note)
+
+
+class Reader:
+    """Reads one file piece by piece, in constant memory. The size of the pieces does not change the rows.
+
+    A cell may have ``csv.field_size_limit()`` characters.
+    """
+
+    def __init__(self, options: Options | None = None) -> None:
+        self.notes: list[str] = []
+        """What the reader has assumed or left out. The list is complete at the end of the file."""
+        self._options = options = options or Options()
+        self._text = Text(options.encoding, self.notes)
+        self._cells = Cells(options)
+        self._lines: list[str] = []  # not split yet
+        self._layout: Layout | None = None
+        self._number = 0  # of the last row that was split
+        self._line = 1  # of the next row
+        self._header = Record([], "")
+        self._names: dict[int, str] = {}  # by position, the columns that rows have
+        self._unnamed: list[int] = []
+        self._converters: list[tuple[str, Callable[[str], Any]]] = []
+        self._key: str | None = None
+        self._waiting: deque[Row] = deque()
+        self._waited = 0
+        self._doubt: CsvError | None = None  # why the first waiting row waits
+        self._noted: Counter[str] = Counter()
+        self._first_noted: dict[str, str] = {}
+
+    def feed(self, data: bytes) -> Iterator[Row]:
+        """The rows that ``data`` completes. Empty ``data`` ends the file. Raises CsvError at the first bad row."""
+        last = not data
+        self._lines += self._text.lines(data)
+        if self._layout is None and not self._begin(last):
+            return
+        assert self._layout is not None
+        before = self._line
+        for record in split(self._lines, self._layout.separator, self._layout.quotes, last):
+            self._number += 1
+            if record.cells and (cells := self._data(record, self._layout)) is not None:
+                row = Row({name: cells[at] for at, name in self._names.items()}, None, self._number, self._line)
+                yield from self._typed(row, len(record.text))
+            self._line += record.lines
+        del self._lines[: self._line - before]
+        if sum(map(len, self._lines)) > ROW_MAX:
+            raise self._error(f"the row has more than {ROW_MAX:,} characters", "close its quotes")
+        if last:
+            if self._doubt is not None:
+                raise self._doubt
+            for what, count in self._noted.items():
+                self.notes.append(f"{what}: {self._first_noted[what]}" + (f" and {count - 1:,} more" * (count > 1)))
+
+    def _begin(self, last: bool) -> bool:
+        """Finds the layout once there are enough lines. Returns whether it is known."""
+        options = self._options
+        told = options.separator and (options.header_row or options.columns)
+        wanted = (options.header_row or 0) + (1 if told else SAMPLE_LINES)
+        while self._layout is None:
+            enough = len(self._lines) >= wanted or sum(map(len, self._lines)) > ROW_MAX
+            if not last and not enough:
+                return False
+            self._layout = find_layout(self._lines[:wanted], not enough, options)
+            if self._layout is None and not enough:
+                self.notes.append("there are no rows")
+                return False
+            if self._layout is None and (wanted > len(self._lines) or wanted > 1000 * SAMPLE_LINES):
+                raise CsvError(f"the first {wanted:,} lines have no whole row", "check the file's quotes")
+            wanted *= 2
+        self._name_columns(self._layout)
+        return True
+
+    def _name_columns(self, layout: Layout) -> None:
+        options, place = self._options, f"row {layout.header}" if layout.header else "--columns"
+        names = {at: name for at, name in enumerate(layout.names) if name}
+        self._unnamed = [at for at in range(max(layout.widths)) if at not in names]
+        for at, name in names.items():
+            if UNDECODED.search(name):
+                raise CsvError(f"{place}, column {at + 1}: the encoding of {shown(name)} is unknown", NAME_ENCODING)
+        rename = f"rename one in the file, or name all columns: --header-row {layout.header or 1} --columns A,B,…"
+
+        def position(wanted: str) -> int | None:
+            found = [at for at, name in enumerate(layout.names) if name == wanted]
+            found = found or [at for at, name in enumerate(layout.names) if folded(name) == folded(wanted)]
+            if len(found) > 1:
+                raise CsvError(f"{place}: columns {found[0] + 1} and {found[1] + 1} are both {shown(wanted)}", rename)
+            if not found and wanted not in options.optional:
+                listed = ", ".join(map(shown, list(filter(None, layout.names))[:30]))
+                raise CsvError(
+                    f"{place}: there is no column {shown(wanted)}, only {listed}",
+                    "correct the name; if that row is not the header, add --header-row N or --columns A,B,…",
+                )
+            return found[0] if found else None
+
+        for name, count in Counter(names.values()).items():
+            if count > 1:
+                position(name)
+        key_at = None if options.key_column is None else position(options.key_column)
+        for name in options.skip_columns:
+            if (found := position(name)) is not None and found != key_at:
+                names.pop(found, None)
+        typed: dict[int, str] = {}
+        # An exact name gets its column first: a schema may have both "id" and "_id".
+        for name in sorted(options.types, key=lambda name: name not in layout.names):
+            if (found := position(name)) in names and typed.setdefault(found, name) == name:
+                names[found] = name
+                if options.types[name] != "text":
+                    self._converters.append((name, self._cells.converter(options.types[name], name)))
+        self._names, self._key = names, None if key_at is None else names[key_at]
+
+    def _data(self, record: Record, layout: Layout) -> list[str] | None:
+        """The row's cells, or None if it is no data. Raises CsvError."""
+        cells, text, options = record.cells, record.text, self._options
+        if self._number in options.skip_rows:
+            return None
+        if self._number < layout.header:
+            return None if text.startswith("sep=") else self._note("left out above the header", record)
+        if record.error:
+            raise self._unsplit(record.error)
+        if self._number == layout.header:
+            self._header = record
+            return None
+        if layout.boxed:
+            if "|" not in text:
+                return self._note("left out between the pages", record)
+            if len(cells) not in layout.widths:
+                cells = self._by_position(text) or cells
+        if cells == self._header.cells and len(cells) > 1:
+            return self._note("left out as a repeated header", record)
+        if options.totals != "keep" and _TOTAL.fullmatch(label := next(filter(None, cells), "")):
+            others = [cell for at, cell in enumerate(cells) if cell != label and at not in self._unnamed]
+            figures = [bool(FIGURE.fullmatch(cell)) for cell in others]
+            if any(figures) and (all(figures) or not all(others)):
+                if options.totals == "skip" or (layout.boxed and label[0] == "*"):
+                    return self._note("left out as a total", record)
+                raise self._error(
+                    f"{shown(label)} looks like a row of totals",
+                    "add --totals skip or --totals keep",
+                    cells.index(label),
+                )
+        if len(cells) not in layout.widths:
+            cells = self._padded(cells, len(layout.names))
+        for at in self._unnamed:
+            if at < len(cells) and cells[at]:
+                hint = f"name all columns: --header-row {layout.header or 1} --columns A,B,…"
+                raise self._error(f"{shown(cells[at])} is in a column without a name", hint, at)
+        if not text.isascii() and UNDECODED.search(text):
+            at = next(at for at, cell in enumerate(cells) if UNDECODED.search(cell))
+            raw = cells[at][:60].encode(errors="surrogateescape" if options.encoding is None else "replace")
+            raise self._error(f"the encoding of {str(raw)[1:]} is unknown, or changes", NAME_ENCODING, at)
+        if record.unguarded:
+            self._note("read without the apostrophe that keeps a formula from running", record)
+        return cells
+
+    def _by_position(self, text: str) -> list[str] | None:
+        """The cells of a list's row that has a bar in a cell. The other bars are below those of the header."""
+        bars = list(accumulate((len(part) + 1 for part in self._header.text.split("|")[:-1]), initial=-1))[1:]
+        if not bars or len(text.rstrip()) != bars[-1] + 1 or any(text[at] != "|" for at in bars):
+            return None
+        return ["", *(text[left + 1 : right].strip() for left, right in pairwise(bars)), ""]
+
+    def _padded(self, cells: list[str], width: int) -> list[str]:
+        if len(cells) < width and self._options.pad_rows:
+            return cells + [""] * (width - len(cells))
+        problem = f"the row has {len(cells)} cell{'s' * (len(cells) > 1)}, and the header has {width}"
+        skip = f"--skip-row {self._number} leaves the row out"
+        if len(cells) < width:
+            raise self._error(problem, f"--pad-rows adds empty cells, and {skip}", len(cells))
+        hint = f"put quotes around a cell that has the separator in it, or name another --separator; {skip}"
+        raise self._error(problem, hint, width)
+
+    def _typed(self, row: Row, size: int) -> Iterator[Row]:
+        """The row with its types, after the rows that waited for it. Nothing while a cell has two readings."""
+        known = len(self._cells.known)
+        typed = self._converted(row)
+        if isinstance(typed, Row) and not self._waiting:
+            yield typed
+            return
+        self._waiting.append(row)
+        self._waited += size + 10 * len(row.cells)  # a short cell takes memory too
+        if self._doubt is None or len(self._cells.known) > known:
+            while self._waiting and isinstance(typed := self._converted(self._waiting[0]), Row):
+                self._waiting.popleft()
+                yield typed
+            self._doubt, self._waited = (typed, self._waited) if isinstance(typed, CsvError) else (None, 0)
+        if self._doubt is not None and self._waited > WAITING_MAX:
+            raise self._doubt
+
+    def _converted(self, row: Row) -> Row | CsvError:
+        """Returns the error for an ambiguous cell, and raises any other."""
+        cells, doubt = dict(row.cells) if self._converters else row.cells, None
+        for name, convert in self._converters:
+            try:
+                cells[name] = convert(cells[name])
+            except CellError as cause:
+                error = CsvError(
+                    f"{row.where}, column {shown(name)}: {shown(cells[name])} {cause.args[0]}", cause.args[1]
+                )
+                if not isinstance(cause, AmbiguousError):
+                    raise error from None
+                doubt = doubt or error
+        key = None if self._key is None else cells[self._key]
+        if self._key is not None and key in (None, ""):
+            raise CsvError(
+                f"{row.where}, column {shown(self._key)}: the key is empty",
+                f"fill the cell, or leave the row out: --skip-row {row.number}",
+            )
+        return doubt or Row(cells, key, row.number, row.line)
+
+    def _note(self, what: str, record: Record) -> None:
+        self._noted[what] += 1
+        self._first_noted.setdefault(what, f"row {self._number} ({shown(record.text.strip())})")
+
+    def _unsplit(self, cause: str) -> CsvError:
+        if "field limit" in cause:
+            return self._error(f"a cell has more than {csv.field_size_limit():,} characters", "close its quotes")
+        problem = "quotes are not closed" if "end of data" in cause else "a cell goes on after its closing quote"
+        return self._error(problem, 'write "" for a quote within quotes; if the file quotes no cells, add --no-quotes')
+
+    def _error(self, problem: str, hint: str, at: int | None = None) -> CsvError:
+        column = "" if at is None else f", column {shown(self._names[at]) if at in self._names else at + 1}"
+        return CsvError(f"{_place(self._number, self._line)}{column}: {problem}", hint)
+
+
+def _place(number: int, line: int) -> str:
+    return f"row {number}" if number == line else f"row {number} (line {line})"

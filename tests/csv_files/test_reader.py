@@ -1,0 +1,233 @@
+"""The CSV reader: files as people save them, and what it refuses."""
+
+import csv
+import io
+import pickle
+import tracemalloc
+
+import pytest
+from hypothesis import assume, given
+from hypothesis import strategies as st
+
+from logeion.csv import CsvError, Options, Reader, Writer, read
+
+SAP_LIST = """\
+30.12.2030          Dynamic List Display          1
+---------------------------------
+|Order |Text          |   Amount|
+|-------------------------------|
+|000017|"Big" 12" pipe|1.200,00 |
+|000018|left|right    |   12,00-|
+---------------------------------
+\f30.12.2030          Dynamic List Display          2
+---------------------------------
+|Order |Text          |   Amount|
+|-------------------------------|
+|000019|              |    0,50 |
+|*     |              |1.188,50 |
+---------------------------------
+"""
+
+
+def rows(data, notes=None, **options):
+    data = data.encode() if isinstance(data, str) else data
+    return [row.cells for row in read([data], Options(**options), None if notes is None else notes.append)]
+
+
+def in_pieces(data, size):
+    return [data[at : at + size] for at in range(0, len(data), size)]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32", "cp1252"])
+@pytest.mark.parametrize(("separator", "newline"), [(",", "\r\n"), (";", "\n"), ("\t", "\r"), ("|", "\n")])
+def test_a_file_is_read_however_it_was_saved(encoding, separator, newline):
+    text = 'Orders of May~~~\n\norder~ name ~amount~\n007~Zoë Größe~"1,5 €"~\n~~~\n8~"a ""b""\0c;d "~ 2~\n'
+    data = text.replace("~", separator).replace("\n", newline).replace("\0", "\r\n").encode(encoding)
+    found = [(row.number, row.line, row.cells) for row in read(in_pieces(data, 3))]
+    assert found == [
+        (4, 4, {"order": "007", "name": "Zoë Größe", "amount": "1,5 €"}),
+        (6, 6, {"order": "8", "name": 'a "b"\r\nc;d ', "amount": "2"}),
+    ]
+
+
+def test_a_list_of_sap_loses_its_frame_pages_and_totals():
+    notes = []
+    assert [tuple(map(str, row.values())) for row in rows(SAP_LIST, notes, types={"amount": "number"})] == [
+        ("000017", '"Big" 12" pipe', "1200.00"),
+        ("000018", "left|right", "-12.00"),
+        ("000019", "", "0.50"),
+    ]
+    assert [note.split(":")[0].removeprefix("left out ") for note in notes] == [
+        "above the header",
+        "between the pages",
+        "as a repeated header",
+        "as a total",
+    ]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a,b\nx,1",
+        "sep=;\na;b\nx;1\n",
+        "# made by a script\na,b\nx,1\n",
+        "Exported: today\n\na,b,\nx,1,\n",
+        "a,b\nx,1,\n",
+        "a,b,\nx,1\n",
+        "a,b\n---,---\nx,1\n",
+        "a,b\nx,1\na,b\n",
+        "| a | b |\n|:--|---|\n| x | 1 |\n",
+        "30.12.2030\t\tList\t\t1\n\n\ta\tb\n\n\tx\t1\n",
+    ],
+)
+def test_what_is_not_data_is_left_out(text):
+    assert rows(text) == [{"a": "x", "b": "1"}]
+
+
+@pytest.mark.parametrize(
+    ("text", "first"),
+    [
+        ("a;b\n1,5;2,5\n", {"a": "1,5", "b": "2,5"}),
+        ('id,text\n1,"a;b\nc;d\ne;f\ng;h"\n', {"id": "1", "text": "a;b\nc;d\ne;f\ng;h"}),
+        (",a\n0,x\n1,y\n", {"column_1": "0", "a": "x"}),
+        ("land,2029,2030\nx,1,2\n", {"land": "x", "2029": "1", "2030": "2"}),
+        ("mail\na@example.org\n", {"mail": "a@example.org"}),
+        ("a,b\nx,n/a\ny,1\nz,2\n", {"a": "x", "b": "n/a"}),
+        ("a,b,c\nTotal,Paris,5\n", {"a": "Total", "b": "Paris", "c": "5"}),
+        ("a,b\n'=1,'+2\n", {"a": "'=1", "b": "'+2"}),
+        ("a,b\n---,\n", {"a": "---", "b": ""}),
+        ("a,b\n-,---\n", {"a": "-", "b": "---"}),
+    ],
+)
+def test_odd_data_stays_data(text, first):
+    assert rows(text)[0] == first
+
+
+@pytest.mark.parametrize(
+    ("data", "said", "option", "first"),
+    [
+        ("a;b,c\nx;1,5\n", "row 1: .*--separator", {"separator": ";"}, ["x", "1,5"]),
+        ("x,1\ny,2\n", "row 1, column 2: .*--columns", {"columns": ["a", "b"]}, ["x", "1"]),
+        ("a,b\n,kg\nx,1\ny,2\n", "row 2, column 2: .*--skip-row 2", {"skip_rows": [2]}, ["x", "1"]),
+        ("By,ada\n\na,b\nx,1\ny,2\n", "row 3, .*--header-row 3", {"header_row": 3}, ["x", "1"]),
+        ("a,b\nx,y,z\nu,v,w\n", "row 1 or row 2", {"header_row": 1, "columns": "abc"}, ["x", "y", "z"]),
+        ("name\nDoe, Jo\nRoe, Al\n", "row 1 or row 2", {"separator": ";"}, ["Doe, Jo"]),
+        ("Title\n\nname\nx\n", "row 1 or row 3", {"key_column": "Name"}, ["x"]),
+        ("a,b\nTotal,1\n", "row 2, column 'a': .*--totals", {"totals": "keep"}, ["Total", "1"]),
+        ("a,b\nx,1\nSumme,1\n", "row 3, .*--totals", {"totals": "skip"}, ["x", "1"]),
+        ("a,b\nx\ny,1\n", "row 2, column 'b': .*--pad-rows", {"pad_rows": True}, ["x", ""]),
+        ('a\tb\nx\t1\n"Big" box\t2\n', "row 3: .*--no-quotes", {"no_quotes": True}, ["x", "1"]),
+        ("a,a\nx,1\n", "columns 1 and 2 .*--columns", {"header_row": 1, "columns": "ab"}, ["x", "1"]),
+        ("a,b\nИван,1\n".encode("cp1251"), "row 2, column 'a': .*--encoding", {"encoding": "cp1251"}, ["Иван", "1"]),
+        ("a,b\nŁódź,1\n".encode("cp1250"), "row 2, column 'a': .*--encoding", {"encoding": "cp1250"}, ["Łódź", "1"]),
+        ("a,b\n東京,1\n".encode("sjis"), "row 2, column 'a': .*--encoding", {"encoding": "sjis"}, ["東京", "1"]),
+        ("a,b\nJäger,1\n".encode("cp850"), "row 2, column 'a': .*--encoding", {"encoding": "cp850"}, ["Jäger", "1"]),
+    ],
+)
+def test_an_ambiguous_file_is_refused_and_the_named_option_decides(data, said, option, first):
+    with pytest.raises(CsvError, match=said):
+        rows(data)
+    assert list(rows(data, **option)[0].values()) == first
+
+
+@pytest.mark.parametrize(
+    ("data", "said"),
+    [
+        ('a,b\n"x\ny",1\nz,"2\n', r"row 3 \(line 4\): quotes are not closed"),
+        ("a,b,c\nx,1,\nDoe, Jo,2,\ny,3,\n", "row 3, column 4: the row has 4 cells"),
+        ("a,b,\nx,1,\ny,2,5\nz,3,\n", "row 3, column 3: '5' is in a column without a name"),
+        ("a,b\nx,1\n,2\n", "row 3, column 'a': the key is empty"),
+        ("b,c\nx,1\n", "no column 'a', only 'b', 'c'"),
+        ("a    b\n-----\nx    1\n", "only spaces divide"),
+        ("a,b\nZoë,1\n".encode() + "Zoë,2\n".encode("cp1252"), "row 3, column 'a': the encoding"),
+        ("a,b\nZoë,1\n".encode("cp1252") + "Zoë,2\n".encode(), "row 3, column 'a': the encoding"),
+        ("a,b\nx,1\n".encode("utf-16")[:-1], "row 2, column 'b': the encoding|is not utf-16"),
+        (b"PK\3\4....", "workbook"),
+    ],
+)
+def test_a_broken_file_is_refused_with_its_place(data, said):
+    with pytest.raises(CsvError, match=said) as caught:
+        rows(data, key_column="a")
+    assert pickle.loads(pickle.dumps(caught.value)).hint == caught.value.hint
+
+
+def test_a_guessed_encoding_gets_a_note():
+    notes = []
+    rows("a,b\nKöln,1\n".encode("cp1252"), notes)
+    assert "Windows-1252; if 'Köln' is wrong" in notes[0]
+
+
+def test_with_separator_and_header_a_row_waits_for_no_sample():
+    reader = Reader(Options(separator=",", header_row=1))
+    assert [[row.cells["a"] for row in reader.feed(line)] for line in (b"a,b\n", b"x,1\n", b"y,2\n")] == [
+        [],
+        ["x"],
+        ["y"],
+    ]
+
+
+def test_memory_does_not_grow_with_the_rows():
+    def peak(pieces):
+        tracemalloc.start()
+        try:
+            count = sum(1 for _ in read([b"a,b\n", *[b"x,1\n" * 250] * pieces], Options(types={"b": "integer"})))
+            assert count == 250 * pieces
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    assert peak(20) < peak(2) + 20_000
+
+
+CELLS = st.text("ab1,;\t|\"'\r\n =-+@*.é", max_size=6) | st.text(max_size=4)
+TABLES = st.integers(1, 3).flatmap(lambda n: st.lists(st.lists(CELLS, min_size=n, max_size=n), min_size=1, max_size=5))
+
+
+@given(TABLES, st.sampled_from(",;\t|"), st.integers(1, 40))
+def test_written_rows_come_back_or_the_error_names_the_option_that_brings_them_back(table, separator, size):
+    names = ["id", "some name", "x"][: len(table[0])]
+    table = [row for row in table if any(row) and row != names]
+    data = in_pieces("".join(map(Writer(separator).line, [names, *table])).encode(), size)
+    expected = [dict(zip(names, row, strict=True)) for row in table]
+    try:
+        found = [row.cells for row in read(data)]
+    except CsvError as error:
+        assert "--header-row" in error.hint or "--totals" in error.hint
+        found = [row.cells for row in read(data, Options(header_row=1, totals="keep"))]
+    assert found == expected
+
+
+@given(st.lists(CELLS, min_size=1, max_size=3))
+def test_no_written_cell_is_a_formula(cells):
+    [written] = csv.reader(io.StringIO(Writer().line(cells), newline=""))
+    for cell in written:
+        assert cell.lstrip()[:1] not in ("=", "+", "@") and cell[:1] not in ("\t", "\r")
+        assert not cell.lstrip().startswith("-") or set(cell[1:]) <= set("0123456789.,eE+-")
+
+
+@given(TABLES, st.sampled_from(",;\t|"), st.sampled_from([csv.QUOTE_MINIMAL, csv.QUOTE_ALL]))
+def test_what_python_writes_is_read_or_refused_but_never_misread(table, separator, quoting):
+    table = [["k", *(cell.strip().lstrip("'") for cell in row)] for row in table]
+    names = ["key", "b", "c", "d"][: len(table[0])]
+    text = io.StringIO()
+    csv.writer(text, delimiter=separator, quoting=quoting).writerows([names, *table])
+    try:
+        found = rows(text.getvalue())
+    except CsvError:
+        assume(False)
+    assert found == [dict(zip(names, row, strict=True)) for row in table]
+
+
+@given(st.binary(max_size=40) | st.text('a1,;|"-\r\n .', max_size=40).map(str.encode), st.integers(1, 5), st.data())
+def test_any_bytes_give_the_same_rows_or_error_in_any_pieces(data, size, more):
+    options = more.draw(
+        st.sampled_from([Options(), Options(header_row=2, pad_rows=True), Options(columns=["a", "b"], key_column="b")])
+    )
+
+    def result(pieces):
+        try:
+            return list(read(pieces, options))
+        except CsvError:
+            return None
+
+    assert result(in_pieces(data, size)) == result([data])
