@@ -1,7 +1,7 @@
 """A CSV export turned into events, for several readers.
 
 A shop exports orders as a CSV file, again and again, and each export holds the old rows too. This program publishes
-each row once: the log itself says which rows it has, in a header of each event, so there is no state file to lose.
+each order once. It knows a row by its order number, and the log says which it has, so there is no state file to lose.
 Then three readers that know nothing of each other take from it what they need.
 
     python docs/examples/csv_events.py [--bootstrap HOST:PORT] [--encoding NAME] [--decimal MARK] [FILE.csv]
@@ -10,22 +10,18 @@ Then three readers that know nothing of each other take from it what they need.
 from __future__ import annotations
 
 import argparse
-import codecs
 import contextlib
-import csv
-import io
-import math
-import re
 import sys
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
-from itertools import zip_longest
 from pathlib import Path
+from typing import Literal
 
 import msgspec
 
 import logeion
+import logeion.csv
 import logeion.testing
 
 SAMPLE = """order,customer,product,amount
@@ -50,92 +46,43 @@ class Order(msgspec.Struct):
 ORDERS = logeion.Topic("orders", key=str, value=Order, on_decode_error="dead-letter:orders-unreadable")
 
 
-def text_of(file: Path, encoding: str | None) -> str:
-    """The file's text. What is neither UTF-8 nor UTF-16 is read as Excel's plain "CSV", with a note."""
+def rows(file: Path, encoding: str | None = None, decimal: Literal[".", ","] | None = None) -> list[Order]:
+    """The file's orders. A bad row stops the export before it begins."""
+    orders: dict[int, Order] = {}
     try:
-        data = file.expanduser().read_bytes()
-        wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        return data.decode(encoding or ("utf-16" if wide else "utf-8")).removeprefix("\ufeff")
-    except UnicodeDecodeError as error:
-        if encoding is None and not wide:
-            print(f"{file} is not UTF-8, and is read as Windows-1252; --encoding names another", file=sys.stderr)
-            return text_of(file, "cp1252")
-        line = data.count(b"\n", 0, error.start) + 1
-        raise SystemExit(
-            f'{file}, line {line}: this is not {encoding or error.encoding}; save the file as "CSV UTF-8", '
-            "or name its encoding, such as --encoding cp1250"
-        ) from error
-    except (OSError, LookupError) as error:
+        options = logeion.csv.Options(
+            types={"order": "integer", "customer": "text", "product": "text", "amount": "number"},
+            key_column="order",
+            encoding=encoding,
+            decimal=decimal,
+        )
+        with file.expanduser().open("rb") as data:
+            for row in logeion.csv.read(data, options, on_note=lambda note: print(note, file=sys.stderr)):
+                if empty := [name for name in options.types if row.cells[name] in (None, "")]:
+                    raise ValueError(f"{row.where}: the {empty[0]} is empty")
+                order = Order(row.key, row.cells["customer"], row.cells["product"], float(row.cells["amount"]))
+                if orders.setdefault(row.key, order) != order:
+                    raise ValueError(f"{row.where}: an earlier row has the order {row.key} too")
+    except (OSError, ValueError) as error:
         raise SystemExit(f"{file}: {error}") from error
-
-
-def amount_of(text: str, decimal: str | None) -> float:
-    """An amount such as 1234.5, 1,234.50, 1.234,50 or 12 €. Raises ValueError, also if it has two readings."""
-    bare = re.sub(r"^(-?)[$€£]\s*|\s*[$€£]$", r"\1", text.replace("\N{MINUS SIGN}", "-"))
-    readings = set()
-    for mark in decimal or ".,":
-        groups = rf"[\s'\u2019{'.,'.replace(mark, '')}]"
-        whole = rf"\d*|[1-9]\d?\d?({groups}\d{{3}})+(?![eE])"
-        if re.fullmatch(rf"[-+]?(?=.?\d)({whole})([{mark}]\d+)?([eE][-+]?\d+)?", bare):
-            readings.add(float(re.sub(groups, "", bare).replace(mark, ".")))
-    if len(readings) > 1:
-        raise ValueError(f"the amount {text!r} has two readings; name the decimal mark by --decimal")
-    if not readings or not math.isfinite(amount := readings.pop()):
-        raise ValueError(f"the amount {text!r} is no number")
-    return amount
-
-
-def order_of(header: list[str], cells: list[str], decimal: str | None) -> Order:
-    """One row, checked against its type. Raises ValueError and msgspec.ValidationError."""
-    if any(cell and not name for name, cell in zip_longest(header[1:], cells[1:])):
-        raise ValueError("a cell has no column; put quotes around a value with the separator")
-    row = dict(zip(header, cells, strict=False))
-    for name in Order.__struct_fields__:
-        if header.count(name) > 1 or not row.get(name):
-            raise ValueError(f"the row must have exactly one {name}")
-    return msgspec.convert({**row, "amount": amount_of(row["amount"], decimal)}, Order, strict=False)
-
-
-def rows(file: Path, encoding: str | None = None, decimal: str | None = None) -> Iterator[Order]:
-    """The rows below the header, which also shows the separator. A bad row raises with its line's number."""
-    text = text_of(file, encoding)
-    for separator in ",;\t|":
-        reader = csv.reader(io.StringIO(text, newline=None), delimiter=separator, skipinitialspace=True)
-        header: list[str] = []
-        try:
-            for row in reader:
-                cells = [cell.strip() for cell in row]
-                if set(names := [cell.lower() for cell in cells]).issuperset(Order.__struct_fields__):
-                    header = names
-                elif header and any(cells):
-                    yield order_of(header, cells, decimal)
-        except (ValueError, msgspec.ValidationError, csv.Error) as error:
-            raise SystemExit(f"{file}, line {reader.line_num}: {error}") from error
-        if header:
-            return
-    raise SystemExit(f"{file}: no line names the columns {', '.join(Order.__struct_fields__)}")
+    return list(orders.values())
 
 
 def published(client: logeion.Client) -> set[int]:
-    """The rows that earlier runs have published. All of them: a run that died may have left a gap in one partition."""
-    found = set()
-    with client.consume("orders", auto_offset_reset="earliest") as events:
-        while (event := events.poll(1.0)) is not None:
-            found.add(int(dict(event.headers)["row"] or b"0"))
-    return found
+    """The orders that earlier runs have published. All: a run that died may have left a gap in one partition."""
+    readable = logeion.Topic("orders", key=str, value=Order, on_decode_error="skip")
+    with client.consume(readable, auto_offset_reset="earliest") as events:
+        return {event.value.order for event in iter(lambda: events.poll(1.0), None)}
 
 
 def export(client: logeion.Client, orders: list[Order]) -> int:
-    """Publishes the rows that are new; returns how many those were."""
+    """Publishes the orders that are new; returns how many those were."""
     known = published(client)
-    new = 0
     with client.producer() as producer:
-        for number, order in enumerate(orders, 1):
-            if number not in known:
-                producer.send(ORDERS, order, order.customer, headers=[("row", b"%d" % number)])
-                new += 1
-        producer.flush()
-    return new
+        sent = [producer.send(ORDERS, order, order.customer) for order in orders if order.order not in known]
+        for future in sent:
+            future.result()  # raises if the record was refused
+    return len(sent)
 
 
 def read(client: logeion.Client, group: str) -> Iterator[logeion.Record[str, Order]]:
@@ -157,7 +104,7 @@ def main() -> None:
         if file is None:
             file = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "orders.csv"
             file.write_text(SAMPLE, encoding="utf-8")
-        orders = list(rows(file, chosen.encoding, chosen.decimal))  # a bad row stops the export before it begins
+        orders = rows(file, chosen.encoding, chosen.decimal)
         bootstrap = chosen.bootstrap or stack.enter_context(logeion.testing.broker()).bootstrap
         client = stack.enter_context(logeion.connect(bootstrap))
         for topic in ("orders", "orders-unreadable"):

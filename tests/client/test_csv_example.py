@@ -4,11 +4,12 @@ import runpy
 from pathlib import Path
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+
+import logeion
+import logeion.testing
 
 EXAMPLE = runpy.run_path(str(Path(__file__).parents[2] / "docs/examples/csv_events.py"))
-rows, amount_of, Order = EXAMPLE["rows"], EXAMPLE["amount_of"], EXAMPLE["Order"]
+rows, export, Order = EXAMPLE["rows"], EXAMPLE["export"], EXAMPLE["Order"]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
@@ -19,21 +20,20 @@ def test_an_export_is_read_however_it_was_saved(tmp_path, encoding, separator, n
     assert list(rows(tmp_path / "a.csv")) == [Order(1, "zoë", "map, large", 1234.5)]
 
 
-@given(st.integers(-(10**12), 10**12), st.sampled_from([",.", ".,", " ,", "'."]))
-def test_an_amount_is_read_with_any_marks(cents, marks):
-    assert amount_of(f"{cents / 100:,.2f}".translate(str.maketrans(",.", marks)), None) == cents / 100
-
-
 @pytest.mark.parametrize(
     ("amount", "said"),
     [("NaN", "no number"), ("1e999", "no number"), ("1.234", "--decimal"), ("1,5", "quotes"), ("\x81", "--encoding")],
 )
 def test_a_doubtful_row_is_refused_with_its_line(tmp_path, amount, said):
     (tmp_path / "a.csv").write_text(f"order,customer,product,amount\n\n1,ada,map,{amount}\n", "latin-1")
-    with pytest.raises(SystemExit, match=f"line 3: .*{said}"):
+    with pytest.raises(SystemExit, match=f"row 3.*.*{said}"):
         list(rows(tmp_path / "a.csv"))
 
 
-def test_a_named_decimal_mark_or_an_exponent_decides():
-    assert [amount_of("1.234", mark) for mark in ".,"] == [1.234, 1234]
-    assert amount_of("1.200E+01", None) == 12
+@pytest.mark.second_tier
+def test_an_order_is_known_by_its_number_wherever_it_stands():
+    with logeion.testing.broker() as broker, logeion.connect(broker.bootstrap) as client:
+        client.admin.create_topic("orders")
+        exports = [[Order(number, "ada", "map", 1.0) for number in numbers] for numbers in ([1, 2], [3, 1, 2])]
+        assert [export(client, orders) for orders in exports] == [2, 1]
+        assert EXAMPLE["published"](client) == {1, 2, 3}
