@@ -44,6 +44,13 @@ def widens_ints(old: Outline, new: Outline) -> bool:
     return not any(pairs.faults(old.kinds, new.kinds, "")) and pairs.widens_ints
 
 
+def gained_fields(old: Outline, new: Outline) -> set[str]:
+    """The names of the new fields, in classes at any depth."""
+    pairs = _Pairs(old, new)
+    list(pairs.faults(old.kinds, new.kinds, ""))
+    return {attribute for _, attribute in pairs.gained}
+
+
 class _Pairs:
     """Walks two outlines side by side. ``lost`` and ``gained`` get (class, attribute)."""
 

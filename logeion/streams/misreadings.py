@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import enum
 import functools
 import json
@@ -41,6 +42,23 @@ def may_be_rounded(value: Any) -> bool:
     if isinstance(value, dict | list | tuple | set | frozenset):
         return any(map(may_be_rounded, value.values() if isinstance(value, dict) else value))
     return any(may_be_rounded(getattr(value, name, None)) for name in fields_of(type(value)) or ())
+
+
+def set_defaults(value: Any, names: set[str]) -> None:
+    """Sets these fields in each dataclass of a decoded value, as its constructor would have.
+
+    msgspec leaves a missing field's default on the class, and then does not encode that field.
+    """
+    if isinstance(value, dict | list | tuple | set | frozenset):
+        parts = list(value.values() if isinstance(value, dict) else value)
+    else:
+        fields = {name: getattr(value, name) for name in fields_of(type(value)) or () if hasattr(value, name)}
+        if dataclasses.is_dataclass(value):
+            for name in names & fields.keys():
+                object.__setattr__(value, name, fields[name])
+        parts = list(fields.values())
+    for part in parts:
+        set_defaults(part, names)
 
 
 class Comparison:

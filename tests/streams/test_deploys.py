@@ -186,6 +186,33 @@ def test_a_key_must_keep_its_bytes_at_any_depth(place: str) -> None:
         assert "would not be found" in refusal(driver, place, struct(("of", struct(*fields)), name="Key"))
 
 
+@pytest.mark.parametrize("place", ["key", "timer"])
+@pytest.mark.parametrize("depth", ["base class", "field", "tuple", "struct"])
+def test_a_key_may_not_get_a_field_in_a_dataclass_whose_default_is_not_encoded(place: str, depth: str) -> None:
+    def key(*more: Any) -> Any:
+        inner = dataclasses.make_dataclass("Inner", [A, *more], frozen=True, kw_only=True)
+        if depth == "base class":
+            return dataclasses.make_dataclass("Key", [("user", str)], bases=(inner,), frozen=True)("ada", a=1)
+        if depth == "struct":
+            return struct(("of", inner), name="Key")(of=inner(a=1))
+        kind, value = (inner, inner(a=1)) if depth == "field" else (tuple[inner, ...], (inner(a=1),))
+        return dataclasses.make_dataclass("Key", [("of", kind)], frozen=True)(value)
+
+    first = key()
+    driver = started(place, type(first), first)
+    assert "would not be found" in refusal(driver, place, type(key(B)))
+
+
+def test_a_key_may_get_a_field_in_a_class_that_no_stored_key_has() -> None:
+    def key(*more: Any) -> Any:
+        inner = dataclasses.make_dataclass("Inner", [A, *more], frozen=True)
+        return dataclasses.make_dataclass("Key", [("of", inner | None)], frozen=True)
+
+    first, second = key(), key(B)
+    driver = started("key", first, first(None))
+    assert deploy(driver, "key", second) == second(None)
+
+
 @pytest.mark.parametrize("codec", ["json", "avro"])
 @pytest.mark.parametrize("how", ["plain", "history", "repartitioned"])
 def test_a_table_of_has_the_fields_that_only_the_producer_knew(codec: Any, how: str) -> None:
