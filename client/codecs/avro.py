@@ -34,8 +34,8 @@ class AvroCodec(SchemaCodec):
         if isinstance(schema, dict) and schema["type"] == "bytes":
             # The length prefix stays, because other bytes would move existing keys to other partitions.
             warnings.warn(
-                "an Avro key or value that is a single Decimal has a length prefix, so the commands, the console and "
-                "Confluent's deserializers read a wrong number: put the Decimal into a class",
+                "an Avro key or value that is a single Decimal has a length prefix, so Confluent's deserializers "
+                "read a wrong number: put the Decimal into a class",
                 stacklevel=1,
             )
         self.source: Source = Source("AVRO", json.dumps(schema, separators=(",", ":")))
@@ -51,7 +51,8 @@ class AvroCodec(SchemaCodec):
     def decoder(self, writer: Source) -> Callable[[bytes], Any]:
         schema = parsed(writer)
         assert isinstance(schema, AvroSchema)
-        return decoder(schema.root, self._shape)
+        decode = decoder(schema.root, self._shape)
+        return (lambda payload: decode(schema.with_length(payload))) if schema.is_single_decimal else decode
 
     def rewriter(self, subject: Source) -> Rewriter:
         schema = parsed(subject)

@@ -358,6 +358,28 @@ def test_none_is_a_tombstone_and_no_part_of_the_schema() -> None:
     assert topic.encode(None, "k") == (None, b"k") and topic.decode_value(None) is None
 
 
+@pytest.mark.filterwarnings("ignore:an Avro key or value that is a single Decimal")
+@pytest.mark.parametrize(("precision", "scale"), [(38, 9), (4, 2), (200, 0)])
+def test_the_client_and_the_commands_read_each_others_single_decimals(precision, scale):
+    codec = schema_codec(Annotated[Decimal, msgspec.Meta(extra={"precision": precision, "scale": scale})], "avro")
+    schema = parse("AVRO", codec.source.text)
+    # 512 to 767 begin with the byte that is the prefix of one byte. The last number does so for a prefix of two bytes.
+    numbers = [*range(-1100, 1100), 1990, 10**precision - 1, int.from_bytes(b"\x80\1" + bytes(64), signed=True)]
+    for number in (Decimal(f"{number}E-{scale}") for number in numbers if abs(number) < 10**precision):
+        payload = codec.encode(number)
+        schema.check(payload)
+        assert Decimal(schema.decode(payload)) == number
+        typed = schema.encode(format(number, "f"))
+        assert codec.decode(typed) == Decimal(schema.decode(typed)) == number
+        assert Decimal(f"{int.from_bytes(typed, signed=True)}E-{scale}") == number, "as Confluent's deserializers read"
+
+
+def test_a_single_decimal_of_kafka_connect_never_has_a_prefix():
+    connects = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 0, "connect.version": 1}
+    schema = parse("AVRO", json.dumps(connects))
+    assert (schema.decode(b"\2\5"), schema.encode("517")) == ("517", b"\2\5")
+
+
 def test_a_single_decimal_keeps_its_bytes_and_warns():
     with pytest.warns(UserWarning, match="put the Decimal into a class"):
         codec = schema_codec(Annotated[Decimal, msgspec.Meta(extra={"precision": 7, "scale": 1})], "avro")

@@ -54,18 +54,35 @@ class AvroSchema(Schema):
         return Resolution(roles).reasons(self.root, writer.root)
 
     def decode(self, payload: bytes, indexes: Sequence[int] = (0,)) -> Any:
-        return read(self.root, self._with_length(payload), keep=True)
+        return read(self.root, self.with_length(payload), keep=True)
 
     def check(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
-        read(self.root, self._with_length(payload), keep=False)
+        read(self.root, self.with_length(payload), keep=False)
 
     def encode(self, value: Any, indexes: Sequence[int] = (0,)) -> bytes:
         payload = Writer().write(self.root, value)
-        return payload[read_long(payload, 0)[1] :] if self.root.kind == "bytes" else payload
+        if self.root.kind != "bytes":
+            return payload
+        bare = payload[read_long(payload, 0)[1] :]
+        # One more byte of the sign keeps the number, and cannot be taken for its length.
+        return (b"\xff" if bare[0] >= 0x80 else b"\0") + bare if self._has_length(bare) else bare
 
-    def _with_length(self, payload: bytes) -> bytes:
-        """Confluent's serializers write the schema ``"bytes"`` without the length that Avro puts first."""
-        return encoded("bytes", payload) if self.root.kind == "bytes" else payload
+    @property
+    def is_single_decimal(self) -> bool:
+        """Whether it is the schema that Logeion's client makes of a ``Decimal``. Connect's has more properties."""
+        properties = self.root.properties
+        is_decimal = self.root.kind == "bytes" and properties.get("logicalType") == "decimal"
+        return is_decimal and properties.keys() <= {"logicalType", "precision", "scale"}
+
+    def with_length(self, payload: bytes) -> bytes:
+        """The payload as Avro specifies it. Confluent's serializers write top-level ``bytes`` without their length."""
+        return encoded("bytes", payload) if self.root.kind == "bytes" and not self._has_length(payload) else payload
+
+    def _has_length(self, payload: bytes) -> bool:
+        """Logeion's client writes a single decimal with its length. Only a decimal above 63 bytes needs two for it."""
+        return self.is_single_decimal and any(
+            payload[size:] and encoded("bytes", payload[size:]) == payload for size in (1, 2)
+        )
 
     def _printed(self, normalize: bool, as_java: bool = False) -> str:
         elsewhere = [named for name, named in self._referenced.items() if name not in self._defined]
