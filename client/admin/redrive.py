@@ -1,7 +1,8 @@
 """Sends the dead letters of a queue back to their topics.
 
 No letter is deleted. A consumer group remembers which letters were sent, and moves on only after the brokers have
-acknowledged them. So an interrupted redrive may send a letter twice, but leaves none out.
+acknowledged them. So an interrupted redrive may send a letter twice, but leaves none out. Only the group's
+one member sends, so a second redrive at the same time is refused.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from ..errors import ClientError, said
 from ..net.cluster import Cluster
 from ..positions import RECORDS_BYTES_MAX, TopicPartition
 from ..producer.producer import Producer
+from .group_lock import GroupLock
 from .places import Place, Placed, find_place
 
 LETTER_PREFIX = "__dlq.errors."
@@ -133,8 +135,16 @@ class Redrive:
         """Sends at most ``limit`` letters; a ``dry_run`` only counts them. Raises LogeionError."""
         if self._to is not None:
             await self._cluster.topic(self._to, fresh=True)
-        groups, group = GroupOffsets(self._cluster), progress_group(self._queue)
-        done = await groups.offsets(group)
+        if dry_run:
+            return await self._run(limit, None)
+        lock = GroupLock(self._cluster, progress_group(self._queue), f"redrive of queue {self._queue!r}")
+        async with lock.held():
+            return await self._run(limit, lock)
+
+    async def _run(self, limit: int | None, lock: GroupLock | None) -> Redriven:
+        """Without the lock, the letters are only counted."""
+        group = progress_group(self._queue)
+        done = await GroupOffsets(self._cluster).offsets(group)
         size = 1  # the first letter goes alone, because an earlier redrive may have stopped at it
         async with Producer(self._cluster, max_request_size=REQUEST_BYTES_MAX) as producer:
             for where, (start, _, end) in (await logs_of(self._cluster, self._letters_topic)).items():
@@ -146,15 +156,16 @@ class Redrive:
                             return Redriven(dict(self._sent), self._empty)
                         some = letters[: min(left, size)]
                         del letters[: len(some)]
-                        refused = await self._send(some, None if dry_run else producer)
+                        refused = await self._send(some, producer if lock else None)
+                        size = min(2 * size, self._together)
+                        if lock is None:
+                            continue
                         # A broker refuses a whole batch for one record. So each refused job gets a try of its own.
                         for letter in refused:
                             if error := (await self._send([letter], producer)).get(letter):
-                                await groups.commit(group, {where: letter.at})
+                                await lock.commit(where, letter.at)
                                 raise _stuck(error, group, where, letter.at) from error
-                        if not dry_run:
-                            await groups.commit(group, {where: some[-1].at + 1})
-                        size = min(2 * size, self._together)
+                        await lock.commit(where, some[-1].at + 1)
         return Redriven(dict(self._sent), self._empty)
 
     async def _letters(self, where: TopicPartition, start: int, end: int) -> AsyncIterator[list[Letter]]:

@@ -8,7 +8,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from logeion import Client, ClientError, Topic, TopicPartition, connect
+from logeion import Client, ClientError, Topic, TopicPartition, aio, connect
+from logeion.client.admin import group_lock
+from logeion.client.admin.redrive import Redrive
 from logeion.client.consumer.scan import Scan
 from tests.cli.commands import as_json, logeion
 from tests.client.brokers import some_broker
@@ -99,6 +101,57 @@ def test_dead_letters_go_back_whole_and_once(bootstrap: str, client: Client, cop
         again = sorted((job.value, job.key, job.headers) for job in (next_job(queue) for _ in range(3)))
     marked = ("logeion.redrive.group", name.encode())
     assert again == [(value, b"key of " + value, [("own", value), marked]) for value in (b"a", b"b", b"c")]
+
+
+def test_a_second_redrive_at_the_same_time_is_refused_and_each_job_is_sent_once(
+    bootstrap: str, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    name, retries = jobs(client, [b"a", b"b", b"c"]), jobs(client, [])
+    letters = keep_dead_letters(client, name, copies=True)
+    reject(client, name, name, 3)
+    records(client, letters, 3)
+    send, refusals = Redrive._send, []
+
+    async def meanwhile(redrive: Redrive, *arguments: object) -> object:
+        monkeypatch.setattr(Redrive, "_send", send)
+        async with aio.connect(bootstrap) as other:
+            assert (await other.admin.redrive_queue(name, dry_run=True)).sent == {name: 3}
+            with pytest.raises(ClientError, match=r"another redrive of queue .* is running") as refused:
+                await other.admin.redrive_queue(name, to=retries)
+            refusals.append(refused)
+        return await send(redrive, *arguments)
+
+    monkeypatch.setattr(Redrive, "_send", meanwhile)
+    assert client.admin.redrive_queue(name, to=retries).sent == {retries: 3} and refusals
+    assert client.admin.redrive_queue(name, to=retries).sent == {}
+    assert [record.value for record in records(client, retries, 3)] == [b"a", b"b", b"c"]
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("beats", [True, False])
+def test_a_slow_redrive_keeps_its_group_and_a_frozen_one_stops(
+    bootstrap: str, client: Client, monkeypatch: pytest.MonkeyPatch, beats: bool
+) -> None:
+    monkeypatch.setattr(group_lock, "SESSION_MS", 6000)
+    monkeypatch.setattr(group_lock, "HEARTBEAT_S", 0.5 if beats else 3600)
+    name, group = jobs(client, [b"a"]), f"lock-{beats}-{os.getpid()}"
+
+    async def main() -> None:
+        async with aio.connect(bootstrap) as own:
+            lock = group_lock.GroupLock(own.admin._cluster, group, "redrive")
+            async with lock.held():
+                if beats:
+                    await asyncio.sleep(7)  # nothing may happen
+                while not beats and (await own.admin.group(group)).members:
+                    await asyncio.sleep(0.1)
+                await lock.commit(TopicPartition(name, 0), 1)
+
+    if beats:
+        asyncio.run(main())
+    else:
+        with pytest.raises(ClientError, match="has lost group"):
+            asyncio.run(main())
+    assert len(client.admin.group_offsets(group)) == beats
 
 
 @pytest.mark.second_tier

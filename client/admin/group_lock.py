@@ -1,0 +1,125 @@
+"""Holds a consumer group's offsets for one program at a time, with any broker.
+
+The holder joins the group with a protocol name that nobody else has. The coordinator refuses every other member, and
+every commit from outside.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import uuid
+from collections.abc import AsyncIterator
+
+from logeion.wire import apis, errors
+
+from .. import clock
+from ..errors import ClientError
+from ..net.cluster import Cluster
+from ..net.coordinators import GROUP, Coordinator
+from ..positions import TopicPartition
+
+OFFSET_COMMIT, JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP = 8, 11, 12, 13, 14
+# A killed holder keeps the group for so long.
+SESSION_MS = 10_000
+HEARTBEAT_S, LEAVE_S = 2.0, 2.0
+# Kafka's tools parse these of each member: version 0, no topics, and no user data.
+_NO_TOPICS = bytes(6) + b"\xff" * 4
+_LOST = (errors.UnknownMemberIdError, errors.IllegalGenerationError, errors.RebalanceInProgressError)
+
+
+class GroupLock:
+    """``what`` names the holder's work in errors. The methods raise LogeionError."""
+
+    def __init__(self, cluster: Cluster, group: str, what: str) -> None:
+        self._cluster, self._group, self._what = cluster, group, what
+        # A join holds back the later requests of its connection.
+        self._purpose = cluster.own_purpose("lock")
+        self._coordinator = Coordinator(cluster, GROUP, group, purpose=self._purpose)
+        self._member, self._generation = "", -1
+
+    @contextlib.asynccontextmanager
+    async def held(self) -> AsyncIterator[None]:
+        """Raises ClientError if another program holds the group."""
+        try:
+            await self._join()
+            heartbeats = asyncio.create_task(self._keep())
+            try:
+                yield
+            finally:
+                heartbeats.cancel()
+        finally:
+            self._cluster.release(self._purpose)
+            await self._leave()
+
+    async def commit(self, where: TopicPartition, offset: int) -> None:
+        """Raises ClientError if the group was lost."""
+        entry = apis.OffsetCommitRequestPartition(partition_index=where.partition, committed_offset=offset)
+        request = apis.OffsetCommitRequest(
+            group_id=self._group,
+            generation_id_or_member_epoch=self._generation,
+            member_id=self._member,
+            topics=[apis.OffsetCommitRequestTopic(name=where.topic, partitions=[entry])],
+        )
+        about = f"{where.topic}[{where.partition}] of group {self._group!r}"
+        try:
+            await self._coordinator.ask(
+                OFFSET_COMMIT, request, lambda answer: [(answer.topics[0].partitions[0].error_code, about)]
+            )
+        except _LOST as error:
+            raise ClientError(
+                f"the {self._what} has lost group {self._group!r}, as after a pause of {SESSION_MS // 1000} s",
+                "start it again",
+            ) from error
+
+    async def _join(self) -> None:
+        protocol = f"lock-{uuid.uuid4().hex}"
+        request = apis.JoinGroupRequest(
+            group_id=self._group,
+            session_timeout_ms=SESSION_MS,
+            rebalance_timeout_ms=SESSION_MS,
+            protocol_type="consumer",
+            protocols=[apis.JoinGroupRequestProtocol(name=protocol, metadata=_NO_TOPICS)],
+        )
+
+        def codes(answer: apis.JoinGroupResponse) -> list[tuple[int, str]]:
+            self._member, self._generation = answer.member_id or self._member, answer.generation_id
+            return [(answer.error_code, f"joining group {self._group!r}")]
+
+        try:
+            try:
+                await self._coordinator.ask(JOIN_GROUP, request, codes)
+            except errors.MemberIdRequiredError:
+                request.member_id = self._member
+                await self._coordinator.ask(JOIN_GROUP, request, codes)
+        except errors.InconsistentGroupProtocolError:
+            raise ClientError(
+                f"another {self._what} is running: group {self._group!r} has a member",
+                f"wait for its end. If it was killed, try again in {SESSION_MS // 1000} s",
+            ) from None
+        sync = apis.SyncGroupRequest(
+            group_id=self._group,
+            generation_id=self._generation,
+            member_id=self._member,
+            protocol_type="consumer",
+            protocol_name=protocol,
+            assignments=[apis.SyncGroupRequestAssignment(member_id=self._member, assignment=_NO_TOPICS)],
+        )
+        await self._coordinator.ask(SYNC_GROUP, sync)
+
+    async def _keep(self) -> None:
+        request = apis.HeartbeatRequest(group_id=self._group, generation_id=self._generation, member_id=self._member)
+        while True:
+            await clock.sleep(HEARTBEAT_S)
+            with contextlib.suppress(errors.LogeionError):  # the next commit reports a lost group
+                await self._coordinator.ask(HEARTBEAT, request)
+
+    async def _leave(self) -> None:
+        if not self._member:
+            return
+        request = apis.LeaveGroupRequest(
+            group_id=self._group, member_id=self._member, members=[apis.MemberIdentity(member_id=self._member)]
+        )
+        with contextlib.suppress(errors.LogeionError, TimeoutError):  # the session ends by itself
+            async with clock.timeout(LEAVE_S):
+                await Coordinator(self._cluster, GROUP, self._group).ask(LEAVE_GROUP, request)
