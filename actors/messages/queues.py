@@ -119,7 +119,7 @@ class Acknowledge(Message, frozen=True, kw_only=True):
     """Gateway to Queue: apply all of these (first, last, types), or none. The answer is ProgressStored.
 
     ``types`` has Kafka's numbers: one for the range, or one for each offset. Only with ``renews`` may it renew locks.
-    ``reasons`` are by the first offset of their range.
+    ``reasons`` are by the first offset of their range. So are the ``unstarted`` ranges, whose release is no attempt.
     """
 
     member: str
@@ -127,6 +127,7 @@ class Acknowledge(Message, frozen=True, kw_only=True):
     renews: bool = False
     configs: dict[str, str] = {}
     reasons: dict[int, Reason] = {}
+    unstarted: set[int] = set()
 
 
 class ReleaseLocks(Message, frozen=True, kw_only=True):

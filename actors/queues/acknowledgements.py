@@ -7,12 +7,14 @@ from collections.abc import Iterator
 
 from logeion.wire.errors import InvalidRecordStateError, InvalidRequestError
 from logeion.wire.reasons import Reason
-from logeion.wire.schema.share_records import ACK_RENEW
+from logeion.wire.schema.share_records import ACK_RELEASE, ACK_RENEW
 
 from ..messages import Acknowledge
 
 _SAME_TYPES = re.compile(rb"\x00+|\x01+|\x02+|\x03+|\x04+")
 _TYPES = bytes(range(ACK_RENEW + 1))
+# The type of a release whose records the program never got. Kafka has no such type.
+UNSTARTED = -1
 
 
 def check_form(message: Acknowledge, *, may_renew: bool) -> None:
@@ -37,7 +39,8 @@ def by_type(message: Acknowledge, start: int) -> Iterator[tuple[int, int, int, R
     for first, last, types in message.ranges:
         reason = message.reasons.get(first)
         if len(types) == 1:
-            yield first, last, types[0], reason
+            is_unstarted = types[0] == ACK_RELEASE and first in message.unstarted
+            yield first, last, UNSTARTED if is_unstarted else types[0], reason
         else:
             for same in _SAME_TYPES.finditer(types, max(0, start - first)):
                 yield first + same.start(), first + same.end() - 1, types[same.start()], reason

@@ -20,7 +20,7 @@ from logeion.wire.schema.share_records import ACK_REJECT, ACK_RELEASE, ACK_RENEW
 
 from ..messages import ARCHIVING, AVAILABLE, FINISHED, Acknowledge, Acquire, FileSpan, Progress, StoredRange
 from ..rules.queue_settings import QueueSettings
-from .acknowledgements import by_type, check_form
+from .acknowledgements import UNSTARTED, by_type, check_form
 from .reasons import Reasons
 from .runs import Run, Runs
 
@@ -177,8 +177,7 @@ class QueueMachine:
         for first, last, count in ranges:
             for run in list(self.locked.within(first, last)):
                 if (run.member, run.count) == (member, count):
-                    self.locked.take(run.first, run.last)
-                    self.ready.add(Run(run.first, run.last, count=count - 1, width=run.width))
+                    self._undo(self.locked.take(run.first, run.last))
 
     # Acknowledging
 
@@ -200,6 +199,8 @@ class QueueMachine:
                 self._renew(runs, now_ms + self.settings.lock_ms)
             elif kind == ACK_RELEASE:
                 self._release(runs, now_ms)
+            elif kind == UNSTARTED:
+                self._undo(runs)
             elif kind == ACK_REJECT:
                 for run in runs:
                     self._give_up(run, rejected=True)
@@ -259,6 +260,11 @@ class QueueMachine:
             self._skip_to(log_start)
 
     # Changes of state
+
+    def _undo(self, runs: list[Run]) -> None:
+        """Takes an acquisition back. It was not stored, so this is no change to store."""
+        for run in runs:
+            self.ready.add(Run(run.first, run.last, count=run.count - 1, width=run.width))
 
     def _release(self, runs: list[Run], now_ms: int) -> None:
         for run in runs:

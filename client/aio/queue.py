@@ -59,7 +59,7 @@ class Queue(Generic[K, V]):
         self._home = Home(cluster, self._worker, asyncio.get_running_loop(), run, group)
         self._readers = Readers(cluster)
         self._reads = {name: self._readers.of(topic) for name, topic in self._topics.items()}
-        # The jobs whose schemas are being fetched keep their locks: each release would count as a failed delivery.
+        # The jobs whose schemas are being fetched keep their locks: Apache Kafka counts each release as an attempt.
         self._waiting: deque[Lock] = deque()
         self._dead_letters: Producer | None = None
         self._closing = Closing("queue")
@@ -231,6 +231,8 @@ class Queue(Generic[K, V]):
         await self._closing.close(self._close)
 
     async def _close(self) -> None:
+        while self._waiting:
+            self._worker.give_back(self._waiting.pop())
         await self._worker.close()
         if self._dead_letters is not None:
             await self._dead_letters.close(flush=False)

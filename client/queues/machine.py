@@ -1,7 +1,7 @@
 """What a queue's worker decides: whom to ask for jobs, when to renew locks, and what an answer means. Pure.
 
 A worker fetches only while its program asks for a job, and from one broker at a time. So it never holds more than
-``max_jobs`` jobs. Giving a surplus job back would not do: that would use up one of the job's attempts.
+``max_jobs`` jobs. Giving a surplus job back would not do: Apache Kafka counts that as one of the job's attempts.
 """
 
 from __future__ import annotations
@@ -65,6 +65,7 @@ class WorkerMachine:
         self._active_at = 0.0  # when the program last asked for a job, or ended one
         self._first_stall_at = math.inf  # when a running job first lost its lock because the loop stood still
         self._closing = False
+        self._stopped = False
         self._news = News()
         self.running: int = 0
         self.askers: int = 0
@@ -124,16 +125,33 @@ class WorkerMachine:
         else:
             self._fail(lock, outcome)
 
+    def give_back(self, lock: Lock) -> None:
+        """Releases a job that was taken, but has not reached the program."""
+        lock.running_since = None
+        self.running -= 1
+        if lock.error is None:
+            self._release_unstarted(lock)
+
+    def _release_unstarted(self, lock: Lock) -> None:
+        lock.unstarted = True
+        lock.outcome = self._sessions[lock.node].unsent[lock] = apis.ACK_RELEASE
+
     def unattended(self) -> Lock | None:
         """A running job outside any ``with``, if the worker is full. The program may have forgotten to end that job."""
         locks = (lock for session in self._sessions.values() for lock in session.locks.values())
         found = (lock for lock in locks if lock.running_since is not None and not lock.entered)
         return next(found, None) if self.running >= self.max_jobs else None
 
+    def stop(self) -> None:
+        """Fetches no more jobs, and releases those that were fetched ahead."""
+        self._stopped = True
+        while self._waiting:
+            self._release_unstarted(self._waiting.pop())
+
     def close(self) -> None:
         """From now on ``requests`` only sends the remaining acknowledgements, and closes the sessions."""
+        self.stop()
         self._closing = True
-        self._waiting.clear()
 
     @property
     def closed(self) -> bool:
@@ -212,7 +230,7 @@ class WorkerMachine:
 
     def _fetch(self, now: float) -> Flight | None:
         room = self.max_jobs - self.running
-        if self._closing or not self.askers or self._waiting or room <= 0 or self.fetching(now):
+        if self._stopped or not self.askers or self._waiting or room <= 0 or self.fetching(now):
             return None
         if isinstance(self.error, LockLostError):
             return None  # that error may end the program, which would cost the next job an attempt
@@ -245,7 +263,9 @@ class WorkerMachine:
             session.locks[source, lock.first], lock.renewed_at = lock, now
             if lock.outcome is not None:
                 session.unsent[lock] = lock.outcome
-            elif not self._closing:
+            elif self._stopped:
+                self._release_unstarted(lock)
+            else:
                 self._waiting.append(lock)
         session.renew_at = min(session.renew_at, _next_renewal(session, now))
 
@@ -281,9 +301,9 @@ class WorkerMachine:
         for lock in session.locks.values():
             if lock.outcome is not None:
                 continue
-            if lock.running_since is None and left and not self._closing:
+            if lock.running_since is None and left:
                 self._waiting.remove(lock)
-                lock.outcome = session.unsent[lock] = apis.ACK_RELEASE
+                self._release_unstarted(lock)
                 self._news.warnings.append(f"{lock}: released, because no job was asked for in {LEFT_S:g} s")
             elif lock.running_since is not None and now - lock.running_since >= self._job_timeout_s:
                 reason = f"the job ran longer than job_timeout_ms ({self._job_timeout_s:g} s), and was released"
@@ -309,7 +329,8 @@ class WorkerMachine:
             longer = f"{LOCK_DURATION}={min(math.ceil(2 * silent_s) * 1000, LOCK_MAX_MS)}"
             hint = f"`logeion queue config {shlex.quote(self._group)} --set {longer}`, or move that call to a process"
             self._lose(session, lock, reason, hint)
-            if lock.error is not None and (lock.running_since is not None or lock.outcome is not None):
+            has_run = lock.running_since is not None or (lock.outcome is not None and not lock.unstarted)
+            if lock.error is not None and has_run:
                 self._news.errors.append(lock.error)
                 # One pause of a process must not end its loop. If it happens again, the job is the likely cause.
                 self._first_stall_at = min(self._first_stall_at, now)
@@ -331,12 +352,12 @@ class WorkerMachine:
 
     def _lose(self, session: BrokerSession, lock: Lock, reason: str, hint: str = "") -> None:
         session.drop(lock)
-        if lock.error is not None or lock.record is None:
+        if lock.error is not None or lock.record is None or lock.unstarted:
             return
         lock.error = LockLostError(f"{lock}: the job's lock is lost: {reason}", hint)
         if lock.outcome is not None:
             self._fail(lock, lock.outcome)
-        elif lock.running_since is None and not self._closing:
+        elif lock.running_since is None:
             self._waiting.remove(lock)
 
     def _fail(self, lock: Lock, outcome: int) -> None:

@@ -141,13 +141,15 @@ def _topics(sources: Iterable[Source], acknowledged: dict[Source, dict[Lock, int
 
 
 def _ranges(kinds: dict[Lock, int]) -> list[apis.AcknowledgementBatch]:
-    """Ascending ranges. Neighbours of one type and reason share a range."""
+    """Ascending ranges. Neighbours with equal acknowledgements share a range."""
     ranges: list[apis.AcknowledgementBatch] = []
-    previous: tuple[int, Reason | None] | None = None
+    previous: tuple[int, Reason | None, bool] | None = None
     for lock in sorted(kinds, key=attrgetter("first")):
-        if ranges and ranges[-1].last_offset + 1 == lock.first and previous == (kinds[lock], lock.reason):
+        acknowledgement = kinds[lock], lock.reason, lock.unstarted
+        if ranges and ranges[-1].last_offset + 1 == lock.first and previous == acknowledgement:
             ranges[-1].last_offset = lock.last
         else:
-            ranges.append(apis.AcknowledgementBatch(lock.first, lock.last, [kinds[lock]], *(lock.reason or ())))
-            previous = kinds[lock], lock.reason
+            reason = lock.reason or Reason()
+            ranges.append(apis.AcknowledgementBatch(lock.first, lock.last, [kinds[lock]], *reason, lock.unstarted))
+            previous = acknowledgement
     return ranges

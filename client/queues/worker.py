@@ -6,15 +6,17 @@ import asyncio
 import contextlib
 import math
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from functools import partial
 from typing import Any, cast
 
 from logeion.wire import apis
 from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError, UnsupportedVersionError
+from logeion.wire.fields import Struct
 from logeion.wire.reasons import Reason
 
 from .. import clock
 from ..admin.queues import NO_QUEUES
-from ..errors import ClosedError
+from ..errors import ClosedError, ConnectionLostError
 from ..net.backoff import Troubles
 from ..net.cluster import Cluster
 from ..net.connection import Connection
@@ -69,6 +71,8 @@ class Worker:
         self._step_due = False
         self._changed = asyncio.Event()
         self._crash: BaseException | None = None
+        self._loop = asyncio.get_running_loop()
+        self._abandoned = False
         self.stopped: bool = False
 
     def start(self) -> None:
@@ -111,13 +115,20 @@ class Worker:
         self.machine.end(lock, outcome, clock.now(), reason)
         self._step_soon()
 
+    def give_back(self, lock: Lock) -> None:
+        """Releases a job of ``take`` that has not reached the program."""
+        self.machine.give_back(lock)
+        self._step_soon()
+
     async def until(self, condition: Callable[[], bool]) -> None:
         """Waits for a condition on the machine or its locks."""
         while not condition():
             await self._changed.wait()
 
     def stop(self) -> None:
-        """Hands out no more jobs."""
+        """Hands out no more jobs, and releases those that were fetched ahead."""
+        if not self.stopped and not self._loop.is_closed():
+            self._loop.call_soon_threadsafe(self._step)  # a signal handler may have interrupted the machine
         self.stopped = True
         self._wake_program()
 
@@ -130,6 +141,7 @@ class Worker:
             async with clock.timeout(CLOSE_S):
                 await self.until(lambda: self.machine.closed)
         self.machine.abandon()
+        self._abandoned = True
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
@@ -149,9 +161,12 @@ class Worker:
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
-        if not task.cancelled() and task.exception() is not None:
-            self._crash = task.exception()
-            self._wake_program()
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._crashed(error)
+
+    def _crashed(self, error: BaseException) -> None:
+        self._crash = error
+        self._wake_program()
 
     def _wake_program(self) -> None:
         self._changed.set()
@@ -161,10 +176,12 @@ class Worker:
         """Steps after this turn of the loop, so that an acknowledgement and the next fetch share a request."""
         if not self._step_due:
             self._step_due = True
-            asyncio.get_running_loop().call_soon(self._step)
+            self._loop.call_soon(self._step)
 
     def _step(self) -> None:
         self._step_due, now = False, clock.now()
+        if self.stopped:
+            self.machine.stop()
         flights, news = self.machine.requests(now), self.machine.news()
         for error in news.errors:
             log.error("queue %r: %s", self._group, error)
@@ -174,7 +191,7 @@ class Worker:
             if (connection := self._connections.pop(node, None)) is not None:
                 connection.close()
         for flight in flights:
-            self._spawn(self._send(flight))
+            self._send(flight)
         if news.refresh:
             self._find_leaders()
         wake_at = self.machine.wake_at(now)
@@ -188,23 +205,51 @@ class Worker:
         self._timer = None
         self._step()
 
-    async def _send(self, flight: Flight) -> None:
+    def _send(self, flight: Flight) -> None:
+        """No task waits for the answer: ``asyncio.run`` cancels all tasks before the queue can close."""
+        # A session must not continue on a new connection: its locks were released with the old one.
+        if (connection := self._connections.get(flight.node)) is None:
+            self._spawn(self._connect(flight)).add_done_callback(partial(self._connected, flight))
+            return
         api_key = SHARE_FETCH if isinstance(flight.request, apis.ShareFetchRequest) else SHARE_ACKNOWLEDGE
+        timeout_s = self._cluster.request_timeout_s + ROUND_MS / 1000
         try:
-            # A session must not continue on a new connection: its locks were released with the old one.
-            connection = self._connections.get(flight.node)
-            if connection is None:
-                connection = await self._cluster.connection(flight.node, self._purposes[0])
-                self._connections[flight.node] = connection
-                if connection.versions.get(SHARE_FETCH, 0) < SHARE_FETCH_MIN:
-                    raise UnsupportedVersionError(NO_QUEUES)
-            timeout_s = self._cluster.request_timeout_s + ROUND_MS / 1000
-            answer = await connection.send(api_key, flight.request, timeout_s=timeout_s)
+            if connection.versions.get(SHARE_FETCH, 0) < SHARE_FETCH_MIN:
+                raise UnsupportedVersionError(NO_QUEUES)
+            answer = connection.send(api_key, flight.request, timeout_s=timeout_s)
         except LogeionError as error:
-            self.machine.failed(flight, error, clock.now())
+            self._failed(flight, error)
         else:
-            self.machine.answered(flight, cast(Answer, answer), clock.now())
-        self._step()
+            answer.add_done_callback(partial(self._answered, flight))
+
+    async def _connect(self, flight: Flight) -> None:
+        try:
+            self._connections[flight.node] = await self._cluster.connection(flight.node, self._purposes[0])
+        except LogeionError as error:
+            self._failed(flight, error)
+        else:
+            self._send(flight)
+
+    def _connected(self, flight: Flight, connecting: asyncio.Task[None]) -> None:
+        if connecting.cancelled():
+            self._failed(flight, ConnectionLostError("connecting was cancelled"))
+
+    def _answered(self, flight: Flight, answer: asyncio.Future[Struct]) -> None:
+        try:
+            body = cast(Answer, answer.result())
+            if not self._abandoned:
+                self.machine.answered(flight, body, clock.now())
+                self._step()
+        except LogeionError as error:
+            self._failed(flight, error)
+        except Exception as error:
+            self._crashed(error)
+            raise
+
+    def _failed(self, flight: Flight, error: LogeionError) -> None:
+        if not self._abandoned:
+            self.machine.failed(flight, error, clock.now())
+            self._step_soon()
 
     async def _keep_membership(self) -> None:
         prepared = False

@@ -129,6 +129,31 @@ def test_running_and_waiting_jobs_are_renewed_until_the_program_has_left() -> No
     assert "released" in machine.news().warnings[0]
 
 
+def unstarted(flight: Flight) -> list[bool]:
+    return [row.unstarted for row in flight.request.topics[0].partitions[0].acknowledgement_batches]
+
+
+def test_a_stop_releases_only_the_jobs_that_the_program_never_got_as_unstarted() -> None:
+    machine, (failed, _, unread) = running(3, fetched=5)
+    machine.end(failed, ACK_RELEASE, 1)
+    machine.give_back(unread)
+    machine.stop()
+    flight = only(machine, 1)
+    assert acks(flight) == [(0, 0, ACK_RELEASE), (2, 4, ACK_RELEASE)] and unstarted(flight) == [False, True]
+    assert machine.running == 1
+
+
+def test_the_jobs_of_a_fetch_that_ends_after_the_close_are_released_before_the_session() -> None:
+    machine = worker(2, A)
+    fetch = only(machine, 0)
+    machine.close()
+    answer(machine, fetch, 1, [0, 1])
+    flight = only(machine, 1)
+    assert acks(flight) == [(0, 1, ACK_RELEASE)] and unstarted(flight) == [True]
+    machine.failed(flight, ConnectionLostError("gone"), 2)
+    assert machine.closed and not machine.news().warnings
+
+
 def test_a_fetch_waits_no_longer_than_the_program() -> None:
     machine = worker(1, A)
     machine.stop_asking(0)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import subprocess
 import sys
 import threading
@@ -130,6 +131,39 @@ def test_closing_sends_the_outcomes_and_releases_the_other_jobs(client: logeion.
         queue.poll()
     with client.queue(name, group=name, max_jobs=3) as queue:
         assert {next_job(queue).value, next_job(queue).value} == {b"b", b"c"}
+
+
+def test_a_job_that_was_only_fetched_ahead_keeps_its_attempts(client: logeion.Client) -> None:
+    name, seen = jobs(client, [b"a", b"b", b"c"]), []
+    for _ in range(3):
+        with client.queue(name, group=name, max_jobs=10) as queue:
+            queue.run(lambda job, queue=queue: (seen.append((job.value, job.delivery_count)), queue.stop()))
+    assert [value for value, _ in seen] == [b"a", b"b", b"c"]
+    assert "KAFKA_BOOTSTRAP" in os.environ or [count for _, count in seen] == [1, 1, 1]
+
+
+@pytest.mark.parametrize("max_jobs", [1, 5])
+def test_a_queue_that_runs_at_the_end_of_asyncio_run_sends_its_last_outcome(
+    client: logeion.Client, bootstrap: str, max_jobs: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    name = jobs(client, [b"a"])
+
+    async def serve(finished: asyncio.Event) -> None:
+        async def handle(job: logeion.aio.Job) -> None:
+            await asyncio.sleep(0.01)  # with room for more jobs, the next fetch leaves meanwhile
+            finished.set()
+
+        async with logeion.aio.connect(bootstrap) as own:
+            await own.queue(name, group=name, max_jobs=max_jobs, safe=False).run(handle)
+
+    async def main() -> asyncio.Task[None]:
+        task = asyncio.create_task(serve(finished := asyncio.Event()))
+        await finished.wait()
+        return task
+
+    assert asyncio.run(main()).cancelled()
+    assert "may run again" not in caplog.text
+    wait_until_finished(client, name)
 
 
 def test_the_last_outcome_of_a_program_that_never_closes_counts(client: logeion.Client, bootstrap: str) -> None:

@@ -419,10 +419,12 @@ def _acknowledgements(request: Request) -> dict[Key, Ranges]:
     reasons = 0
     for topic in request.topics:
         for partition in topic.partitions:
-            ranges = found.setdefault((topic.topic_id, partition.partition_index), Ranges([], {}))
+            ranges = found.setdefault((topic.topic_id, partition.partition_index), Ranges([], {}, set()))
             for batch in partition.acknowledgement_batches:
                 types = array("b", batch.acknowledge_types).tobytes()
                 ranges.typed.append((batch.first_offset, batch.last_offset, types))
+                if batch.unstarted:
+                    ranges.unstarted.add(batch.first_offset)
                 if (batch.exception or batch.reason) and reasons < REQUEST_REASONS_MAX:
                     ranges.reasons[batch.first_offset] = bounded(batch.exception, batch.reason)
                     reasons += 1

@@ -45,6 +45,7 @@ class Ranges(NamedTuple):
 
     typed: list[tuple[int, int, bytes]]
     reasons: dict[int, Reason]
+    unstarted: set[int]
 
 
 class Waiter(Protocol):
@@ -149,7 +150,12 @@ class QueueLink:
 
         self.users += 1
         message = m.Acknowledge(
-            member=member, ranges=ranges.typed, renews=renews, configs=self._configs, reasons=ranges.reasons
+            member=member,
+            ranges=ranges.typed,
+            renews=renews,
+            configs=self._configs,
+            reasons=ranges.reasons,
+            unstarted=ranges.unstarted,
         )
         if self.lane is not None:
             self.lane.call(message, on_reply=answered, timeout_s=ANSWER_S)

@@ -34,7 +34,8 @@ OPEN_SHARE_SESSION, CLOSE_SHARE_SESSION = 0, -1
 class AcknowledgementBatch(Struct):
     """A range of offsets (both ends included), with one type for all of them or one type for each.
 
-    Only Logeion reads ``exception`` and ``reason``, which say why the records are released or rejected.
+    Only Logeion reads ``exception`` and ``reason``, which say why the records are released or rejected. It also reads
+    ``unstarted``: the program never got these released records, so their delivery is no attempt.
     """
 
     first_offset: Int64 = 0
@@ -42,6 +43,7 @@ class AcknowledgementBatch(Struct):
     acknowledge_types: list[Int8] = []
     exception: Annotated[String, Tagged(OWN_TAG)] = ""
     reason: Annotated[String, Tagged(OWN_TAG + 1)] = ""
+    unstarted: Annotated[Bool, Tagged(OWN_TAG + 2)] = False
 
 
 class SharePartition(Struct):

@@ -103,6 +103,15 @@ def test_an_attempt_that_was_never_sent_does_not_count() -> None:
     assert world.fetch("b") == [(0, 3, 1)]
 
 
+def test_an_unstarted_job_has_used_no_attempt_and_waits_for_no_delay() -> None:
+    world = World(3, delivery_limit=1, retry_delay_ms=60_000)
+    assert world.fetch("a") == [(0, 2, 1)]
+    ranges = [(0, 0, bytes([ACCEPT])), (1, 2, bytes([RELEASE]))]
+    world.machine.acknowledge(m.Acknowledge(member="a", ranges=ranges, unstarted={0, 1}), 0)
+    world.store()
+    assert world.fetch("b") == [(1, 2, 1)] and world.machine.dead == 0
+
+
 def test_ranges_are_halved_and_the_last_attempt_goes_alone() -> None:
     world, seen = World(8), []
     while ranges := world.fetch():
