@@ -13,7 +13,7 @@ from tests.harness.polling import until
 from tests.harness.tools import ROOT
 from tests.hosts import chaos, controls, results, sandbox
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 
 SLICE = (
     "clock_jump",
@@ -33,7 +33,6 @@ def _possible() -> None:
         pytest.skip(obstacle)
 
 
-@pytest.mark.release
 def test_a_probe_feels_each_fault_of_hosts(tmp_path: Path) -> None:
     assert sandbox.enter(tmp_path, "tests.hosts.controls") == 0
     failures = json.loads((tmp_path / "controls.json").read_text())

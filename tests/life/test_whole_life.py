@@ -8,7 +8,7 @@ from tests.harness.tools import require_commit
 from tests.hosts import sandbox
 from tests.life.steps import EARLIER
 
-pytestmark = pytest.mark.second_tier
+pytestmark = pytest.mark.release
 
 
 @pytest.mark.timeout(900)

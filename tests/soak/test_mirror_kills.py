@@ -6,15 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.tools import marked
 from tests.mirror.sources import SOURCES
 from tests.soak.mirror_kills import VICTIMS, run
 
-pytestmark = pytest.mark.second_tier
+pytestmark = pytest.mark.release
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("source", marked(pytest.mark.release, SOURCES, but=["kafka"]))
+@pytest.mark.parametrize("source", SOURCES)
 def test_a_copy_equals_its_source_after_a_kill_of_each_kind(tmp_path: Path, source: str) -> None:
     result = run(tmp_path, list(VICTIMS), seed=1, source=source)
     assert result["restarts of the source"] and result["records compared, read_committed"], result

@@ -8,7 +8,7 @@ import pytest
 
 from tests.soak.queue_kills import VICTIMS, run
 
-pytestmark = pytest.mark.second_tier
+pytestmark = pytest.mark.release
 
 
 @pytest.mark.timeout(300)

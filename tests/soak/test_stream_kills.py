@@ -9,7 +9,7 @@ import pytest
 from tests.harness.loads.stream_instance import COMMIT_POINTS
 from tests.soak.stream_kills import AWAY, INSTANCE, VICTIMS, run
 
-pytestmark = pytest.mark.second_tier
+pytestmark = pytest.mark.release
 
 
 @pytest.mark.timeout(400)
@@ -21,7 +21,6 @@ def test_outputs_and_tables_equal_those_of_an_undisturbed_run_after_a_kill_at_ea
 
 
 @pytest.mark.timeout(400)
-@pytest.mark.release
 def test_the_judge_finds_files_that_were_written_before_their_commit(tmp_path: Path) -> None:
     result = run(tmp_path, [INSTANCE], seed=1, planted=True)
     assert any(anomaly.startswith("topic: bills") for anomaly in result["anomalies"]), result

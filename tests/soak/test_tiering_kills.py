@@ -10,7 +10,7 @@ from tests.harness.peers import KAFKA_LIBS
 from tests.harness.tools import require_file, require_tool
 from tests.soak.tiering_kills import VICTIMS, run
 
-pytestmark = pytest.mark.second_tier
+pytestmark = pytest.mark.release
 
 
 @pytest.mark.timeout(600)

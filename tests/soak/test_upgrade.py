@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.tools import marked, require_commit
+from tests.harness.tools import require_commit
 from tests.soak.upgrade import upgrade
 
-pytestmark = pytest.mark.second_tier
+pytestmark = pytest.mark.release
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("commit", marked(pytest.mark.release, ["243cca4", "a7d2373", "c6cf3d73"], but=["c6cf3d73"]))
+@pytest.mark.parametrize("commit", ["243cca4", "a7d2373", "c6cf3d73", "c1e7f95c"])
 def test_an_upgrade_under_load_loses_nothing(tmp_path: Path, commit: str) -> None:
     require_commit(commit)
     # The command's rate takes both cores, and other tests run beside this one.
