@@ -305,6 +305,8 @@ def test_a_queue_keeps_its_job_while_the_registry_fails(logeion_registry: Regist
             until(lambda: len(front.asked) > asked, WAIT_S, "the queue's request")
             queue.stop()
             assert waiting.result(WAIT_S) is None
+    with logeion.connect(logeion_registry.bootstrap) as client, client.queue(name, group=name) as queue:
+        assert queue.poll(WAIT_S).delivery_count == 1
 
 
 @pytest.mark.second_tier
