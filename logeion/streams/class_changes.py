@@ -44,11 +44,11 @@ def widens_ints(old: Outline, new: Outline) -> bool:
     return not any(pairs.faults(old.kinds, new.kinds, "")) and pairs.widens_ints
 
 
-def gained_fields(old: Outline, new: Outline) -> set[str]:
-    """The names of the new fields, in classes at any depth."""
+def changed_fields(old: Outline, new: Outline) -> tuple[set[str], bool]:
+    """The names of the fields that are new or have another type, and whether a field is gone. Both at any depth."""
     pairs = _Pairs(old, new)
     list(pairs.faults(old.kinds, new.kinds, ""))
-    return {attribute for _, attribute in pairs.gained}
+    return {attribute for _, attribute in pairs.gained} | pairs.retyped, bool(pairs.lost)
 
 
 class _Pairs:
@@ -57,6 +57,7 @@ class _Pairs:
     def __init__(self, old: Outline, new: Outline) -> None:
         self.lost: list[tuple[str, str]] = []
         self.gained: list[tuple[str, str]] = []
+        self.retyped: set[str] = set()
         self.widens_ints: bool = False
         self._old, self._new = old, new
         self._binary = old.form in BINARY
@@ -93,6 +94,8 @@ class _Pairs:
             if now is None:
                 self.lost.append((new.name, before.attribute))
                 continue
+            if before.kinds != now.kinds:
+                self.retyped.add(now.attribute)
             where = f"{new.name}.{now.attribute}"
             if self._binary and not {*before.names} & {*now.names}:
                 yield f"{where} was stored as {before.names[0]!r}, and is now read from {now.names[0]!r}"

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any
 
-from .class_changes import gained_fields, refused_change, widens_ints
+from .class_changes import changed_fields, refused_change, widens_ints
 from .errors import StreamsError
-from .misreadings import Comparison, may_be_rounded, set_defaults, untyped
+from .misreadings import Comparison, as_constructed, may_be_rounded, untyped
 from .stored_schemas import Schema, Schemas, digest_of
 from .tables import Everywhere, State
 
@@ -69,7 +69,7 @@ class Reading:
         # A release without schemas could decode all that it stored, except what a table_of had encoded as JSON.
         self.has_other_values: bool = last.value != own.value if self._earlier else not foreign or bool(state.avro)
         self._keys = Comparison(last.key, own.key, foreign=False)
-        self._gained_by_keys = gained_fields(last.key, own.key) if self.has_other_keys else set()
+        self._key_changes = changed_fields(last.key, own.key) if self.has_other_keys else (set(), False)
         self._decode_key = state.topic.decode_key
         if self.has_other_keys and last.avro_key and own.avro_key:
             self._decode_key = state.topic.schemas["key"].decoder(last.avro_key)
@@ -105,8 +105,8 @@ class Reading:
         key, form = self._decoded("key", self._decode_key, stored), self._last.key.form
         if form in _SELF_DESCRIBING and (fault := self._keys.fault(untyped(form, stored), key)):
             raise self._refusal(f"key{fault}")
-        if self._gained_by_keys:
-            set_defaults(key, self._gained_by_keys)
+        if any(self._key_changes):
+            as_constructed(key, *self._key_changes)
         if (again := self._decoded("key", lambda _: self._state.encoded_key(key), stored)) != stored:
             raise self._refusal(f"the key {stored[:80]!r} is now encoded as {again[:80]!r}, and would not be found")
 

@@ -44,11 +44,16 @@ def may_be_rounded(value: Any) -> bool:
     return any(may_be_rounded(getattr(value, name, None)) for name in fields_of(type(value)) or ())
 
 
-def set_defaults(value: Any, names: set[str]) -> None:
-    """Sets these fields in each dataclass of a decoded value, as its constructor would have.
+def as_constructed(value: Any, names: set[str], drops_unknown: bool) -> None:
+    """Makes a decoded value encode like one that the program constructs. Sets these fields in each dataclass.
 
-    msgspec leaves a missing field's default on the class, and then does not encode that field.
+    msgspec leaves a missing field's default on the class, and then does not encode that field. Protobuf, and pydantic
+    with ``extra="allow"``, keep the fields that a class does not have, and encode them again.
     """
+    if drops_unknown and hasattr(value, "DiscardUnknownFields"):
+        value.DiscardUnknownFields()
+    elif drops_unknown and (extra := getattr(value, "__pydantic_extra__", None)):
+        extra.clear()
     if isinstance(value, dict | list | tuple | set | frozenset):
         parts = list(value.values() if isinstance(value, dict) else value)
     else:
@@ -58,7 +63,7 @@ def set_defaults(value: Any, names: set[str]) -> None:
                 object.__setattr__(value, name, fields[name])
         parts = list(fields.values())
     for part in parts:
-        set_defaults(part, names)
+        as_constructed(part, names, drops_unknown)
 
 
 class Comparison:

@@ -203,6 +203,45 @@ def test_a_key_may_not_get_a_field_in_a_dataclass_whose_default_is_not_encoded(p
     assert "would not be found" in refusal(driver, place, type(key(B)))
 
 
+def test_a_key_may_not_get_a_default_for_a_field_that_was_unset() -> None:
+    first = dataclasses.make_dataclass("Key", [A, ("b", int | msgspec.UnsetType, msgspec.UNSET)])
+    driver = started("key", first, first(1))
+    assert "would not be found" in refusal(driver, "key", dataclasses.make_dataclass("Key", [A, B]))
+
+
+@pytest.mark.parametrize("place", ["key", "protobuf key"])
+def test_a_key_may_not_lose_a_field_that_its_class_would_keep_as_unknown(place: str) -> None:
+    def key(names: str) -> Any:
+        if place == "key":
+            return model("Key", of=model(__config__={"extra": "allow"}, **dict.fromkeys(names, int)))
+        file = descriptor_pb2.FileDescriptorProto(name="key.proto", syntax="proto3")
+        file.message_type.add(name="Key").field.add(name="of", number=1, type="TYPE_MESSAGE", type_name=".Inner")
+        inner = file.message_type.add(name="Inner")
+        for number, name in enumerate(names, 1):
+            inner.field.add(name=name, number=number, type="TYPE_INT64")
+        (pool := descriptor_pool.DescriptorPool()).Add(file)
+        return message_factory.GetMessageClass(pool.FindMessageTypeByName("Key"))
+
+    def processor(kind: Any) -> streams.Processor:
+        made = streams.Processor("p", idle=None, check_keys=False)
+        made.on(class_changes.IN)(lambda record, task: None)
+        made.table_of(topic(kind))
+        return made
+
+    def topic(kind: Any) -> Topic[Any, str]:
+        return Topic("source", key=kind, value=str, codec="json" if place == "key" else "protobuf")
+
+    first = key("abc")
+    driver = Driver(processor(first))
+    driver.send(topic(first), "row", first(of={"a": 1, "b": 2, "c": 0}))
+    if place != "key":  # no stored key has the field
+        driver.processor = processor(key("ab"))
+        driver.crash()
+    driver.processor = processor(key("a"))
+    with pytest.raises(StreamsError, match="would not be found"):
+        driver.crash()
+
+
 def test_a_key_may_get_a_field_in_a_class_that_no_stored_key_has() -> None:
     def key(*more: Any) -> Any:
         inner = dataclasses.make_dataclass("Inner", [A, *more], frozen=True)
