@@ -20,12 +20,16 @@ from ..net.coordinators import GROUP, Coordinator
 from ..positions import TopicPartition
 
 OFFSET_COMMIT, JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP = 8, 11, 12, 13, 14
-# A killed holder keeps the group for so long.
-SESSION_MS = 10_000
+# A killed holder keeps the group for so long. The other times are tried in turn if the broker's limits forbid it.
+SESSION_MS, OTHER_SESSIONS_MS = 10_000, (45_000, 300_000, 1_800_000, 6_000)
 HEARTBEAT_S, LEAVE_S = 2.0, 2.0
 # Kafka's tools parse these of each member: version 0, no topics, and no user data.
 _NO_TOPICS = bytes(6) + b"\xff" * 4
 _LOST = (errors.UnknownMemberIdError, errors.IllegalGenerationError, errors.RebalanceInProgressError)
+
+
+class GroupHeldError(ClientError):
+    """Another program holds the group, so nothing was done."""
 
 
 class GroupLock:
@@ -37,12 +41,13 @@ class GroupLock:
         self._purpose = cluster.own_purpose("lock")
         self._coordinator = Coordinator(cluster, GROUP, group, purpose=self._purpose)
         self._member, self._generation = "", -1
+        self._session_ms = SESSION_MS
 
     @contextlib.asynccontextmanager
     async def held(self) -> AsyncIterator[None]:
-        """Raises ClientError if another program holds the group."""
+        """Raises GroupHeldError if another program holds the group."""
         try:
-            await self._join()
+            await self._join_within_limits()
             heartbeats = asyncio.create_task(self._keep())
             try:
                 yield
@@ -68,15 +73,23 @@ class GroupLock:
             )
         except _LOST as error:
             raise ClientError(
-                f"the {self._what} has lost group {self._group!r}, as after a pause of {SESSION_MS // 1000} s",
+                f"the {self._what} has lost group {self._group!r}, as after a pause of {self._session_ms // 1000} s",
                 "start it again",
             ) from error
+
+    async def _join_within_limits(self) -> None:
+        for next_ms in OTHER_SESSIONS_MS:
+            try:
+                return await self._join()
+            except errors.InvalidSessionTimeoutError:
+                self._session_ms = next_ms
+        return await self._join()
 
     async def _join(self) -> None:
         protocol = f"lock-{uuid.uuid4().hex}"
         request = apis.JoinGroupRequest(
             group_id=self._group,
-            session_timeout_ms=SESSION_MS,
+            session_timeout_ms=self._session_ms,
             rebalance_timeout_ms=SESSION_MS,
             protocol_type="consumer",
             protocols=[apis.JoinGroupRequestProtocol(name=protocol, metadata=_NO_TOPICS)],
@@ -93,9 +106,9 @@ class GroupLock:
                 request.member_id = self._member
                 await self._coordinator.ask(JOIN_GROUP, request, codes)
         except errors.InconsistentGroupProtocolError:
-            raise ClientError(
+            raise GroupHeldError(
                 f"another {self._what} is running: group {self._group!r} has a member",
-                f"wait for its end. If it was killed, try again in {SESSION_MS // 1000} s",
+                f"wait for its end. If it was killed, try again in {self._session_ms // 1000} s",
             ) from None
         sync = apis.SyncGroupRequest(
             group_id=self._group,

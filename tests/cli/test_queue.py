@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -15,6 +16,7 @@ from logeion.client.consumer.scan import Scan
 from tests.cli.commands import as_json, logeion
 from tests.client.brokers import some_broker
 from tests.client.queues import PATIENCE_S, jobs, keep_dead_letters, lags, next_job, records, wait_until_finished
+from tests.harness.broker import running_broker
 from tests.harness.polling import until
 
 ON_LOGEION = "KAFKA_BOOTSTRAP" not in os.environ
@@ -125,6 +127,19 @@ def test_a_second_redrive_at_the_same_time_is_refused_and_each_job_is_sent_once(
     assert client.admin.redrive_queue(name, to=retries).sent == {retries: 3} and refusals
     assert client.admin.redrive_queue(name, to=retries).sent == {}
     assert [record.value for record in records(client, retries, 3)] == [b"a", b"b", b"c"]
+
+
+@pytest.mark.second_tier
+def test_a_redrive_works_where_the_broker_wants_longer_sessions(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("LOGEION_GROUPS__MIN_SESSION_TIMEOUT_MS", "60000")
+    with running_broker(tmp_path) as broker, connect(broker.bootstrap) as client:
+        name = jobs(client, [b"a"])
+        letters = keep_dead_letters(client, name, copies=True)
+        reject(client, name, name, 1)
+        records(client, letters, 1)
+        assert [client.admin.redrive_queue(name).sent for _ in range(2)] == [{name: 1}, {}]
 
 
 @pytest.mark.second_tier

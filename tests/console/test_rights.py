@@ -5,6 +5,7 @@ All names that begin with "ours" are those of the users' ACLs. No ACL allows any
 
 from __future__ import annotations
 
+import asyncio
 import json
 import time
 from collections.abc import Callable, Iterator
@@ -16,6 +17,7 @@ import pytest
 
 import logeion
 from logeion import Acl, TopicPartition
+from logeion.client.admin.group_lock import GroupLock
 from logeion.console.jobs import ORDERS_PREFIX, STATUS_PREFIX
 from logeion.errors import KafkaError, UnknownTopicOrPartitionError
 from logeion.schemas import parse
@@ -543,6 +545,19 @@ def test_a_route_tells_each_user_what_the_kafka_port_tells(
 def _acts(http: httpx.Client, user: str) -> int:
     """How many events name this user."""
     return len(whole(http, f"/api/events?limit=1000&match=user {user!r} at").json()["events"])
+
+
+def test_a_second_redrive_is_refused_without_doubt(users: Users) -> None:
+    _with_letter(users.root)
+    admin, http = users.admin, users.with_token()
+
+    async def while_held() -> httpx.Response:
+        async with GroupLock(admin._core._cluster, REDRIVEN, "redrive").held():
+            return await asyncio.to_thread(http.post, "/api/queue/redrive", json=ACTS["/api/queue/redrive"].body)
+
+    answer = admin._run(while_held())
+    assert answer.status_code == 409 and "another redrive" in answer.text and "not known" not in answer.text
+    assert admin.group_offsets(REDRIVEN) == {LETTERS: 0}
 
 
 @pytest.mark.parametrize("path", ACTS)

@@ -15,6 +15,7 @@ from typing import Annotated, TypeVar
 import msgspec
 from msgspec import Meta
 
+from logeion.client.admin.group_lock import GroupHeldError
 from logeion.client.errors import ClientError
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.retries import advise
@@ -47,6 +48,7 @@ _STATUSES: dict[type[errors.LogeionError], int] = {
     errors.ResourceNotFoundError: 404,
     errors.TopicAlreadyExistsError: 409,
     errors.UnknownMemberIdError: 409,
+    GroupHeldError: 409,
 }
 
 
