@@ -58,7 +58,7 @@ test-compiled: compile ## unit tests, clusters, foreign clients and faults, with
 	$(PYTEST) -p tests.compiled -m '$(MARKS)' $(TESTS)
 
 .PHONY: test-all
-test-all: tools docs compile ## what CI tests: adds foreign clients, test hosts and an upgrade (needs root, and the tools of .ci/run)
+test-all: tools docs compile ## what CI tests: adds foreign clients and slower tests (needs root, and the tools of .ci/run)
 	$(PYTEST) -m 'not release' $(TESTS)
 
 .PHONY: second-tier
