@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import ipaddress
 from enum import IntEnum
-from typing import Literal, TypedDict
+from typing import Any, Literal, TypedDict, cast, get_type_hints
 
 import msgspec
 
 from logeion.wire import apis
 from logeion.wire.acls import CLUSTER_NAME, WILDCARD, Operation, PatternType, Permission, ResourceType
 from logeion.wire.errors import ConfigError
+
+from .arguments import checked_argument, checked_fields
+from .topics import name_of
 
 
 class Acl(msgspec.Struct, frozen=True, order=True):
@@ -32,10 +35,13 @@ class Acl(msgspec.Struct, frozen=True, order=True):
     """The client's IP address; ``*`` is any."""
 
     def __post_init__(self) -> None:
+        put = msgspec.structs.force_setattr
+        put(self, "name", name_of(self.name))
+        for field, value in checked_fields("an Acl", self).items():
+            put(self, field, value)
         resource = _word(ResourceType, self.resource)
         if not self.name and resource != ResourceType.CLUSTER:
             raise ConfigError(f"an ACL about a {self.resource} needs a name; * stands for all names")
-        put = msgspec.structs.force_setattr
         put(self, "principal", _principal(self.principal))
         put(self, "operation", _word(Operation, self.operation).name.lower())
         put(self, "resource", resource.name.lower())
@@ -100,6 +106,11 @@ def request_for(selection: AclFilter) -> apis.DescribeAclsRequest:
     """The request for the selected ACLs. Raises ConfigError."""
     if unknown := selection.keys() - AclFilter.__optional_keys__:
         raise ConfigError(f"ACLs have no {min(unknown)}; select by {', '.join(AclFilter.__annotations__)}")
+    hints = get_type_hints(AclFilter)
+    given: dict[str, Any] = dict(selection)
+    if "name" in given:
+        given["name"] = name_of(given["name"])
+    selection = cast(AclFilter, {field: checked_argument(field, given[field], hints[field]) for field in given})
 
     def number(kind: type[IntEnum], text: str | None) -> int:
         return kind["ANY"] if text is None else _word(kind, text)

@@ -13,8 +13,10 @@ A value whose meaning is plain is converted:
 
 - a flag may be 0, 1, None, "true" or "false";
 - an int may be a float without a fraction, or NumPy's int;
-- one str stands for a list of one, and any iterable for a list;
+- one str or ``Topic`` stands for a list of one, and any iterable for a list;
 - a plain tuple stands for a named one, and a ``Topic`` for the name in a field ``topic``.
+
+The fields of a named tuple or a ``msgspec.Struct`` are checked too.
 
 An annotation must not name what is imported only for type checkers. Only types are checked.
 The function checks ranges, and the values of a ``Literal``.
@@ -31,6 +33,8 @@ from numbers import Real
 from types import NoneType, UnionType
 from typing import Any, Literal, TypeVar, Union, cast, get_args, get_origin, get_type_hints
 
+import msgspec
+
 from .errors import ArgumentError
 from .topics import Topic
 
@@ -42,7 +46,9 @@ _WRONG = object()
 
 
 def checks_arguments(target: F) -> F:
-    """Makes a function pass each argument through ``checked_argument``, but for ``**settings``.
+    """Makes a function pass each argument through ``checked_argument``, but for ``**settings`` and ``cluster``.
+
+    The first has its own check. The second is the connection, which the client passes itself.
 
     On a class it does so for ``__init__`` and all public methods, inherited ones too. A call takes about a microsecond
     longer, so leave it off a method that runs for each record.
@@ -66,6 +72,17 @@ def checked_argument(name: str, value: Any, hint: Any) -> Any:
         # The value may be a password, so the message has only its type.
         raise ArgumentError(f"{name} must be {_wanted(hint)}, not {'None' if value is None else type(value).__name__}")
     return found
+
+
+def checked_fields(name: str, value: msgspec.Struct) -> dict[str, Any]:
+    """The fields of ``value`` that ``checked_argument`` converts, with their new values. Raises ArgumentError."""
+    changes = {}
+    for field, hint in _fields(type(value)).items():
+        given = getattr(value, field)
+        found = checked_argument(f"the {field} of {name}", given, hint)
+        if type(found) is not type(given) or found != given:
+            changes[field] = found
+    return changes
 
 
 def _checking(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -101,7 +118,7 @@ class _Parameters:
         self._rest = ""
         for name, parameter in inspect.signature(function).parameters.items():
             hint = parameter.annotation
-            if hint is not parameter.empty and parameter.kind is not parameter.VAR_KEYWORD:
+            if hint is not parameter.empty and parameter.kind is not parameter.VAR_KEYWORD and name != "cluster":
                 self._hints[name] = eval(hint, scope) if isinstance(hint, str) else hint
             if parameter.kind is parameter.VAR_POSITIONAL:
                 self._rest = name
@@ -138,7 +155,9 @@ def _branches(hint: Any) -> tuple[Any, ...]:
 @functools.cache
 def _plain(hint: Any) -> frozenset[type]:
     """The classes whose instances are of this type without a closer look."""
-    return frozenset(kind for kind in _branches(hint) if isinstance(kind, type) and not issubclass(kind, tuple))
+    return frozenset(
+        kind for kind in _branches(hint) if isinstance(kind, type) and not issubclass(kind, tuple | msgspec.Struct)
+    )
 
 
 def _converted(name: str, value: Any, hint: Any) -> Any:
@@ -165,11 +184,15 @@ def _as(name: str, value: Any, kind: Any, parts: tuple[Any, ...]) -> Any:
             checked_argument(f"a key of {name}", key, of_keys): checked_argument(f"{name}[{key!r}]", item, of_values)
             for key, item in value.items()
         }
-    if kind in _LISTS:
-        if isinstance(value, bytes | bytearray) or not isinstance(value, Iterable):
+    if kind in _LISTS or (kind is tuple and parts[1:] == (...,)):
+        items = [value] if isinstance(value, str | Topic) else value
+        if isinstance(items, bytes | bytearray) or not isinstance(items, Iterable):
             return _WRONG
-        items = [value] if isinstance(value, str) else value
-        return [checked_argument(f"an item of {name}", item, parts[0] if parts else Any) for item in items]
+        found = [checked_argument(f"an item of {name}", item, parts[0] if parts else Any) for item in items]
+        return tuple(found) if kind is tuple else found
+    if issubclass(kind, msgspec.Struct) and isinstance(value, kind):
+        changes = checked_fields(name, value)
+        return msgspec.structs.replace(value, **changes) if changes else value
     if issubclass(kind, tuple) and hasattr(kind, "_fields"):
         return _named_tuple(name, value, kind)
     if getattr(kind, "_is_protocol", False):
@@ -188,9 +211,11 @@ def _flag(value: Any) -> Any:
 def _number(value: Any, *, whole: bool) -> Any:
     if isinstance(value, bool):
         return _WRONG
+    if isinstance(value, int):
+        return value
     if isinstance(value, Real | Decimal):
         if not whole:
-            return value if isinstance(value, int) else float(value)
+            return float(value)
         if not hasattr(value, "__index__"):
             return int(float(value)) if float(value).is_integer() else _WRONG
     try:
@@ -214,7 +239,8 @@ def _named_tuple(name: str, value: Any, kind: Any) -> Any:
 
 @functools.cache
 def _fields(kind: Any) -> dict[str, Any]:
-    return dict.fromkeys(kind._fields, Any) | get_type_hints(kind)
+    hints = get_type_hints(kind)
+    return {field: hints.get(field, Any) for field in getattr(kind, "_fields", None) or kind.__struct_fields__}
 
 
 def _wanted(hint: Any) -> str:

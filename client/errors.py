@@ -7,6 +7,7 @@ LogeionError
    ├─ DeadlineError         no answer in time
    ├─ BufferFullError       a producer's buffer has no room
    ├─ ClosedError           used after close
+   ├─ CallbackWaitError     a callback on the client's own thread would wait for that thread
    ├─ RegistryError         the schema registry refuses a request
    │  └─ RegistryUnavailableError  the schema registry gives no answer
    ├─ GapError              records were deleted before a scan has read them
@@ -63,6 +64,10 @@ class BufferFullError(ClientError):
 
 class ClosedError(ClientError):
     """The client, producer or consumer was already closed."""
+
+
+class CallbackWaitError(ClientError):
+    """A callback on the client's own thread has made a call that would wait for that thread. The client stays open."""
 
 
 class RegistryError(ClientError):

@@ -1,4 +1,4 @@
-"""What a program knows of itself as an instance under ``logeion run``. Elsewhere this does nothing.
+"""What a program knows of itself as an instance under ``logeion run``. Elsewhere only ``bootstrap`` counts.
 
 The runner passes an id and a state folder in the environment. The program answers in two ways: by lines on the progress
 pipe, which show that it does not hang, and by files in the state folder, which name its groups.
@@ -9,13 +9,17 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import itertools
+import logging
 import os
 import re
 import time
 from pathlib import Path
 from typing import BinaryIO
 
+from logeion.profile_files import MISTAKEN_VARIABLES
 from logeion.wire.errors import ConfigError
+
+log: logging.Logger = logging.getLogger("logeion.client")
 
 JOB, INSTANCE, BOOTSTRAP = "LOGEION_JOB", "LOGEION_INSTANCE", "LOGEION_BOOTSTRAP"
 STATE_DIR, PROGRESS = "LOGEION_STATE_DIR", "LOGEION_PROGRESS"
@@ -40,8 +44,14 @@ def state_dir() -> Path | None:
 
 
 def bootstrap() -> str:
-    """The brokers of a client that is given none: those of the runner, or else localhost:9092."""
-    return (name() and os.environ.get(BOOTSTRAP)) or "localhost:9092"
+    """The brokers of a client that is given none: those in the environment, as for the commands, or localhost:9092."""
+    if found := os.environ.get(BOOTSTRAP):
+        return found
+    for mistaken in filter(os.environ.get, MISTAKEN_VARIABLES):
+        log.warning(
+            "%s in the environment is not read, so the client uses localhost:9092: call it %s", mistaken, BOOTSTRAP
+        )
+    return "localhost:9092"
 
 
 def belongs(given: str | None, instance: str) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import difflib
 import functools
+import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from numbers import Real
 from pathlib import Path
@@ -17,6 +18,8 @@ from typing import Any, ForwardRef, Literal, TypedDict, Union, get_args, get_ori
 from logeion.wire.errors import ConfigError
 
 from . import instance
+from .arguments import checked_argument
+from .errors import ArgumentError
 from .kafka_names import translated
 from .partitioner import Partitioner
 from .security import SecuritySettings, TokenProvider, security_of
@@ -59,8 +62,8 @@ class ClientSettings(SecuritySettings, RegistrySettings, total=False):
     """The name or the file of a profile of the command line. Other settings replace its values."""
     bootstrap_servers: str | Sequence[str]
     """The brokers to ask first: ``host:port,…``, or a list. The port defaults to 9092, and the host is required. An
-    IPv6 address with a port needs brackets: ``[::1]:9092``. Default: localhost:9092, or the brokers of ``logeion
-    run``."""
+    IPv6 address with a port needs brackets: ``[::1]:9092``. Default: the profile's, else those
+    in ``LOGEION_BOOTSTRAP``, else localhost:9092."""
     client_id: str
     """The client's name in the brokers' logs, groups and quotas. Default: ``"logeion"``."""
     request_timeout_ms: int
@@ -99,6 +102,9 @@ class ProducerSettings(TypedDict, total=False):
     partitioner: Literal["murmur2", "crc32"] | Partitioner
     """Maps a key to a partition: ``"murmur2"`` as Java's client does, ``"crc32"`` as librdkafka does, or your own
     function. Default: ``"murmur2"``."""
+    raise_on_failure: bool
+    """With ``True``, ``flush``, ``close`` and the end of ``with`` raise the error of a failed record that the program
+    has not looked at. Otherwise such a failure is only logged. Default: ``False``."""
     key_serializer: Callable[[Any], bytes | None]
     """Turns a key into bytes. It applies to topics that are given as a str, not to a ``Topic``."""
     value_serializer: Callable[[Any], bytes | None]
@@ -209,6 +215,9 @@ ABSENT = {
 }
 
 
+_NEVER_NONE = (str, Sequence[str], Callable[[Any], bytes | None])
+
+
 def checked(kind: type, given: Mapping[str, Any], config: Mapping[str, Any] | None = None) -> dict[str, Any]:
     """The settings in ``given`` and ``config`` by their Python names; ``kind`` is one of the classes above.
 
@@ -221,16 +230,26 @@ def checked(kind: type, given: Mapping[str, Any], config: Mapping[str, Any] | No
     hints = _hints(kind)
     for name, value in given.items():
         _known(name, name, known)
-        _one_of(name, value, hints[name])
-        found[name] = value
-    for dotted, value in translated(config or {}).items():
+        found[name] = _typed(name, value, hints[name])
+    for dotted, value in translated(checked_argument("config", config, Mapping[str, Any] | None) or {}).items():
         name = dotted.replace(".", "_")
         _known(name, dotted, known)
         if name in found:
             raise ConfigError(f"{name} is given twice, as an argument and as {dotted!r} in config: leave one out")
-        found[name] = _read(dotted, value, _declared(known[name])) if isinstance(value, str) else value
-        _one_of(dotted, found[name], hints[name])
-    return found
+        read = _read(dotted, value, _declared(known[name])) if isinstance(value, str) else value
+        found[name] = _typed(dotted, read, hints[name])
+    # None for a setting that has no meaning for it stands for the default.
+    return {name: value for name, value in found.items() if value is not None or hints[name] not in _NEVER_NONE}
+
+
+def _typed(written: str, value: Any, hint: Any) -> Any:
+    """The value as the setting's type. Raises ConfigError."""
+    _one_of(written, value, hint)
+    if value is None or hint in (int, float):
+        return value
+    if written.startswith("ssl") and hint is not bool and (isinstance(value, bytes) or callable(value)):
+        return value  # Python's ssl takes these too
+    return checked_argument(written, value, hint)
 
 
 def _known(name: str, written: str, known: Mapping[str, Any]) -> None:
@@ -250,7 +269,7 @@ def _known(name: str, written: str, known: Mapping[str, Any]) -> None:
 def _one_of(written: str, value: Any, hint: Any) -> None:
     """Raises ConfigError if ``value`` is not a number though it must be, or not one of the listed values."""
     if hint in (int, float) and (isinstance(value, bool) or not isinstance(value, Real) or value != value):
-        raise ConfigError(f"{written}={value!r}: must be a number")
+        raise ArgumentError(f"{written}={value!r}: must be a number")
     parts = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
     allowed = [arg for part in parts if get_origin(part) is Literal for arg in get_args(part)]
     if not allowed or value in allowed or (value is None and NoneType in parts):
@@ -301,7 +320,7 @@ def _read(name: str, text: str, declared: str) -> Any:
 
 def cluster_settings(settings: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
     """(bootstrap addresses, other arguments of ``Cluster``) from settings that are already ``checked``."""
-    bootstrap = settings.get("bootstrap_servers", instance.bootstrap())
+    bootstrap = settings["bootstrap_servers"] if "bootstrap_servers" in settings else instance.bootstrap()
     if not isinstance(bootstrap, str):
         parts = list(bootstrap) if isinstance(bootstrap, Iterable) else [bootstrap]
         if isinstance(bootstrap, bytes) or not all(isinstance(part, str) for part in parts):
@@ -315,4 +334,6 @@ def cluster_settings(settings: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
     taken: dict[str, Any] = {new: settings[old] / 1000 for old, new in renamed.items() if old in settings}
     if "client_id" in settings:
         taken["client_id"] = settings["client_id"]
+    if "bootstrap_servers" not in settings and os.environ.get(instance.BOOTSTRAP):
+        taken["variable"] = instance.BOOTSTRAP
     return bootstrap, taken | {"security": security_of(settings), "settings": dict(settings)}

@@ -26,7 +26,7 @@ from .codecs import SchemaCodec, schema_codec
 from .codecs.exact import Coding, check_unions, exact
 from .codecs.hints import branches, has_model
 from .codecs.models import model_coding
-from .errors import ClientError
+from .errors import ArgumentError, ClientError
 from .positions import TopicPartition
 
 if TYPE_CHECKING:
@@ -139,6 +139,9 @@ class Topic(Generic[K, V]):
         on_decode_error: str = "raise",
     ) -> None:
         """Raises ConfigError for a type that the codec cannot encode, and for an unknown codec or policy."""
+        for argument, text in (("name", name), ("on_decode_error", on_decode_error)):
+            if not issubclass(type(text), str):
+                raise ArgumentError(f"Topic(): {argument} must be a str, not {type(text).__name__}")
         if codec not in get_args(Codec):
             raise ConfigError(f"codec={codec!r}: must be 'json' or 'msgpack', or 'avro', 'json-schema' or 'protobuf'")
         policy, _, where = on_decode_error.partition(":")
@@ -292,9 +295,9 @@ def _coders(
     kind: Any, codec: Codec, by_schema: SchemaCodec | None, *, is_key: bool, converts: bool
 ) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
     if kind is bytes:
-        return _checked_bytes, bytes
+        return _bytes_encoder("key" if is_key else "value"), bytes
     if kind is str:
-        return _encode_text, _decode_text
+        return _text_encoder("key" if is_key else "value"), _decode_text
     if by_schema is None:
         coding = _coding(kind, codec, is_key)
     elif by_schema.writer is None:
@@ -316,23 +319,30 @@ def _coding(kind: Any, codec: Codec, is_key: bool) -> Coding:
             return model_coding(kind, is_key=is_key)
         return Coding(msgspec.json.Encoder().encode, msgspec.json.Decoder(kind).decode, "json")
     except (TypeError, RuntimeError) as cause:
-        raise ConfigError(f"{kind!r} cannot be encoded as {codec}: {cause}") from cause
+        raise ConfigError(f"{'key' if is_key else 'value'}: {kind!r} cannot be encoded as {codec}: {cause}") from cause
 
 
-def _checked_bytes(value: Any) -> bytes:
-    if type(value) is bytes:
-        return value
-    if isinstance(value, bytearray | memoryview):
-        return bytes(value)
-    raise TypeError(
-        f"the topic takes bytes, not {type(value).__name__}; for other types use Topic(name, key=…, value=…)"
-    )
+def _bytes_encoder(part: str) -> Callable[[Any], bytes]:
+    def encode(value: Any) -> bytes:
+        if type(value) is bytes:
+            return value
+        if isinstance(value, bytearray | memoryview):
+            return bytes(value)
+        raise TypeError(
+            f"{part}: the topic takes bytes, not {type(value).__name__}; "
+            "for other types use Topic(name, key=…, value=…)"
+        )
+
+    return encode
 
 
-def _encode_text(value: Any) -> bytes:
-    if not isinstance(value, str):
-        raise TypeError(f"the topic's type is str, not {type(value).__name__}")
-    return value.encode()
+def _text_encoder(part: str) -> Callable[[Any], bytes]:
+    def encode(value: Any) -> bytes:
+        if not isinstance(value, str):
+            raise TypeError(f"{part}: the topic's type is str, not {type(value).__name__}")
+        return value.encode()
+
+    return encode
 
 
 def _decode_text(data: bytes) -> str:

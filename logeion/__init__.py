@@ -4,7 +4,7 @@
 ``logeion.client.connect`` is another name of that asyncio function.
 
     with logeion.connect("localhost:9092") as client, client.producer() as producer:
-        producer.send("orders", b"9.50")
+        producer.send("orders", b"9.50").result()
 """
 
 from __future__ import annotations
@@ -26,7 +26,9 @@ if TYPE_CHECKING:
     from .client import Start as Start
     from .client import TopicPartition as TopicPartition
     from .client.acls import Acl as Acl
+    from .client.errors import ArgumentError as ArgumentError
     from .client.errors import BufferFullError as BufferFullError
+    from .client.errors import CallbackWaitError as CallbackWaitError
     from .client.errors import ClientError as ClientError
     from .client.errors import ClosedError as ClosedError
     from .client.errors import ConnectError as ConnectError
@@ -74,6 +76,8 @@ _HOMES = {
     "TopicPartition": "logeion.client",
     "DecodeError": "logeion.client.topics",
     "BufferFullError": "logeion.client.errors",
+    "ArgumentError": "logeion.client.errors",
+    "CallbackWaitError": "logeion.client.errors",
     "ClientError": "logeion.client.errors",
     "ClosedError": "logeion.client.errors",
     "ConnectError": "logeion.client.errors",

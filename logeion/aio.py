@@ -15,6 +15,7 @@ from logeion.client.aio.clients import Producer as Producer
 from logeion.client.aio.queue import Queue as Queue
 from logeion.client.aio.subscriber import Batch as Batch
 from logeion.client.aio.subscriber import Subscriber as Subscriber
+from logeion.client.errors import ArgumentError as ArgumentError
 from logeion.client.errors import BufferFullError as BufferFullError
 from logeion.client.errors import ClientError as ClientError
 from logeion.client.errors import ClosedError as ClosedError

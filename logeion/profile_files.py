@@ -13,6 +13,8 @@ SUFFIX = ".properties"
 FILE_MAX = 1 << 20
 ADMIN_TOKEN, TOKEN_FILE = "admin.token", "sasl.oauthbearer.token.file"
 ADDRESS_KEYS = ("bootstrap.servers", "metadata.broker.list")
+# What people write in the environment when they mean LOGEION_BOOTSTRAP.
+MISTAKEN_VARIABLES = ("LOGEION_BOOTSTRAP_SERVERS", "LOGEION_BOOTSTRAP_SERVER", "LOGEION_BROKERS")
 
 
 class ProfileError(Exception):

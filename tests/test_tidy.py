@@ -32,7 +32,7 @@ MAY_CATCH_ALL = re.compile(
     r"|actors/mirror/local\.py"  # one mirror's failure does not end the others
     r"|client/queues/(handlers|reasons)\.py"  # a job's failure does not end its worker
     r"|logeion/cli/kit/user_code\.py"  # imports a module of the user's program
-    r"|client/(net/authentication|producer/(deliveries|sender)|blocking/producer)\.py"
+    r"|client/(net/authentication|producer/(deliveries|sender)|blocking/(producer|log_relay))\.py"
 )
 
 

@@ -14,10 +14,12 @@ import msgspec
 from logeion.wire import apis, errors
 from logeion.wire.fields import Struct
 
+from ..arguments import checks_arguments
 from ..net.addresses import Address
 from ..net.cluster import Cluster, lone_cluster
 from ..net.metadata import TopicInfo
 from ..settings import ClientSettings, checked
+from ..topics import TopicName, name_of
 from .access import Access
 from .controller import REQUEST
 from .letters import DeadLetter, newest_letters
@@ -45,6 +47,8 @@ SOURCES = {
 SETTINGS_BY_NAME = "Admin takes its settings by name, as in Admin(bootstrap_servers=…), or else a client's connection"
 
 R = TypeVar("R")
+# Settings by Kafka's names.
+Configs = Mapping[str, str | int | float | bool]
 
 
 class ConfigValue(msgspec.Struct, frozen=True):
@@ -78,6 +82,7 @@ class _Answer(Protocol):
     error_message: str | None
 
 
+@checks_arguments
 class Admin(Queues, Access, Transactions, Mirrors):
     """Administrative calls. Each raises the broker's error as a KafkaError, or a ClientError."""
 
@@ -121,37 +126,44 @@ class Admin(Queues, Access, Transactions, Mirrors):
 
     async def create_topic(
         self,
-        name: str,
+        name: TopicName,
         *,
         partitions: int = -1,
         replication_factor: int = -1,
-        configs: Mapping[str, str] | None = None,
+        configs: Configs | None = None,
         validate_only: bool = False,
+        exist_ok: bool = False,
     ) -> None:
         """Creates a topic and returns once all of its partitions have leaders.
 
         -1 stands for the broker's default (KIP-464). ``validate_only`` checks the request and creates nothing.
-        Raises TopicAlreadyExistsError.
+        Raises TopicAlreadyExistsError, unless ``exist_ok``: an existing topic then stays as it is.
         """
+        name = name_of(name)
         topic = apis.CreatableTopic(
             name=name,
             num_partitions=partitions,
             replication_factor=replication_factor,
-            configs=[apis.CreatableTopicConfig(name=key, value=value) for key, value in (configs or {}).items()],
+            configs=[apis.CreatableTopicConfig(name=key, value=_text(value)) for key, value in (configs or {}).items()],
         )
         request = apis.CreateTopicsRequest(
             topics=[topic], timeout_ms=self._controller.timeout_ms, validate_only=validate_only
         )
-        await self._change(
-            CREATE_TOPICS, request, lambda answer: cast(apis.CreateTopicsResponse, answer).topics, f"topic {name!r}"
-        )
+        try:
+            await self._change(
+                CREATE_TOPICS, request, lambda answer: cast(apis.CreateTopicsResponse, answer).topics, f"topic {name!r}"
+            )
+        except errors.TopicAlreadyExistsError:
+            if not exist_ok:
+                raise
         if not validate_only:
             # The right to create a topic does not include the right to describe it.
             with contextlib.suppress(errors.TopicAuthorizationFailedError):
                 await self._cluster.retrying(lambda: self._led(name), what=f"leaders of {name!r}")
 
-    async def delete_topic(self, name: str) -> None:
+    async def delete_topic(self, name: TopicName) -> None:
         """Deletes a topic and its records. Raises UnknownTopicOrPartitionError."""
+        name = name_of(name)
         request = apis.DeleteTopicsRequest(
             topics=[apis.DeleteTopicState(name=name)], topic_names=[name], timeout_ms=self._controller.timeout_ms
         )
@@ -160,11 +172,12 @@ class Admin(Queues, Access, Transactions, Mirrors):
         )
         self._cluster.metadata.topics.pop(name, None)
 
-    async def grow_topic(self, name: str, partitions: int) -> None:
+    async def grow_topic(self, name: TopicName, partitions: int) -> None:
         """Increases the topic's number of partitions to ``partitions``. Raises InvalidPartitionsError.
 
         New records of a key may then go to another partition than its old ones.
         """
+        name = name_of(name)
         topic = apis.CreatePartitionsTopic(name=name, count=partitions, assignments=None)
         request = apis.CreatePartitionsRequest(topics=[topic], timeout_ms=self._controller.timeout_ms)
         await self._change(
@@ -179,16 +192,16 @@ class Admin(Queues, Access, Transactions, Mirrors):
         await self._cluster.retrying(self._cluster.refresh, what="the list of topics")
         return [info for _, info in sorted(self._cluster.metadata.topics.items())]
 
-    async def topic(self, name: str) -> TopicInfo:
+    async def topic(self, name: TopicName) -> TopicInfo:
         """One topic with its partitions.
 
         Raises UnknownTopicOrPartitionError at once, without retries: the name may be misspelled.
         """
-        return await self._cluster.topic(name, fresh=True)
+        return await self._cluster.topic(name_of(name), fresh=True)
 
-    async def topic_configs(self, name: str, *, node: int | None = None) -> list[ConfigValue]:
+    async def topic_configs(self, name: TopicName, *, node: int | None = None) -> list[ConfigValue]:
         """The topic's settings, sorted by name, as broker ``node`` or any broker knows them."""
-        return await configs_of(self._cluster, TOPIC_RESOURCE, name, None, node)
+        return await configs_of(self._cluster, TOPIC_RESOURCE, name_of(name), None, node)
 
     async def broker_configs(self, node: int, keys: Iterable[str] | None = None) -> list[ConfigValue]:
         """The settings of broker ``node``, sorted by name: those in ``keys``, or all. That broker itself is asked."""
@@ -209,13 +222,15 @@ class Admin(Queues, Access, Transactions, Mirrors):
         await self._alter(BROKER_RESOURCE, LOSSES, None, subjects, "the cluster's losses")
 
     async def alter_topic(
-        self, name: str, *, set_values: Mapping[str, str] | None = None, unset: Iterable[str] = ()
+        self, name: TopicName, *, set_values: Configs | None = None, unset: Iterable[str] = ()
     ) -> None:
         """Sets some settings of a topic and resets others to their defaults (KIP-339). Raises InvalidConfigError."""
+        name = name_of(name)
         await self._alter(TOPIC_RESOURCE, name, set_values, unset, f"topic {name!r}")
 
-    async def delete_records(self, topic: str, partition: int, before: int) -> int:
+    async def delete_records(self, topic: TopicName, partition: int, before: int) -> int:
         """Deletes the records below offset ``before`` (-1: the high watermark). Returns the new log start offset."""
+        topic = name_of(topic)
         wanted = apis.DeleteRecordsTopic(
             name=topic, partitions=[apis.DeleteRecordsPartition(partition_index=partition, offset=before)]
         )
@@ -253,9 +268,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
         """The queue's settings, sorted by name, as broker ``node`` or any broker knows them."""
         return await configs_of(self._cluster, GROUP_RESOURCE, name, None, node)
 
-    async def alter_queue(
-        self, name: str, *, set_values: Mapping[str, str] | None = None, unset: Iterable[str] = ()
-    ) -> None:
+    async def alter_queue(self, name: str, *, set_values: Configs | None = None, unset: Iterable[str] = ()) -> None:
         """Sets some settings of a queue, which need not exist yet, and resets others. Raises InvalidConfigError."""
         await self._alter(GROUP_RESOURCE, name, set_values, unset, f"queue {name!r}")
 
@@ -266,12 +279,13 @@ class Admin(Queues, Access, Transactions, Mirrors):
         return await newest_letters(self._cluster, name, await self._letters_topic(name), limit)
 
     async def redrive_queue(
-        self, name: str, *, to: str | None = None, limit: int | None = None, dry_run: bool = False
+        self, name: str, *, to: TopicName | None = None, limit: int | None = None, dry_run: bool = False
     ) -> Redriven:
         """Sends the queue's new dead letters back to their topics, or ``to`` another topic. Raises ConfigError.
 
         Every other group of these topics gets the jobs a second time. ``dry_run`` only counts the letters.
         """
+        to = None if to is None else name_of(to)
         letters = await self._letters_topic(name)
         topics = {where.topic for where in await self.queue_backlog(name)}
         return await Redrive(self._cluster, name, letters, topics, to).run(limit, dry_run=dry_run)
@@ -286,11 +300,9 @@ class Admin(Queues, Access, Transactions, Mirrors):
 
     # The requests about topics and settings
 
-    async def _alter(
-        self, kind: int, name: str, set_values: Mapping[str, str] | None, unset: Iterable[str], about: str
-    ) -> None:
+    async def _alter(self, kind: int, name: str, set_values: Configs | None, unset: Iterable[str], about: str) -> None:
         changes = [
-            apis.IncrementalAlterableConfig(name=key, config_operation=SET, value=value)
+            apis.IncrementalAlterableConfig(name=key, config_operation=SET, value=_text(value))
             for key, value in (set_values or {}).items()
         ]
         changes += [apis.IncrementalAlterableConfig(name=key, config_operation=DELETE, value=None) for key in unset]
@@ -345,6 +357,13 @@ async def configs_of(
         ConfigValue(c.name, c.value, SOURCES.get(c.config_source, "unknown"), c.read_only, c.is_sensitive)
         for c in sorted(result.configs, key=lambda c: c.name)
     ]
+
+
+def _text(value: object) -> str:
+    """A setting's value as Kafka writes it."""
+    if isinstance(value, float) and value.is_integer():
+        value = int(value)
+    return value if isinstance(value, str) else str(value).lower()
 
 
 def _only(entries: list[R]) -> R:

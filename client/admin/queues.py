@@ -12,6 +12,7 @@ from logeion.wire.errors import GroupIdNotFoundError, UnsupportedVersionError
 
 from ..errors import refusal
 from ..positions import TopicPartition, by_topic
+from ..topics import TopicName, name_of
 from .groups import GroupInfo, GroupListing, GroupMember, Groups
 
 SHARE_GROUP_DESCRIBE, DESCRIBE_OFFSETS, ALTER_OFFSETS, DELETE_OFFSETS = 77, 90, 91, 92
@@ -129,14 +130,14 @@ class Queues(Groups):
             for row in topic.partitions:
                 _check(row.error_code, row.error_message, f"{topic.topic_name}[{row.partition_index}]")
 
-    async def delete_queue(self, name: str, *, topics: Iterable[str] | None = None) -> None:
+    async def delete_queue(self, name: str, *, topics: Iterable[TopicName] | None = None) -> None:
         """Deletes a queue, or only its state in ``topics``. Raises GroupIdNotFoundError, NonEmptyGroupError."""
         await self.queue(name)
         if topics is None:
             await self.delete_group(name)
             return
         request = apis.DeleteShareGroupOffsetsRequest(
-            name, [apis.DeleteShareGroupOffsetsRequestTopic(topic) for topic in topics]
+            name, [apis.DeleteShareGroupOffsetsRequestTopic(name_of(topic)) for topic in topics]
         )
         answer = await self._group_calls.ask(name, DELETE_OFFSETS, request, apis.DeleteShareGroupOffsetsResponse)
         _check(answer.error_code, answer.error_message, f"queue {name!r}")

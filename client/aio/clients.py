@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, Unpack, overload
 
+from ..arguments import checks_arguments
 from ..consumer.member import Callback
 from ..errors import ClosedError
 from ..net.cluster import Cluster, lone_cluster
@@ -39,11 +40,12 @@ class OpenClients:
         """Removes a producer or consumer that is closed, or has its own ``async with``."""
         self._all.discard(client)
 
-    async def close(self, *, flush: bool) -> None:
-        """Closes all of them, even if one of them raises."""
+    async def close(self, *, flush: bool, raising: bool = True) -> None:
+        """Closes all of them, even if one of them raises. Without ``raising``, failed records are only logged."""
         async with contextlib.AsyncExitStack() as ends:
             for client in self._all:
                 if isinstance(client, CoreProducer):
+                    client.failures.raises &= raising
                     ends.push_async_callback(client.close, flush=flush)
                 else:
                     ends.push_async_callback(client.close)
@@ -107,6 +109,7 @@ class Producer(CoreProducer):
             if self._open_clients is not None:
                 self._open_clients.add(self)
 
+    @checks_arguments
     async def prepare(self, topic: str | Topic[Any, Any], *, auto_create: bool = True) -> int:
         """Fetches the topic's metadata and registers its schemas, as ``send_nowait`` needs.
 
@@ -142,8 +145,10 @@ class Producer(CoreProducer):
     async def begin_transaction(self, *consumers: Subscriber[Any, Any]) -> None:
         """Opens a transaction; see ``transaction`` for ``consumers``. Raises TransactionError, ConfigError."""
         await self._start_by_use()
-        await self.transactions.begin([source_of(consumer) for consumer in consumers])
+        sources = [source_of(consumer) for consumer in consumers]
+        await self.transactions.begin(sources)
 
+    @checks_arguments
     async def send_offsets_to_transaction(self, offsets: Offsets, group: str | GroupIdentity) -> None:
         """Commits these offsets of ``group`` with the open transaction. Raises TransactionError.
 
@@ -159,10 +164,12 @@ class Producer(CoreProducer):
         """Aborts the transaction, if one is open. Raises TransactionError."""
         await self.transactions.abort()
 
+    @checks_arguments
     async def close(self, *, flush: bool = True, told: bool = False) -> None:
         """Closes the producer. Records that are not flushed fail with ClosedError.
 
-        A warning with their number is logged, unless ``told`` says that the caller has logged one.
+        A warning with their number is logged, unless ``told`` says that the caller has logged one. With
+        ``raise_on_failure`` the call then raises as ``flush`` does.
         """
         try:
             await super().close(flush=flush, told=told)

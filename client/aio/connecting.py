@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar, Unpack, overload
 
 from logeion.wire.errors import ConfigError
 
 from ..admin.admin import Admin
+from ..arguments import checks_arguments
 from ..consumer.consumer import Consumer
 from ..consumer.member import Callback
 from ..net.cluster import Cluster
@@ -30,6 +31,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 
+@checks_arguments
 class Client:
     """A connection to a cluster, shared by the producers, consumers and admin calls made from it.
 
@@ -53,7 +55,7 @@ class Client:
     async def __aexit__(self, kind: type[BaseException] | None, error: object, traceback: object) -> None:
         try:
             # After a cancellation, closing must not wait for a flush.
-            await self._open_clients.close(flush=kind is None or issubclass(kind, Exception))
+            await self._open_clients.close(flush=kind is None or issubclass(kind, Exception), raising=kind is None)
         finally:
             await self.cluster.close()
 
@@ -138,17 +140,24 @@ class Client:
         return Queue(self.cluster, topics, group, checked(QueueSettings, settings, config), left=self._open_clients)
 
 
+@checks_arguments
 def connect(
-    bootstrap: str | None = None, *, config: Mapping[str, Any] | None = None, **settings: Unpack[ClientSettings]
+    bootstrap: str | Sequence[str] | None = None,
+    *,
+    config: Mapping[str, Any] | None = None,
+    **settings: Unpack[ClientSettings],
 ) -> Client:
-    """A client of the cluster that the ``bootstrap`` brokers (``host:port,…``; default localhost:9092) belong to.
+    """A client of the cluster that the ``bootstrap`` brokers (``host:port,…``, or a list) belong to.
 
+    Without an address here or in the settings, it uses ``LOGEION_BOOTSTRAP``, or else localhost:9092.
     The client connects at ``async with``, which raises ConnectError if no broker answers. Raises ConfigError.
     """
     return Client(cluster_of(bootstrap, config, settings))
 
 
-def cluster_of(bootstrap: str | None, config: Mapping[str, Any] | None, settings: Mapping[str, Any]) -> Cluster:
+def cluster_of(
+    bootstrap: str | Sequence[str] | None, config: Mapping[str, Any] | None, settings: Mapping[str, Any]
+) -> Cluster:
     """A cluster from a client's arguments, not connected yet. Raises ConfigError."""
     taken = checked(ClientSettings, settings, config)
     if bootstrap is not None:

@@ -12,6 +12,7 @@ from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
 from logeion.wire.errors import LogeionError
 
 from .. import clock, crashes, telemetry
+from ..arguments import checks_arguments
 from ..consumer.closing import Closing
 from ..errors import ClosedError, LockLostError
 from ..forks import closed_here
@@ -86,6 +87,7 @@ class Queue(Generic[K, V]):
             yield job
             job = None if self.stopped else await self.poll(None)
 
+    @checks_arguments
     async def run(self, handler: Callable[[Job[K, V]], Awaitable[object]]) -> None:
         """Calls ``handler`` with each job, in up to ``max_jobs`` tasks, until the queue is stopped.
 
@@ -118,6 +120,7 @@ class Queue(Generic[K, V]):
                 continue  # the worker has logged it
         return None
 
+    @checks_arguments
     async def poll(self, timeout: float | None = 0.0) -> Job[K, V] | None:
         """The next job; None after ``timeout`` seconds (None: no limit), or once the queue is stopped.
 

@@ -10,7 +10,7 @@ from logeion.wire.mirrors import MirrorDefinition, MirrorDescription, PromotionR
 
 from ..acls import Acl, AclFilter
 from ..admin.access import MECHANISMS, Quota, User
-from ..admin.admin import SETTINGS_BY_NAME, ClusterInfo, ConfigValue
+from ..admin.admin import SETTINGS_BY_NAME, ClusterInfo, Configs, ConfigValue
 from ..admin.admin import Admin as Core
 from ..admin.groups import GroupInfo, GroupListing
 from ..admin.letters import DeadLetter
@@ -27,6 +27,7 @@ from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
 from ..positions import TopicPartition
 from ..settings import ClientSettings, checked
+from ..topics import TopicName
 from .background import Background, own_cluster
 
 
@@ -74,17 +75,18 @@ class Admin:
 
     def create_topic(
         self,
-        name: str,
+        name: TopicName,
         *,
         partitions: int = -1,
         replication_factor: int = -1,
-        configs: Mapping[str, str] | None = None,
+        configs: Configs | None = None,
         validate_only: bool = False,
+        exist_ok: bool = False,
     ) -> None:
         """Creates a topic and returns once all of its partitions have leaders.
 
         -1 stands for the broker's default (KIP-464). ``validate_only`` checks the request and creates nothing.
-        Raises TopicAlreadyExistsError.
+        Raises TopicAlreadyExistsError, unless ``exist_ok``: an existing topic then stays as it is.
         """
         self._run(
             self._core.create_topic(
@@ -93,14 +95,15 @@ class Admin:
                 replication_factor=replication_factor,
                 configs=configs,
                 validate_only=validate_only,
+                exist_ok=exist_ok,
             )
         )
 
-    def delete_topic(self, name: str) -> None:
+    def delete_topic(self, name: TopicName) -> None:
         """Deletes a topic and its records. Raises UnknownTopicOrPartitionError."""
         self._run(self._core.delete_topic(name))
 
-    def grow_topic(self, name: str, partitions: int) -> None:
+    def grow_topic(self, name: TopicName, partitions: int) -> None:
         """Increases the topic's number of partitions to ``partitions``. Raises InvalidPartitionsError.
 
         New records of a key may then go to another partition than its old ones.
@@ -111,14 +114,14 @@ class Admin:
         """All topics, sorted by name, including internal ones."""
         return self._run(self._core.topics())
 
-    def topic(self, name: str) -> TopicInfo:
+    def topic(self, name: TopicName) -> TopicInfo:
         """One topic with its partitions.
 
         Raises UnknownTopicOrPartitionError at once, without retries: the name may be misspelled.
         """
         return self._run(self._core.topic(name))
 
-    def topic_configs(self, name: str, *, node: int | None = None) -> list[ConfigValue]:
+    def topic_configs(self, name: TopicName, *, node: int | None = None) -> list[ConfigValue]:
         """The topic's settings, sorted by name, as broker ``node`` or any broker knows them."""
         return self._run(self._core.topic_configs(name, node=node))
 
@@ -126,11 +129,11 @@ class Admin:
         """The settings of broker ``node``, sorted by name: those in ``keys``, or all. That broker itself is asked."""
         return self._run(self._core.broker_configs(node, keys))
 
-    def alter_topic(self, name: str, *, set_values: Mapping[str, str] | None = None, unset: Iterable[str] = ()) -> None:
+    def alter_topic(self, name: TopicName, *, set_values: Configs | None = None, unset: Iterable[str] = ()) -> None:
         """Sets some settings of a topic and resets others to their defaults (KIP-339). Raises InvalidConfigError."""
         self._run(self._core.alter_topic(name, set_values=set_values, unset=unset))
 
-    def delete_records(self, topic: str, partition: int, before: int) -> int:
+    def delete_records(self, topic: TopicName, partition: int, before: int) -> int:
         """Deletes the records below offset ``before`` (-1: the high watermark). Returns the new log start offset."""
         return self._run(self._core.delete_records(topic, partition, before))
 
@@ -142,7 +145,7 @@ class Admin:
         """The queue's settings, sorted by name, as broker ``node`` or any broker knows them."""
         return self._run(self._core.queue_configs(name, node=node))
 
-    def alter_queue(self, name: str, *, set_values: Mapping[str, str] | None = None, unset: Iterable[str] = ()) -> None:
+    def alter_queue(self, name: str, *, set_values: Configs | None = None, unset: Iterable[str] = ()) -> None:
         """Sets some settings of a queue, which need not exist yet, and resets others. Raises InvalidConfigError."""
         self._run(self._core.alter_queue(name, set_values=set_values, unset=unset))
 
@@ -151,7 +154,7 @@ class Admin:
         return self._run(self._core.dead_letters(name, limit=limit))
 
     def redrive_queue(
-        self, name: str, *, to: str | None = None, limit: int | None = None, dry_run: bool = False
+        self, name: str, *, to: TopicName | None = None, limit: int | None = None, dry_run: bool = False
     ) -> Redriven:
         """Sends the queue's new dead letters back to their topics, or ``to`` another topic. Raises ConfigError.
 
@@ -175,7 +178,7 @@ class Admin:
         """Makes all records from these offsets on new jobs. Raises NonEmptyGroupError if the queue has workers."""
         self._run(self._core.reset_queue(name, offsets))
 
-    def delete_queue(self, name: str, *, topics: Iterable[str] | None = None) -> None:
+    def delete_queue(self, name: str, *, topics: Iterable[TopicName] | None = None) -> None:
         """Deletes a queue, or only its state in ``topics``. Raises GroupIdNotFoundError, NonEmptyGroupError."""
         self._run(self._core.delete_queue(name, topics=topics))
 

@@ -15,16 +15,19 @@ from concurrent.futures import Future
 from typing import Any, Generic, Protocol, TypeVar
 
 from .. import clock
-from ..errors import ClosedError
+from ..errors import CallbackWaitError, ClosedError
 from ..forks import closed_here, headless, not_picklable, of_the_parent, watch
 from ..net.cluster import Cluster, lone_cluster
 from . import greenlets
+from .log_relay import LOGGERS, LogRelay
 
 T = TypeVar("T")
 log: logging.Logger = logging.getLogger("logeion.client")
 
 # How long the interpreter's exit waits for unacknowledged records.
 EXIT_S = 10.0
+# How long it then waits for the handlers of the log.
+EXIT_LOG_S = 2.0
 
 
 def leaving_s(kind: object) -> float | None:
@@ -113,6 +116,7 @@ class Background:
         clock.keep_going(self.loop)
         self.pid: int = os.getpid()
         self.thread: threading.Thread = threading.Thread(target=self._run, name="logeion-client", daemon=True)
+        self.logs: LogRelay = LogRelay()
         # At the interpreter's exit no thread can be started, so the thread that waits for the loop runs these jobs.
         self._jobs: queue.SimpleQueue[Callable[[], object]] | None = None
         self._last_thread = 0
@@ -128,6 +132,16 @@ class Background:
     def elsewhere(self) -> bool:
         """Whether the loop runs in the parent of this forked process: work given to it here would never run."""
         return os.getpid() != self.pid
+
+    def check_may_wait(self) -> None:
+        """Raises ClosedError in a forked child, and CallbackWaitError on the loop's own thread."""
+        if self.elsewhere:
+            raise of_the_parent()
+        if threading.current_thread() is self.thread:
+            raise CallbackWaitError(
+                "a callback of the client cannot wait for the client",
+                "use add_callback or logeion.aio, or wait in another thread",
+            )
 
     def forked(self) -> None:
         """Replaces the lock in a forked child: another thread of the parent may have held it."""
@@ -176,16 +190,13 @@ class Background:
     def run(self, work: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
         """Runs ``work`` on the loop and waits for its result. If the wait is interrupted, ``work`` is cancelled.
 
-        Raises what ``work`` raises, TimeoutError, and ClosedError in a forked child.
+        Raises what ``work`` raises, TimeoutError, and what ``check_may_wait`` raises.
         """
-        if self.elsewhere:
+        try:
+            self.check_may_wait()
+        except (ClosedError, CallbackWaitError):
             work.close()
-            raise of_the_parent()
-        if threading.current_thread() is self.thread:
-            work.close()
-            raise ClosedError(
-                "a callback of the client cannot wait for the client", "use logeion.aio, or wait in another thread"
-            )
+            raise
         call = _Call(self.loop, work)
         # Only the exiting thread runs jobs. Other threads are daemons, which may wait until the process ends.
         jobs = self._jobs if threading.get_ident() == self._last_thread else None
@@ -202,6 +213,7 @@ class Background:
                         jobs.get(timeout=max(until - clock.now(), 0.0))()
                     except queue.Empty:
                         raise TimeoutError(f"not done within {EXIT_S:g} s of the interpreter's exit") from None
+            self.logs.catch_up()
             return call.result()
         except asyncio.CancelledError:
             raise ClosedError("the client was closed while this call waited") from None
@@ -221,6 +233,19 @@ class Background:
 _lock = threading.Lock()
 _current: Background | None = None
 _open: dict[int, Closable] = {}
+
+
+def _off_the_loop(record: logging.LogRecord) -> bool:
+    """A logger's filter, which hands the records of the client's own thread to the ``LogRelay``."""
+    current = _current
+    if current is None or threading.current_thread() is not current.thread:
+        return True
+    current.logs.put(record)
+    return False
+
+
+for _name in LOGGERS:
+    logging.getLogger(_name).filters.insert(0, _off_the_loop)
 
 
 def background() -> Background:
@@ -282,6 +307,7 @@ def _at_exit() -> None:
     if _current is None or _current.elsewhere:
         return
     _current.exiting()
+    _current.logs.catch_up()  # a handler's producer is still open
     limit_s = EXIT_S
 
     def end(client: Closable) -> None:
@@ -293,5 +319,6 @@ def _at_exit() -> None:
 
     # In reverse order, and each even if another one raises: the others may still have records to send.
     with contextlib.ExitStack() as ends:
+        ends.callback(_current.logs.catch_up, EXIT_LOG_S)
         for client in list(_open.values()):
             ends.callback(end, client)

@@ -5,29 +5,30 @@ from __future__ import annotations
 import contextlib
 import weakref
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, Unpack, overload
 
 from .. import crashes
 from ..aio.connecting import cluster_of
+from ..arguments import checks_arguments
 from ..consumer.member import Callback
 from ..net.cluster import Cluster
 from ..settings import ClientSettings, ConsumerSettings, ProducerSettings, QueueSettings, checked
 from ..topics import Topic
 from .admin import Admin as Admin
-from .background import background, leaving_s
+from .background import background
 from .consumer import Consumer as Consumer
 from .producer import Producer as Producer
 from .queue import Queue as Queue
 
 if TYPE_CHECKING:
-    from datetime import datetime
-
-    from ..frames.scan import Policy, TopicScan
+    from ..frames.scan import TopicScan
 
 K = TypeVar("K")
 V = TypeVar("V")
 
 
+@checks_arguments
 class Client:
     """A connection to a cluster, shared by the producers, consumers and admin calls made from it.
 
@@ -36,12 +37,12 @@ class Client:
 
     def __init__(
         self,
-        bootstrap: str | None = None,
+        bootstrap: str | Sequence[str] | None = None,
         *,
         config: Mapping[str, Any] | None = None,
         **settings: Unpack[ClientSettings],
     ) -> None:
-        """Connects to ``bootstrap`` (``host:port,…``, default localhost:9092). Raises ConfigError, ConnectError."""
+        """Connects to ``bootstrap``; see ``connect``. Raises ConfigError, ConnectError."""
         self._background = background()
         self._cluster = cluster_of(bootstrap, config, settings)
         # Weak: ``background.opened`` keeps started consumers and producers alive, and the others need no closing.
@@ -65,7 +66,7 @@ class Client:
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
         crashes.raised(error)
-        self._close(leaving_s(kind))
+        self._close(kind)
 
     def producer(self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[ProducerSettings]) -> Producer:
         """A producer on this client's connection. ``config`` takes settings by Kafka's dotted names.
@@ -159,7 +160,7 @@ class Client:
         *,
         since: datetime | int | None = None,
         until: datetime | int | None = None,
-        on_decode_error: Policy | None = None,
+        on_decode_error: Literal["raise", "skip", "keep"] | None = None,
         subjects: Sequence[str] = (),
         text: bool = False,
         wait: bool = True,
@@ -188,7 +189,7 @@ class Client:
         """Flushes and closes the client's producers, closes its consumers and queues, and disconnects."""
         self._close(None)
 
-    def _close(self, flush_s: float | None) -> None:
+    def _close(self, kind: object) -> None:
         if self._closed:
             return
         self._closed = True
@@ -197,16 +198,21 @@ class Client:
             ends.callback(lambda: self._background.end(self._cluster.close()))
             for client in list(self._made):
                 if isinstance(client, Producer):
-                    ends.callback(client.close, flush_s)
+                    ends.callback(client.leave, kind)
                 else:
                     ends.callback(client.close)
 
 
+@checks_arguments
 def connect(
-    bootstrap: str | None = None, *, config: Mapping[str, Any] | None = None, **settings: Unpack[ClientSettings]
+    bootstrap: str | Sequence[str] | None = None,
+    *,
+    config: Mapping[str, Any] | None = None,
+    **settings: Unpack[ClientSettings],
 ) -> Client:
-    """A client of the cluster that the ``bootstrap`` brokers (``host:port,…``; default localhost:9092) belong to.
+    """A client of the cluster that the ``bootstrap`` brokers (``host:port,…``, or a list) belong to.
 
+    Without an address here or in the settings, it uses ``LOGEION_BOOTSTRAP``, or else localhost:9092.
     Raises ConnectError if no broker answers, and ConfigError.
     """
     return Client(bootstrap, config=config, **settings)

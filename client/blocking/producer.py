@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import operator
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import CancelledError
 from functools import partial
-from typing import Any, TypeVar, Unpack, overload
+from typing import Any, ClassVar, NoReturn, TypeVar, Unpack, overload
 
 import msgspec
 
@@ -19,16 +18,16 @@ from logeion.wire.errors import LogeionError
 
 from .. import telemetry
 from ..aio.subscriber import source_of
-from ..errors import BufferFullError, ClientError, ClosedError, TransactionStateError
+from ..arguments import checked_argument, checks_arguments
+from ..errors import BufferFullError, ClosedError, TransactionStateError
 from ..forks import closed_here, of_the_parent, watch
 from ..net.cluster import Cluster
-from ..producer.batches import OutgoingBatch
+from ..producer.batches import Failure, OutgoingBatch
 from ..producer.deliveries import Delivery, RecordMetadata, end_span
 from ..producer.producer import Headers, unsent
 from ..producer.producer import Producer as Core
-from ..producer.record_bytes import GivenHeaders, checked_headers, checked_timestamp, size_bound
+from ..producer.record_bytes import GivenHeaders, checked_headers, checked_partition, checked_timestamp, size_bound
 from ..producer.transaction_offsets import GroupIdentity, Offsets
-from ..producer.transaction_sender import ABORTED
 from ..registry.registered import UnregisteredError
 from ..settings import StandaloneProducerSettings, checked
 from ..topics import Topic
@@ -42,18 +41,28 @@ STAGE_BYTES = 1024 * 1024
 STAGE_S = 0.001
 
 
+class _NoCondition:
+    """What ``concurrent.futures.wait`` and ``as_completed`` use first of a future."""
+
+    def acquire(self) -> NoReturn:
+        raise TypeError("a SendFuture is no concurrent.futures.Future: call producer.flush(), and then each result()")
+
+
 class SendFuture(msgspec.Struct, eq=False):
     """The result of sending one record.
 
-    Callbacks run on the client's own thread, so they must not call anything of the client that waits.
+    An error that the program does not get by ``result``, ``exception`` or an errback is logged. Callbacks run on the
+    client's own thread, so they must not call anything of the client that waits.
     """
+
+    _condition: ClassVar[_NoCondition] = _NoCondition()
 
     # A Struct, because each record makes one, and an ``__init__`` in Python is slow.
     _producer: Producer
     _batch: OutgoingBatch | None = None
     _timestamp_ms: int = -1
     _index: int = -1
-    _error: BaseException | None = None
+    _failure: Failure | None = None  # of a record that is in no batch
     _waiting: list[Callable[[], object]] | None = None  # made at the first callback: few records have one
 
     def __repr__(self) -> str:
@@ -61,16 +70,28 @@ class SendFuture(msgspec.Struct, eq=False):
 
     def done(self) -> bool:
         """Whether the record is acknowledged or has failed."""
-        return self._error is not None or (self._batch is not None and self._batch.part(self._index)[0].done)
+        return self._failure is not None or (self._batch is not None and self._batch.part(self._index)[0].done)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         """The record's error, or None if it was acknowledged.
 
         Waits up to ``timeout`` seconds for the result (None: no limit), then raises TimeoutError.
         """
+        if timeout is not None and type(timeout) not in (int, float):
+            timeout = checked_argument("timeout", timeout, float | None)
         if not self.done():
             self._producer.await_future(self, timeout)
-        return self._error if self._batch is None else self._batch.part(self._index)[0].error
+        if self._failure is not None:
+            self._failure.see_all()
+            return self._failure.error
+        assert self._batch is not None
+        return self._batch.look(self._index)
+
+    def peek(self) -> BaseException | None:
+        """Internal: the record's error so far. The failure does not count as seen by the program."""
+        if self._failure is not None:
+            return self._failure.error
+        return None if self._batch is None else self._batch.part(self._index)[0].error
 
     def result(self, timeout: float | None = None) -> RecordMetadata:
         """The record's partition, offset and timestamp, once it is acknowledged.
@@ -87,16 +108,16 @@ class SendFuture(msgspec.Struct, eq=False):
 
     def succeeded(self) -> bool:
         """Whether the record is already acknowledged. Does not wait."""
-        return self.done() and self.exception() is None
+        return self.done() and self.peek() is None
 
     def add_callback(self, callback: Callable[..., object], *args: Any) -> SendFuture:
         """Calls ``callback(*args, RecordMetadata)`` once the record is acknowledged, or now if it already is."""
 
         def notify() -> None:
-            if self.exception() is None:
+            if self.peek() is None:
                 _call_soon(lambda: callback(*args, self.result()))
 
-        return self._watch(notify)
+        return self._watch(callback, notify)
 
     def add_errback(self, callback: Callable[..., object], *args: Any) -> SendFuture:
         """Calls ``callback(*args, error)`` if the record fails, or now if it already has."""
@@ -106,9 +127,11 @@ class SendFuture(msgspec.Struct, eq=False):
             if error is not None:
                 _call_soon(lambda: callback(*args, error))
 
-        return self._watch(notify)
+        return self._watch(callback, notify)
 
-    def _watch(self, notify: Callable[[], object]) -> SendFuture:
+    def _watch(self, callback: object, notify: Callable[[], object]) -> SendFuture:
+        if not callable(callback):
+            checked_argument("callback", callback, Callable)
         if self._producer.background.elsewhere:
             raise of_the_parent()
         self._producer.background.loop.call_soon_threadsafe(self.attach, notify)
@@ -124,7 +147,7 @@ class SendFuture(msgspec.Struct, eq=False):
                 notify()
             else:
                 batch.when_done(lambda _: notify(), index)
-        elif self._error is not None:
+        elif self._failure is not None:
             notify()
         elif self._waiting is None:
             self._waiting = [notify]
@@ -143,11 +166,11 @@ class SendFuture(msgspec.Struct, eq=False):
 
     def abandon(self, error: BaseException) -> None:
         """Internal: fails the future in a forked child, without callbacks: the record belongs to the parent process."""
-        self._error, self._waiting = error, None
+        self._failure, self._waiting = Failure("", error, 0, 0.0), None
 
-    def refused(self, error: BaseException) -> None:
+    def refused(self, failure: Failure) -> None:
         """Internal: the core producer has not taken the record."""
-        self._error = error
+        self._failure = failure
         waiting, self._waiting = self._waiting, None
         for notify in waiting or ():
             notify()
@@ -173,7 +196,8 @@ class Producer:
     """Publishes records. Make one directly, with its own connection, or with ``Client.producer``.
 
     Leaving its ``with`` flushes, and so does the interpreter's exit. By default the producer is idempotent, with
-    acks="all". Several threads may use one producer at once.
+    acks="all". Several threads may use one producer at once. A failed record that the program does not look at is
+    logged. With ``raise_on_failure=True``, ``flush`` and the end of ``with`` also raise its error.
     """
 
     _own_cluster: Cluster | None
@@ -247,6 +271,12 @@ class Producer:
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        self.leave(kind)
+
+    def leave(self, kind: object) -> None:
+        """Internal: closes the producer at the end of a ``with``, with the class of its exception or None."""
+        if kind is not None:
+            self._core.failures.raises = False  # they are logged, so that they do not hide that exception
         self.close(leaving_s(kind))
 
     @overload
@@ -320,7 +350,7 @@ class Producer:
                 self.background.run(self._core.prepare(name))
                 self._topics.add(name)
             if partition is not None:
-                partition = operator.index(partition)
+                partition = partition if type(partition) is int else checked_partition(partition)
                 if self._core.lacks(name, partition) and threading.current_thread() is not self.background.thread:
                     self.background.run(self._core.look_up(name, partition))
             if headers:
@@ -366,11 +396,17 @@ class Producer:
         if self._closed:
             raise ClosedError("the producer was closed")
 
+    @checks_arguments
     def flush(self, timeout: float | None = None) -> None:
         """Waits until every record sent before is acknowledged or has failed.
 
-        Raises TimeoutError after ``timeout`` seconds (None: no limit).
+        Raises TimeoutError after ``timeout`` seconds (None: no limit). With ``raise_on_failure`` it raises the first
+        error that the program has not looked at.
         """
+        self._settle(timeout)
+        self._core.failures.raise_unseen()
+
+    def _settle(self, timeout: float | None) -> None:
         with self._lock:
             mark = self._staged
         try:
@@ -409,6 +445,7 @@ class Producer:
                 raise TypeError(f"a transaction takes consumers from client.consume(…), not {type(consumer).__name__}")
         self.background.run(self._core.transactions.begin([source_of(consumer.subscriber) for consumer in consumers]))
 
+    @checks_arguments
     def send_offsets_to_transaction(self, offsets: Offsets, group: str | GroupIdentity) -> None:
         """Commits these offsets of ``group`` with the open transaction. Raises TransactionError.
 
@@ -424,34 +461,42 @@ class Producer:
         """Aborts the transaction, if one is open. Raises TransactionError."""
         self.background.run(self._abort(None))
 
+    @checks_arguments
     def close(self, timeout: float | None = None) -> None:
         """Flushes for at most ``timeout`` seconds (None: no limit), then closes the producer.
 
-        Records that are not acknowledged by then fail with ClosedError.
+        Records that are not acknowledged by then fail with ClosedError. With ``raise_on_failure`` the call then raises
+        as ``flush`` does.
         """
         if self.background.elsewhere:
             closed_here()
             return
+        if not self._closed:
+            self.background.check_may_wait()
         with self._lock:
             if self._closed:
                 return
             self._closed = True  # other threads can send no more; what they sent before is flushed
             self._room.notify_all()
         try:
-            self.flush(timeout)
-        except TimeoutError:
-            pass  # the unsent records are logged below, as after any other interruption of the flush
-        finally:
-            if left := self._count():
-                log.warning("a producer was closed with %s", unsent(left))
-            closed(self)
-            self.background.run(self._end())
-            if self._own_cluster is not None:
-                self.background.run(self._own_cluster.close())
+            try:
+                # The unsent records are logged below, as after any other interruption of the flush.
+                with contextlib.suppress(TimeoutError):
+                    self._settle(timeout)
+            finally:
+                closed(self)
+                self.background.run(self._end())
+                if self._own_cluster is not None:
+                    self.background.run(self._own_cluster.close())
+        except BaseException:
+            self._core.failures.log_now()
+            raise
+        self._core.failures.finish()
 
     def close_at_exit(self, timeout_s: float) -> None:
         """Internal: closes the producer at the interpreter's exit: sends what it can, and logs what it could not
         send."""
+        self._core.failures.raises = False
         try:
             self.close(timeout_s)
         except (LogeionError, CancelledError) as error:
@@ -462,17 +507,22 @@ class Producer:
 
     def await_future(self, future: SendFuture, timeout: float | None) -> None:
         """Internal: waits until the future's record is acknowledged or has failed. Raises TimeoutError."""
-        if self.background.elsewhere:
-            raise of_the_parent()
-        if threading.current_thread() is self.background.thread:
-            raise ClosedError(
-                "a callback of the client cannot wait for the client", "use add_callback, or wait in another thread"
-            )
-        known = threading.Event()
+        self.background.check_may_wait()
+        known, waiting = threading.Event(), True
+
+        def wake() -> None:
+            if waiting and future.peek() is not None:
+                future.exception()  # seen now, because another thread's flush may end before this thread runs
+            known.set()
+
         loop = self.background.loop
-        loop.call_soon_threadsafe(self._drain)
-        loop.call_soon_threadsafe(future.attach, known.set)
-        if not known.wait(timeout):
+        try:
+            loop.call_soon_threadsafe(self._drain)
+            loop.call_soon_threadsafe(future.attach, wake)
+            known.wait(timeout)
+        finally:
+            waiting = False
+        if not future.done():
             raise TimeoutError(f"the record was not acknowledged within {timeout:g} s")
 
     # On the background loop only
@@ -504,9 +554,9 @@ class Producer:
                 KeyboardInterrupt,
             ) as error:  # from the program's own partitioner: it fails this record only
                 telemetry.SENT.add(1, topic, telemetry.error_type(error))
-                future.refused(error)
                 if self._transaction is not None:
                     self._core.transactions.fail(error)
+                future.refused(self._core.failures.add(topic, error, 1))
             stage.popleft()
             self._given += 1
             freed += size
@@ -531,7 +581,7 @@ class Producer:
         while True:
             self._drain()
             given = self._given
-            await self._core.flush()
+            await self._core.settle()
             if given >= mark:
                 return
             await asyncio.sleep(0)
@@ -552,17 +602,21 @@ class Producer:
         transactions = self._core.transactions
         self._seal()
         if self._stage:
-            transactions.fail(ClientError(ABORTED))
+            transactions.state.abandon()
             self._give()  # refuses all staged records
         await (transactions.abort() if error is None else transactions.abort_after(error))
 
     async def _end(self) -> None:
         if self._drainer is not None:
             self._drainer.cancel()
-        await self._core.close(flush=False, told=True)
+        if left := self._count():
+            topics = self._core.unsent_topics() | {topic for _, topic, *_ in self._stage}
+            log.warning("a producer was closed with %s", unsent(left, topics))
+        await self._core.end(told=True)
+        error = ClosedError("the producer was closed before this record was sent")
         while self._stage:
-            future, *_ = self._stage.popleft()
-            future.refused(ClosedError("the producer was closed before this record was sent"))
+            future, topic, *_ = self._stage.popleft()
+            future.refused(self._core.failures.add(topic, error, 1))
 
 
 async def _start(cluster: Cluster, settings: dict[str, Any]) -> Core:

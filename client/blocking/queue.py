@@ -7,6 +7,7 @@ from typing import Any, Generic, TypeVar
 
 from .. import crashes
 from ..aio.queue import Queue as Core
+from ..arguments import checks_arguments
 from ..net.cluster import Cluster
 from ..queues.handlers import attempt, check_done, check_handler
 from ..queues.jobs import Job
@@ -54,6 +55,7 @@ class Queue(Generic[K, V]):
     async def _next(self) -> Job[K, V] | None:
         return None if self._core.stopped else await self._core.poll(None)
 
+    @checks_arguments
     def run(self, handler: Callable[[Job[K, V]], object]) -> None:
         """Calls ``handler`` with each job, in this thread, until the queue is stopped.
 
@@ -67,6 +69,7 @@ class Queue(Generic[K, V]):
             with attempt(self._group, job):
                 check_done(handler(job))
 
+    @checks_arguments
     def poll(self, timeout: float | None = 0.0) -> Job[K, V] | None:
         """The next job; None after ``timeout`` seconds (None: no limit), or once the queue is stopped.
 

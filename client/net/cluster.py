@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from typing import Any, TypeVar, cast
 
 from logeion.wire.apis import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from logeion.wire.errors import LogeionError
+from logeion.wire.errors import ConfigError, LogeionError
 from logeion.wire.fields import Struct
 
 from .. import clock, figures
@@ -53,8 +53,14 @@ class Cluster:
         deadline_s: float = 60.0,
         security: Security = PLAINTEXT,
         settings: Mapping[str, Any] | None = None,
+        variable: str = "",
     ) -> None:
-        self.bootstrap: list[Address] = parse_bootstrap(bootstrap, security.protocol)
+        """``variable`` is the environment variable that ``bootstrap`` comes from, if any. Errors name it."""
+        try:
+            self.bootstrap: list[Address] = parse_bootstrap(bootstrap, security.protocol)
+        except ConfigError as error:
+            raise ConfigError(f"{variable}: {error}" if variable else str(error)) from None
+        self._variable = variable
         self.security = security
         self.settings: Mapping[str, Any] = settings or {}  # for the client of a schema registry
         self.client_id = client_id
@@ -101,7 +107,13 @@ class Cluster:
 
     async def start(self) -> None:
         """Connects to one broker and learns the others from it. Raises ConnectError at once if no address answers."""
-        await self.refresh(())
+        try:
+            await self.refresh(())
+        except ConnectError as error:
+            if not self._variable:
+                raise
+            hint = f"{error.hint}; {self._variable} in the environment names this address"
+            raise ConnectError(error.address, error.learned_from, error.cause, hint) from error.__cause__
 
     async def close(self) -> None:
         """Closes every connection."""

@@ -14,6 +14,29 @@ MARGIN = 0.9
 Done = Callable[["OutgoingBatch"], object]
 
 
+class Failure:
+    """Records of one topic that have failed with one error, and which of them the program has looked at."""
+
+    __slots__ = ("at", "error", "logged", "merged", "seen", "topic")
+
+    def __init__(self, topic: str, error: BaseException, records: int, now: float) -> None:
+        self.topic: str = topic
+        self.error: BaseException = error
+        self.at: float = now
+        self.seen: bytearray = bytearray(records)  # 1 at a record's index, set by any thread
+        self.merged: int = 0  # further unseen records, which no future leads to
+        self.logged: bool = False
+
+    @property
+    def unseen(self) -> int:
+        """The number of records whose error the program has not got."""
+        return self.merged + self.seen.count(0)
+
+    def see_all(self) -> None:
+        """Notes that the program has got the error of all records."""
+        self.seen, self.merged = bytearray(b"\1" * len(self.seen)), 0
+
+
 class OutgoingBatch:
     """Records of one partition that are sent together.
 
@@ -23,8 +46,9 @@ class OutgoingBatch:
     """
 
     __slots__ = (
-        "base_offset", "born", "callbacks", "done", "encoded", "entries", "error", "in_flight", "log_append_time_ms",
-        "number", "partition", "parts", "retry_at", "sequence", "size", "topic", "torn", "tries", "trouble", "unsure",
+        "base_offset", "born", "callbacks", "done", "encoded", "entries", "error", "failure", "in_flight",
+        "log_append_time_ms", "number", "partition", "parts", "retry_at", "sequence", "size", "topic", "torn", "tries",
+        "trouble", "unsure",
     )  # fmt: skip
 
     def __init__(self, topic: str, partition: int, now: float, number: tuple[int, int]) -> None:
@@ -44,6 +68,7 @@ class OutgoingBatch:
         self.trouble: LogeionError | None = None  # the error of the last attempt
         self.done: bool = False
         self.error: LogeionError | None = None
+        self.failure: Failure | None = None  # set with ``error``, before ``done``
         self.base_offset: int = -1
         self.log_append_time_ms: int = -1
         self.callbacks: list[tuple[int, Done]] = []
@@ -60,6 +85,13 @@ class OutgoingBatch:
             start, found = next(part for part in reversed(batch.parts) if part[0] <= index)
             batch, index = found, index - start
         return batch, index
+
+    def look(self, index: int) -> LogeionError | None:
+        """The error of the record at ``index``, for the program: from now on the failure counts as seen."""
+        batch, index = self.part(index)
+        if batch.failure is not None:
+            batch.failure.seen[index] = 1
+        return batch.error
 
     def cut(self, most: int) -> list[OutgoingBatch]:
         """Cuts the batch into parts of at most ``most`` bytes before compression, each with its share of the sequence.

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Generator
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol, cast
 
 from logeion.wire.errors import LogeionError
 
+from ..arguments import checked_argument
 from ..telemetry import SENT, Span, error_type
 from .batches import OutgoingBatch
+from .failures import Failures
 
 log: logging.Logger = logging.getLogger("logeion.client")
 
@@ -29,7 +31,10 @@ class RecordMetadata(NamedTuple):
 
 
 class Delivery:
-    """The result of sending one record. Await it for the RecordMetadata; it raises the record's error."""
+    """The result of sending one record. Await it for the RecordMetadata; it raises the record's error.
+
+    An error that the program does not get by ``await``, ``result`` or ``exception`` is logged.
+    """
 
     __slots__ = ("_batch", "_index", "_timestamp_ms")
 
@@ -45,6 +50,10 @@ class Delivery:
 
     def exception(self) -> LogeionError | None:
         """The record's error; None if the record is acknowledged, or not done yet."""
+        return self._batch.look(self._index)
+
+    def peek(self) -> LogeionError | None:
+        """Internal: like ``exception``, but the failure does not count as seen by the program."""
         return self._batch.part(self._index)[0].error
 
     def result(self) -> RecordMetadata:
@@ -53,6 +62,7 @@ class Delivery:
         if not batch.done:
             raise asyncio.InvalidStateError("the record is not acknowledged yet")
         if batch.error is not None:
+            batch.look(index)
             raise batch.error
         offset = batch.base_offset + index if batch.base_offset >= 0 else -1
         stamp = batch.log_append_time_ms if batch.log_append_time_ms >= 0 else self._timestamp_ms
@@ -63,6 +73,8 @@ class Delivery:
 
         What the callback raises is only logged.
         """
+        if not callable(cast(object, callback)):
+            checked_argument("callback", callback, Callable)
         batch, index = self._batch.part(self._index)
         if batch.done:
             self._call_back(callback)
@@ -82,7 +94,13 @@ class Delivery:
         batch, index = self._batch.part(self._index)
         if not batch.done:
             arrived: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            batch.when_done(lambda _: None if arrived.done() else arrived.set_result(None), index)
+
+            def wake(_: OutgoingBatch) -> None:
+                if not arrived.done():
+                    self.exception()  # seen now, because another task's flush may end before this task runs
+                    arrived.set_result(None)
+
+            batch.when_done(wake, index)
             yield from arrived.__await__()
         return self.result()
 
@@ -90,14 +108,14 @@ class Delivery:
 class Outcome(Protocol):
     """A record that is acknowledged or has failed."""
 
-    def exception(self) -> BaseException | None: ...
+    def peek(self) -> BaseException | None: ...
 
     def result(self) -> RecordMetadata: ...
 
 
 def end_span(span: Span, outcome: Outcome) -> None:
     """Ends the span of sending a record."""
-    if (error := outcome.exception()) is None:
+    if (error := outcome.peek()) is None:
         place = outcome.result()
         span.stored(place.partition, place.offset)
     span.end(error)
@@ -109,18 +127,20 @@ def traced(delivery: Delivery, span: Span) -> Delivery:
     return delivery
 
 
-def count_sent(batch: OutgoingBatch) -> None:
-    """Adds a batch that is acknowledged or has failed to the metrics."""
+def note_done(failures: Failures, batch: OutgoingBatch) -> None:
+    """Adds a batch that is acknowledged or has failed to the metrics, and a failed one to ``failures``."""
     SENT.add(len(batch.entries), batch.topic, error_type(batch.error))
+    if batch.error is not None:
+        batch.failure = failures.add(batch.topic, batch.error, len(batch.entries))
 
 
-def as_bytes(data: Any) -> bytes | None:
+def as_bytes(data: Any, part: str) -> bytes | None:
     """A key or value for a topic without types, as bytes. Raises TypeError."""
     if data is None or type(data) is bytes:
         return data
     if isinstance(data, bytearray | memoryview):
         return bytes(data)
     raise TypeError(
-        f"a topic given as a str takes bytes, not {type(data).__name__}; "
+        f"{part}: a topic given as a str takes bytes, not {type(data).__name__}; "
         "use Topic(name, key=…, value=…) or a serializer"
     )

@@ -4,27 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import operator
 import time
+import weakref
 from collections.abc import Callable
+from functools import partial
 from typing import Any, TypeVar, overload
 
 from logeion.wire.compression import CODECS
 from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError
 
 from .. import clock, telemetry
+from ..arguments import checked_argument, checks_arguments
 from ..errors import BufferFullError, ClosedError, TransactionStateError
 from ..instance import own_id
 from ..net.cluster import Cluster
 from ..partitioner import Partitioner
 from ..registry.registered import Registered, UnregisteredError
-from ..topics import Topic
+from ..topics import Topic, TopicName
 from .accumulator import Accumulator, OutgoingBatch
 from .deliveries import Delivery as Delivery
 from .deliveries import RecordMetadata as RecordMetadata
-from .deliveries import as_bytes, count_sent, traced
+from .deliveries import as_bytes, note_done, traced
+from .failures import Failures
 from .placement import Placement
-from .record_bytes import GivenHeaders, checked_headers, checked_timestamp, size_bound
+from .record_bytes import GivenHeaders, checked_headers, checked_partition, checked_timestamp, size_bound
 from .record_bytes import Headers as Headers
 from .sender import REQUESTS_IN_FLIGHT, Sender
 from .sender import unsent as unsent
@@ -50,6 +53,7 @@ class Producer:
 
     _traced = False  # Logeion's own records and copies keep their headers as they are
 
+    @checks_arguments
     def __init__(
         self,
         cluster: Cluster,
@@ -57,19 +61,20 @@ class Producer:
         acks: str | int = "all",
         enable_idempotence: bool | None = None,
         linger_ms: float = 5,
-        batch_size: int = 1_000_000,
-        max_request_size: int = 4 * 1024 * 1024,
-        buffer_memory: int = 32 * 1024 * 1024,
+        batch_size: float = 1_000_000,
+        max_request_size: float = 4 * 1024 * 1024,
+        buffer_memory: float = 32 * 1024 * 1024,
         compression_type: str | None = None,
-        delivery_timeout_ms: int = 120_000,
-        request_timeout_ms: int = 30_000,
-        max_block_ms: int = 60_000,
+        delivery_timeout_ms: float = 120_000,
+        request_timeout_ms: float = 30_000,
+        max_block_ms: float = 60_000,
         partitioner: str | Partitioner = "murmur2",
         key_serializer: Callable[[Any], bytes | None] | None = None,
         value_serializer: Callable[[Any], bytes | None] | None = None,
         transactional_id: str | None = None,
-        transaction_timeout_ms: int = 60_000,
+        transaction_timeout_ms: float = 60_000,
         max_transaction_version: int = 2,
+        raise_on_failure: bool = False,
     ) -> None:
         """Sizes are in bytes, times in milliseconds. Raises ConfigError."""
         if acks not in ACKS:
@@ -122,7 +127,12 @@ class Producer:
             self._sender = TransactionSender(cluster, batches, self._placement, requests, request_timeout_s=timeout_s)
         self._loop = asyncio.get_running_loop()
         self._clock = clock.now
-        self._accumulator.on_done = count_sent
+        self.failures: Failures = self._sender.failures
+        """Internal: the failed records that the program has not looked at."""
+        self.failures.raises = raise_on_failure
+        self._accumulator.on_done = partial(note_done, self.failures)
+        # For a program that ends without closing the producer, and without cancelling the tasks of its loop.
+        self._last_log = weakref.finalize(self, self.failures.log_now)
         self._append = self._accumulator.append
         self._lines: Lines = {}
         self._closed = False
@@ -132,9 +142,12 @@ class Producer:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, error: object, traceback: object) -> None:
+        if kind is not None:
+            self.failures.raises = False  # they are logged, so that they do not hide the body's error
         # After an error in the body its records are still flushed; after a cancellation, closing must not wait.
         await self.close(flush=kind is None or issubclass(kind, Exception))
 
+    @checks_arguments
     async def prepare(self, topic: str | Topic[Any, Any], *, auto_create: bool = True) -> int:
         """Fetches the topic's metadata and registers its schemas, as ``send_nowait`` needs.
 
@@ -144,8 +157,6 @@ class Producer:
             if topic.schemas and not self._sender.ended:
                 await self._registered.register(topic)
             topic = topic.name
-        if not isinstance(topic, str):
-            raise TypeError(f"a topic is a str or a Topic, not {type(topic).__name__}")
         if self._sender.ended:
             raise ClosedError(self._sender.ended, self._sender.hint)
 
@@ -219,6 +230,10 @@ class Producer:
         state = self.transaction_state
         number = 0 if state is None else state.number
         span = None
+        if type(topic) is not str and type(topic) is not Topic:
+            checked_argument("topic", topic, TopicName)
+        if partition is not None:
+            partition = checked_partition(partition)
         try:
             with Turn(self._lines, topic.name if isinstance(topic, Topic) else topic) as turn:
                 try:
@@ -267,11 +282,13 @@ class Producer:
                 return topic.name, *self._registered.encode(topic, value, key)
             value, key = topic.encode(value, key)  # faster than a star
             return topic.name, value, key
+        if type(topic) is not str:
+            checked_argument("topic", topic, TopicName)
         if self._value_serializer is not None:
             value = self._value_serializer(value)
         if self._key_serializer is not None:
             key = self._key_serializer(key)
-        return topic, as_bytes(value), as_bytes(key)
+        return topic, as_bytes(value, "value"), as_bytes(key, "key")
 
     @overload
     def send_nowait(
@@ -342,6 +359,8 @@ class Producer:
         """
         count = self._partitions.get(topic)
         if count is None:
+            if partition is not None:
+                checked_partition(partition)
             raise UnknownTopicOrPartitionError(f"topic {topic!r} is not prepared: await producer.prepare({topic!r})")
         if self._sender.ended:
             raise ClosedError(self._sender.ended, self._sender.hint)
@@ -354,7 +373,7 @@ class Producer:
                     partition = self._sticky.partition(topic, count)
             else:
                 partition = self._placement.by_key(key, count)
-        elif not 0 <= (partition := operator.index(partition)) < count:
+        elif not 0 <= (partition := partition if type(partition) is int else checked_partition(partition)) < count:
             self._no_partition(topic, partition)
         batch, index, closed = self._append(topic, partition, key, value, headers, timestamp_ms, self._clock, movable)
         if closed or not index:
@@ -392,29 +411,51 @@ class Producer:
 
     async def room(self, size: int = 0) -> None:
         """Waits until the buffer is less than half full, so that ``size`` more bytes usually fit."""
-        await self._sender.room(size)
+        await self._sender.room(size if type(size) is int else checked_argument("size", size, float))
 
     async def flush(self) -> None:
         """Sends all records now and waits until each is acknowledged or has failed.
 
-        Does not wait for records that are sent meanwhile.
+        Does not wait for records that are sent meanwhile. With ``raise_on_failure`` it then raises the first error that
+        the program has not looked at.
         """
         await self._sender.flush()
+        self.failures.raise_unseen()
 
+    async def settle(self) -> None:
+        """Internal: ``flush``, without raising a record's error."""
+        await self._sender.flush()
+
+    def unsent_topics(self) -> set[str]:
+        """Internal: the topics of the unacknowledged records."""
+        return self._sender.unsent_topics()
+
+    @checks_arguments
     async def close(self, *, flush: bool = True, told: bool = False) -> None:
         """Closes the producer. Records that are not flushed fail with ClosedError.
 
-        A warning with their number is logged, unless ``told`` says that the caller has logged one.
+        A warning with their number is logged, unless ``told`` says that the caller has logged one. With
+        ``raise_on_failure`` the call then raises as ``flush`` does.
         """
         if self._closed:
             return
         if self._loop.is_closed():
             self._closed = True  # the sender ended with the loop, and logged the unsent records
-            return
-        try:
-            if flush:
-                await self.flush()
-        finally:
-            self._closed = True
-            self._registered.close()
-            await self._sender.end(warned=told)
+        else:
+            try:
+                try:
+                    if flush:
+                        await self._sender.flush()
+                finally:
+                    await self.end(told=told)
+            except BaseException:
+                self.failures.log_now()
+                raise
+        self.failures.finish()
+
+    async def end(self, *, told: bool) -> None:
+        """Internal: closes the producer without a flush. The caller calls ``failures.finish``."""
+        self._closed = True
+        self._last_log.detach()
+        self._registered.close()
+        await self._sender.end(warned=told)

@@ -7,14 +7,14 @@ ordinary record costs a few look-ups and one join instead of a call for each num
 from __future__ import annotations
 
 import operator
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from logeion.wire.batch import new_batch
 from logeion.wire.compression import compress
 
 Headers = Sequence[tuple[str, bytes | None]]
-GivenHeaders = Headers | Mapping[str, bytes | None]
+GivenHeaders = Sequence[tuple[str, bytes | str | None]] | Mapping[str, bytes | str | None]
 # timestamp in ms, key, value, headers
 Entry = tuple[int, bytes | None, bytes | None, Headers]
 
@@ -49,15 +49,20 @@ def size_bound(key: bytes | None, value: bytes | None, headers: Headers) -> int:
 
 
 def checked_headers(headers: Any) -> Headers:
-    """A checked copy of the headers, which are encoded only later, in another task. Raises TypeError, ValueError."""
+    """A checked copy of the headers, which are encoded only later, in another task. Text becomes UTF-8.
+
+    Raises TypeError, ValueError.
+    """
     found: list[tuple[str, bytes | None]] = []
-    if isinstance(headers, str | bytes):
+    if type(headers) not in (list, dict) and (isinstance(headers, str | bytes) or not isinstance(headers, Iterable)):
         raise TypeError(f"headers must be a dict or a list of (name, value), not {type(headers).__name__}")
     for header in headers.items() if hasattr(headers, "items") else headers:
         try:
+            if type(header) is str:
+                raise TypeError  # one of two characters would unpack
             name, content = header
         except (TypeError, ValueError):
-            raise TypeError(f"a header must be a pair (name, value), not {header!r}") from None
+            raise TypeError(f"headers: a header must be a pair (name, value), not {header!r}") from None
         if not isinstance(name, str):
             raise TypeError(f"a header's name must be a str, not {type(name).__name__}: {name!r}")
         if not name.isascii():
@@ -66,11 +71,19 @@ def checked_headers(headers: Any) -> Headers:
             except UnicodeEncodeError as cause:
                 raise ValueError(f"the header's name {name!r} cannot be encoded as UTF-8: {cause}") from None
         if content is not None and type(content) is not bytes:
-            if not isinstance(content, bytearray | memoryview):
-                raise TypeError(f"header {name!r}: the value must be bytes or None, not {type(content).__name__}")
-            content = bytes(content)
+            if not isinstance(content, str | bytes | bytearray | memoryview):
+                raise TypeError(f"headers: {name!r} must be bytes, a str or None, not {type(content).__name__}")
+            content = content.encode() if isinstance(content, str) else bytes(content)
         found.append((name, content))
     return found
+
+
+def checked_partition(partition: Any) -> int:
+    """The partition's number as an int. Raises TypeError."""
+    try:
+        return operator.index(partition)
+    except TypeError:
+        raise TypeError(f"partition must be a whole number or None, not {type(partition).__name__}") from None
 
 
 def checked_timestamp(timestamp_ms: Any) -> int:

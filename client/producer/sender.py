@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Coroutine, Hashable
+from collections.abc import Coroutine, Hashable, Iterable
 from typing import Any, cast
 from weakref import WeakSet
 
@@ -27,6 +27,7 @@ from ..net.cluster import ONE_LOOP, Cluster
 from ..net.connection import Connection
 from ..net.retries import advise, backoff_s
 from .accumulator import Accumulator, OutgoingBatch, Slot
+from .failures import CAUSES, Failures
 from .placement import Placement
 from .too_large import limit_of, of_one_record
 
@@ -55,6 +56,7 @@ class Sender:
         self.ended: str = ""
         self.hint: str = ""
         self.wake: asyncio.Event = asyncio.Event()
+        self.failures: Failures = Failures()
         self._cluster = cluster
         self._accumulator = accumulator
         self._placement = placement
@@ -74,6 +76,7 @@ class Sender:
         self._asking_id = False
         self._id_trouble: LogeionError | None = None
         self._dropped = 0
+        self._dropped_topics: set[str] = set()
         self._refreshing: asyncio.Task[None] | None = None
         self._metadata_quick = True
         self._refresh_wanted = False
@@ -89,6 +92,7 @@ class Sender:
         self._accumulator.abandon(error)
         self._task, self._requests, self._room, self._refresh_timer = None, set(), [], None
         self._unanswered.clear()
+        self.failures.forget()
 
     @property
     def started(self) -> bool:
@@ -149,14 +153,20 @@ class Sender:
         self.ended = self.ended or "the producer was closed"
         if self._refresh_timer is not None:
             self._refresh_timer.cancel()
+        self.failures.counted = True
+        self.failures.stop_timer()
         if self._accumulator.records and not warned:
-            log.warning("a producer was closed with %s", unsent(self._accumulator.records))
+            log.warning("a producer was closed with %s", unsent(self._accumulator.records, self.unsent_topics()))
         tasks = [*self._requests, *([self._task] if self._task is not None else [])]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         self._accumulator.fail_all(ClosedError("the producer was closed before this record was acknowledged"))
         self._release()
+
+    def unsent_topics(self) -> set[str]:
+        """The topics of the unacknowledged records."""
+        return {batch.topic for batch in self._accumulator.unsettled()} | self._dropped_topics
 
     def _stop(self, cause: BaseException) -> None:
         """Fails all records and accepts no more, after a defect in the client or the end of the event loop."""
@@ -167,7 +177,9 @@ class Sender:
             if left := self._accumulator.records + self._dropped:
                 why = "event loop ended" if isinstance(cause, asyncio.CancelledError) else f"sender failed ({cause!r})"
                 error = None if isinstance(cause, asyncio.CancelledError) else cause
-                log.warning("a producer's %s with %s", why, unsent(left), exc_info=error)
+                log.warning("a producer's %s with %s", why, unsent(left, self.unsent_topics()), exc_info=error)
+            self.failures.counted = True
+            self.failures.log_now()
         for task in self._requests:
             task.cancel()
         if self._task is not None and self._task is not asyncio.current_task():
@@ -410,6 +422,7 @@ class Sender:
             left = [batch for batch in batches if batch.in_flight]
             self._dropped += sum(len(batch.entries) for batch in left)
             for batch in left:
+                self._dropped_topics.add(batch.topic)
                 self._settle_failure(batch, closed)
             raise
         except Exception as cause:
@@ -481,6 +494,8 @@ def _unexpected(what: str, cause: Exception) -> ClientError:
     return error
 
 
-def unsent(records: int) -> str:
+def unsent(records: int, topics: Iterable[str]) -> str:
     """The words for this many unacknowledged records in a log line."""
-    return f"{records} unacknowledged records, which may be lost"
+    names = sorted(map(repr, topics))
+    shown = ", ".join(names[:CAUSES]) + (", …" if names[CAUSES:] else "")
+    return f"{records} unacknowledged records, which may be lost (topics: {shown})"

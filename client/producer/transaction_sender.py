@@ -23,6 +23,7 @@ from ..net.cluster import Cluster
 from ..net.connection import Connection
 from ..positions import TopicPartition
 from .accumulator import Slot
+from .failures import Failures
 from .placement import Placement
 from .sender import PRODUCE, Sender, log
 from .transaction_accumulator import TransactionAccumulator
@@ -32,7 +33,6 @@ from .transaction_state import Phase, TransactionState
 
 # How long a program that is ending waits for an abort. Without the abort, the transaction ends at its timeout.
 LAST_ABORT_S = 3.0
-ABORTED = "the program has aborted it"
 
 
 class TransactionSender(Sender):
@@ -51,6 +51,7 @@ class TransactionSender(Sender):
     ) -> None:
         super().__init__(cluster, accumulator, placement, acks=-1, request_timeout_s=request_timeout_s)
         self.state: TransactionState = accumulator.state
+        self.failures = Failures(self.state.known)
         self._ask = requests
         self._turn = asyncio.Lock()  # one call at a time
         self._sources: Sequence[TransactionSource] = ()
@@ -154,6 +155,10 @@ class TransactionSender(Sender):
     async def end(self, *, warned: bool) -> None:
         """Aborts an open transaction, so that readers need not wait for its timeout, and stops sending."""
         try:
+            is_open = self.state.phase is Phase.OPEN and self.state.failure is None and not self.ended
+            if is_open and (self.state.started or self._accumulator.records) and not self.failures.muted:
+                name = self.state.transactional_id
+                log.warning("producer %r was closed before its commit: the transaction's records are aborted", name)
             await self.abort_after(None)
         finally:
             await super().end(warned=warned)
@@ -199,7 +204,8 @@ class TransactionSender(Sender):
 
     async def _abort(self) -> None:
         self.state.phase = Phase.ABORTING
-        self.fail(ClientError(ABORTED))
+        self.state.abandon()
+        self.wake.set()
         sources, self._sources = self._sources, ()
         await _rewind(sources)
         if self._adding is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from weakref import WeakSet
 
 from logeion.wire.errors import (
     ClusterAuthorizationFailedError,
@@ -19,6 +20,7 @@ from logeion.wire.errors import (
 )
 
 from ..errors import (
+    ClientError,
     TransactionError,
     TransactionFailedError,
     TransactionFatalError,
@@ -44,7 +46,7 @@ EXPIRED = (
 )
 
 
-def check_settings(transactional_id: object, timeout_ms: int, max_version: int, idempotent: bool) -> None:
+def check_settings(transactional_id: object, timeout_ms: float, max_version: int, idempotent: bool) -> None:
     """Raises ConfigError for settings with which a producer cannot write transactions."""
     if not isinstance(transactional_id, str) or not transactional_id:
         raise ConfigError(f"transactional_id={transactional_id!r}: must be a str that is not empty")
@@ -78,6 +80,7 @@ class TransactionState:
         self.started: bool = False  # a request was sent, so the coordinator may know this transaction
         self.added: set[tuple[str, int]] = set()  # version 1: the partitions that the coordinator has confirmed
         self.failure: TransactionError | None = None
+        self.known: WeakSet[BaseException] = WeakSet()  # the failures that the program has got, or has asked for
 
     def expect(self, call: str, *phases: Phase) -> None:
         """Raises TransactionFatalError after a fatal error, and TransactionStateError in any other phase."""
@@ -98,6 +101,7 @@ class TransactionState:
     def raise_failure(self) -> None:
         """Raises the error that keeps the transaction from being committed, if there is one."""
         if self.failure is not None:
+            self.known.add(self.failure)
             raise self.failure.with_traceback(None)
 
     def begin(self) -> None:
@@ -120,6 +124,11 @@ class TransactionState:
             hint = "abort the transaction (`with` does that), and repeat its work in a new one"
             self.failure = self._error(TransactionFailedError, "the transaction has failed", cause, hint)
         return self.failure
+
+    def abandon(self) -> None:
+        """Notes that the program aborts the transaction. It need not be told that the unsent records fail."""
+        if self.failure is None and self.phase is not Phase.IDLE:
+            self.known.add(self.fail(ClientError("the program has aborted it")))
 
     def refused(self, call: str, cause: LogeionError) -> TransactionError:
         """The error of ``call``, whose InitProducerId or EndTxn has ended with ``cause``."""

@@ -10,6 +10,7 @@ from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
 from logeion.wire.reasons import Reason
 
 from .. import clock, telemetry
+from ..arguments import checks_arguments
 from ..errors import ClientError
 from ..forks import not_picklable, of_the_parent
 from ..net.cluster import Cluster
@@ -53,6 +54,7 @@ class Receipt:
             raise ClientError("a receipt of the blocking client cannot be awaited", "call receipt.result()")
         return self._confirmed().__await__()
 
+    @checks_arguments
     def result(self, timeout: float | None = None) -> None:
         """Waits for the broker's answer. Raises LockLostError, and TimeoutError after ``timeout`` seconds."""
         if self._home.run is None:
@@ -115,6 +117,7 @@ class Job(Generic[K, V]):
         """Marks the job as done: the queue does not deliver it again."""
         return self._end(ACK_ACCEPT)
 
+    @checks_arguments
     def release(self, reason: str | BaseException | None = None) -> Receipt:
         """Gives the job back for a retry by any worker, unless its attempts are used up.
 
@@ -122,6 +125,7 @@ class Job(Generic[K, V]):
         """
         return self._end(ACK_RELEASE, reason_of(reason))
 
+    @checks_arguments
     def reject(self, reason: str | BaseException | None = None) -> Receipt:
         """Fails the job without a retry. It becomes a dead letter if the queue has a dead-letter topic.
 

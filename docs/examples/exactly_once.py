@@ -96,7 +96,7 @@ def main() -> None:
         for name in (orders.name, invoices.name):
             client.admin.create_topic(name, partitions=1)
             stack.callback(client.admin.delete_topic, name)
-        with client.producer() as producer:
+        with client.producer(raise_on_failure=True) as producer:
             for number in range(1, last + 1):
                 producer.send(orders, Order(number, 1 + number % 5))
 

@@ -70,7 +70,7 @@ def main() -> None:
 
         mails = logeion.Topic(name, value=Mail)
         deadly = {chosen.mails * kill // (KILLS + 1) for kill in range(1, KILLS + 1)}
-        with client.producer() as producer:
+        with client.producer(raise_on_failure=True) as producer:
             producer.send(mails, Mail(-1, ""))
             for number in range(chosen.mails):
                 producer.send(mails, Mail(number, f"user{number}@example.org", number in deadly))

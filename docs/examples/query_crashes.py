@@ -49,7 +49,7 @@ def detect(event: streams.Record[str, Event], task: streams.Task) -> None:
 
 def serve(bootstrap: str, server: str, queries: list[str]) -> None:
     """One start of the server: it runs one query after the other, until a query takes it down."""
-    with logeion.connect(bootstrap) as client, client.producer(linger_ms=0) as producer:
+    with logeion.connect(bootstrap) as client, client.producer(linger_ms=0, raise_on_failure=True) as producer:
         producer.send(EVENTS, Event("started"), server)
         for sql in queries:
             producer.send(EVENTS, Event("submitted", sql), server).result(10)

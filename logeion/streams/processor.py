@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
 import msgspec
 
+from logeion.client.arguments import checks_arguments
 from logeion.client.topics import Topic
 from logeion.wire.errors import ConfigError
 
@@ -69,6 +70,7 @@ class Processor:
     All methods raise ConfigError.
     """
 
+    @checks_arguments
     def __init__(
         self, name: str, *, on_error: str = "stop", idle: float | None = 10.0, check_keys: bool = True
     ) -> None:
@@ -120,6 +122,7 @@ class Processor:
         self.states.append(table)
         return table
 
+    @checks_arguments
     def table_of(
         self,
         topic: Topic[K, V],

@@ -9,12 +9,13 @@ import re
 import secrets
 import sqlite3
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, Unpack
 
 from logeion.client import crashes, instance
 from logeion.client.aio.connecting import cluster_of
+from logeion.client.arguments import checks_arguments
 from logeion.client.settings import ClientSettings
 from logeion.wire.errors import ConfigError
 
@@ -28,9 +29,10 @@ from .stop_signals import noting_signals
 STATE_DIR = "logeion-state"
 
 
+@checks_arguments
 def run(
     processor: Processor,
-    bootstrap: str | None = None,
+    bootstrap: str | Sequence[str] | None = None,
     *,
     until: Literal["end"] | None = None,
     state_dir: str | os.PathLike[str] | None = None,

@@ -33,6 +33,7 @@ class Writer:
             "batch_size": FETCH_BYTES,
         }
         self.producer: Producer = Producer.of(cluster, OpenClients(), settings)
+        self.producer.failures.muted = True  # a failed record fails the commit, and its work is repeated
         self._cluster = cluster
         self._registered = Registered(cluster, cluster.deadline_s)
         self._partitions: dict[str, int] = {}

@@ -15,11 +15,14 @@ from typing import Any, NamedTuple, TypeVar, cast
 from logeion.actors.kinds import EACH_NODE, ROOT, WHILE_NEEDED, placed
 from logeion.actors.runtime import signals
 from logeion.client import clock
+from logeion.client.admin.admin import Configs
+from logeion.client.arguments import checks_arguments
 from logeion.client.blocking.background import background
 from logeion.client.errors import ClientError
 from logeion.client.net.addresses import parse_bootstrap
 from logeion.client.net.connection import Connection
 from logeion.client.net.metadata import Metadata, PartitionInfo
+from logeion.client.topics import TopicName, name_of
 from logeion.console.steering import LASTING, HostVerb, NetworkVerb, Order
 from logeion.host import descendants, living
 from logeion.testing.inject import SHARED, How, inject_actor_fault, steer
@@ -135,11 +138,13 @@ class Cluster(Running):
         where = "" if node is None else f" at node {node}"
         return _until(found, timeout_s, lambda: f"an actor {name!r}{where}; there are: {self._shown_actors()}")
 
-    def leader(self, topic: str, partition: int = 0, *, timeout_s: float = WITHIN_S) -> int:
+    @checks_arguments
+    def leader(self, topic: TopicName, partition: int = 0, *, timeout_s: float = WITHIN_S) -> int:
         """The node that leads the partition.
 
         Waits for a leader that was neither killed nor paused; raises AssertionError after ``timeout_s``.
         """
+        topic = name_of(topic)
 
         def led() -> int | None:
             found = self._partition(topic, partition)
@@ -147,9 +152,10 @@ class Cluster(Running):
 
         return _until(led, timeout_s, lambda: f"a leader of {topic}[{partition}]; {self._partition(topic, partition)}")
 
-    def isr(self, topic: str, partition: int = 0) -> set[int]:
+    @checks_arguments
+    def isr(self, topic: TopicName, partition: int = 0) -> set[int]:
         """The nodes in the partition's ISR now; empty if no node answers or knows the partition."""
-        found = self._partition(topic, partition)
+        found = self._partition(name_of(topic), partition)
         return set() if found is None else set(found.in_sync)
 
     # Faults
@@ -291,12 +297,13 @@ class Cluster(Running):
         self.wait_healthy()
         self._touched = False
 
+    @checks_arguments
     def topic(
         self,
         partitions: int = 1,
         *,
-        configs: Mapping[str, str] | None = None,
-        name: str = "",
+        configs: Configs | None = None,
+        name: TopicName = "",
         replication_factor: int = -1,
     ) -> str:
         """Creates a topic and returns its name: ``name``, or a unique one. Every running node can use it by then."""

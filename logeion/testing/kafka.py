@@ -9,17 +9,19 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
 from logeion.client import clock
-from logeion.client.admin.admin import Admin
+from logeion.client.admin.admin import Admin, Configs
 from logeion.client.admin.groups import GroupInfo, Groups
+from logeion.client.arguments import checks_arguments
 from logeion.client.blocking.background import background
 from logeion.client.codecs.difference import difference
 from logeion.client.consumer.consumer import Consumer
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import Start, TopicPartition
 from logeion.client.producer.producer import Producer, RecordMetadata
+from logeion.client.producer.record_bytes import checked_headers
 from logeion.client.registry.readers import Readers, SchemaNeededError
 from logeion.client.security import PLAINTEXT
-from logeion.client.topics import Topic
+from logeion.client.topics import Topic, TopicName, name_of
 from logeion.wire.errors import KafkaError, LogeionError, UnknownTopicOrPartitionError
 
 # Faults do not apply to the requests of this client.
@@ -47,6 +49,7 @@ class Read(NamedTuple):
     """The record's timestamp, in milliseconds since 1970."""
 
 
+@checks_arguments
 class Kafka:
     """Simple calls to the Kafka at ``bootstrap``. Other clients can use it at the same time.
 
@@ -68,12 +71,12 @@ class Kafka:
         self,
         partitions: int = 1,
         *,
-        configs: Mapping[str, str] | None = None,
-        name: str = "",
+        configs: Configs | None = None,
+        name: TopicName = "",
         replication_factor: int = -1,
     ) -> str:
         """Creates a topic, ready to use, and returns its name: ``name``, or a unique one."""
-        name = name or f"test-{uuid.uuid4().hex[:12]}"
+        name = name_of(name) or f"test-{uuid.uuid4().hex[:12]}"
 
         async def work(cluster: Cluster) -> str:
             await Admin(cluster).create_topic(
@@ -85,7 +88,7 @@ class Kafka:
         self._topics.append(made)
         return made
 
-    def delete_topics(self, names: Iterable[str]) -> None:
+    def delete_topics(self, names: Iterable[TopicName]) -> None:
         """Deletes these topics. A topic that does not exist is no error."""
 
         async def delete(admin: Admin, name: str) -> None:
@@ -97,7 +100,7 @@ class Kafka:
         async def work(cluster: Cluster) -> None:
             await asyncio.gather(*(delete(Admin(cluster), name) for name in wanted))
 
-        wanted = list(names)
+        wanted = list(map(name_of, names))
         self._call(work)
         self._topics = [name for name in self._topics if name not in wanted]
 
@@ -109,7 +112,7 @@ class Kafka:
         value: Any = None,
         key: Any = None,
         *,
-        headers: Iterable[tuple[str, bytes | None]] | Mapping[str, bytes | None] = (),
+        headers: Mapping[str, bytes | str | None] | Iterable[Any] = (),
         partition: int | None = None,
     ) -> RecordMetadata:
         """Publishes one record and waits until it is acknowledged: topic, partition, offset, timestamp_ms."""
@@ -121,13 +124,8 @@ class Kafka:
                 await cluster.start()  # the brokers name their registry
             if self._producer is None:
                 self._producer = await Producer(cluster, linger_ms=0).__aenter__()
-            return await self._producer.send(
-                topic,
-                value,
-                key,
-                headers=headers if isinstance(headers, Mapping) else list(headers),
-                partition=partition,
-            )
+            either: Any = topic  # each overload of ``send`` takes one of the two types
+            return await self._producer.send(either, value, key, headers=checked_headers(headers), partition=partition)
 
         return self._call(work)
 
@@ -205,11 +203,11 @@ class Kafka:
 
         return self._call(work, timeout_s + CALL_S)
 
-    def offset(self, group: str, topic: str, partition: int = 0) -> int | None:
+    def offset(self, group: str, topic: TopicName, partition: int = 0) -> int | None:
         """The group's committed offset, which is that of the next record to read. None if there is none."""
 
         async def work(cluster: Cluster) -> int | None:
-            return (await Groups(cluster).group_offsets(group)).get(TopicPartition(topic, partition))
+            return (await Groups(cluster).group_offsets(group)).get(TopicPartition(name_of(topic), partition))
 
         return self._call(work)
 
@@ -249,7 +247,7 @@ class Kafka:
 
 
 async def _records(cluster: Cluster, topic: str | Topic[Any, Any], start: Start) -> list[Read]:
-    topic = topic.name if isinstance(topic, Topic) else topic
+    topic = name_of(topic)
     await cluster.topic(topic, fresh=True)
     found = []
     async with Consumer(cluster, fetch_max_wait_ms=50) as consumer:

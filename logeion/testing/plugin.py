@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 import pytest
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from logeion import Client
     from logeion.aio import Client as AsyncClient
+    from logeion.client.admin.admin import Configs
+    from logeion.client.topics import TopicName
 
     from .clusters import Cluster
     from .faults import Faults
@@ -40,8 +40,8 @@ class TopicFactory(Protocol):
         self,
         partitions: int = 1,
         *,
-        configs: Mapping[str, str] | None = None,
-        name: str = "",
+        configs: Configs | None = None,
+        name: TopicName = "",
         replication_factor: int = -1,
     ) -> str:
         """Creates a topic. ``configs`` have Kafka's names. A ``replication_factor`` of -1 is the broker's default."""
@@ -170,8 +170,8 @@ def logeion_topic(_logeion_of_test: Kafka) -> Iterator[TopicFactory]:
     def make(
         partitions: int = 1,
         *,
-        configs: Mapping[str, str] | None = None,
-        name: str = "",
+        configs: Configs | None = None,
+        name: TopicName = "",
         replication_factor: int = -1,
     ) -> str:
         topic = kafka.topic(partitions, configs=configs, name=name, replication_factor=replication_factor)

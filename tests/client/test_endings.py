@@ -187,5 +187,6 @@ def test_a_program_that_exits_does_not_wait_long_for_a_broker_and_says_what_is_l
     done = subprocess.run(command, capture_output=True, text=True, timeout=40)
     assert done.returncode == 3
     assert done.stderr == (
-        "WARNING:logeion.client:a producer was closed with 1 unacknowledged records, which may be lost\n"
+        "WARNING:logeion.client:a producer was closed with 1 unacknowledged records, which may be lost "
+        f"(topics: {topic!r})\n"
     )

@@ -25,9 +25,9 @@ def test_the_doctest_holds() -> None:
     assert doctest.testmod(instance).failed == 0
 
 
-def test_the_runners_brokers_and_id_count_only_in_an_instance(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_runners_id_counts_only_in_an_instance_and_its_brokers_everywhere(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(instance.BOOTSTRAP, "127.0.0.1:1")
-    assert (cluster_settings({})[0], instance.own_id("tx")) == ("localhost:9092", "tx")
+    assert (cluster_settings({})[0], instance.own_id("tx")) == ("127.0.0.1:1", "tx")
     monkeypatch.setenv(instance.INSTANCE, "pay.a.1")
     assert (cluster_settings({})[0], instance.own_id(instance.own_id("tx"))) == ("127.0.0.1:1", "tx.pay.a.1")
 

@@ -131,7 +131,7 @@ until = partial(async_polling.until, seconds=5)
 # Mistakes of the program: each is told where it is made, and costs nothing else
 
 MISTAKES: list[tuple[dict[str, Any], type[Exception], str]] = [
-    ({"headers": [("a", "text")]}, TypeError, "header 'a': the value must be bytes or None, not str"),
+    ({"headers": [("a", 7)]}, TypeError, "headers: 'a' must be bytes, a str or None, not int"),
     ({"headers": [(b"a", b"1")]}, TypeError, "a header's name must be a str, not bytes"),
     ({"headers": ["name"]}, TypeError, "a pair"),
     ({"headers": "a=1"}, TypeError, "not str"),
@@ -142,7 +142,7 @@ MISTAKES: list[tuple[dict[str, Any], type[Exception], str]] = [
     ({"timestamp_ms": -1}, ValueError, "from 0 to"),
     ({"timestamp_ms": 1 << 63}, ValueError, "from 0 to"),
     ({"partition": "0"}, TypeError, "."),
-    ({"partition": 0.0}, TypeError, "integer"),
+    ({"partition": 0.0}, TypeError, "partition must be a whole number"),
 ]
 
 

@@ -80,7 +80,7 @@ def test_old_versions_are_deleted_and_a_changed_history_gives_no_wrong_answer() 
 
 @pytest.mark.parametrize("options", [{"history": 0.5}, {"history": DAY, "everywhere": True}])
 def test_a_wrong_history_is_refused(options: dict[str, Any]) -> None:
-    with pytest.raises(ConfigError, match="history="):
+    with pytest.raises(ConfigError, match="history"):
         pricing([], **options)
 
 

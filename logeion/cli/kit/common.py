@@ -16,6 +16,7 @@ from click.core import ParameterSource
 from logeion.cli.kit import profiles
 from logeion.cli.kit.hints import again, hint_for, hint_for_no_connection
 from logeion.cli.kit.terminal import in_line, leave, note, on_terminal, person_at_stdin, say, say_json, writing
+from logeion.profile_files import MISTAKEN_VARIABLES
 from logeion.spelling import table
 
 if TYPE_CHECKING:
@@ -27,7 +28,6 @@ UNHEALTHY = 10
 INTERRUPTED = 130
 # In the context's ``meta``: the command has said what it is about to change.
 NAMED = "logeion.named"
-_MISTAKEN_VARIABLES = ("LOGEION_BOOTSTRAP_SERVERS", "LOGEION_BOOTSTRAP_SERVER", "LOGEION_BROKERS")
 
 F = TypeVar("F", bound=Callable[..., Any])
 T = TypeVar("T")
@@ -93,7 +93,7 @@ def _addresses(context: click.Context, option: click.Parameter, text: str) -> st
         profile = profiles.current()
         profile.check_address()
         if (profile.remembered or not profile.bootstrap) and source is ParameterSource.DEFAULT:
-            for name in filter(os.environ.get, _MISTAKEN_VARIABLES):
+            for name in filter(os.environ.get, MISTAKEN_VARIABLES):
                 raise click.UsageError(f"{name} in the environment is not read: call it LOGEION_BOOTSTRAP, or add -b")
         text = profile.bootstrap or text
     return ",".join(text.replace(",", " ").split())

@@ -50,6 +50,7 @@ class Publishing:
         Raises BadLineError after the records before the bad line are answered. SIGTERM cancels ``run`` as Ctrl-C does,
         so that a service that is stopped does not lose the lines that it has read.
         """
+        producer.failures.muted = True  # ``outcome`` has them
         task = asyncio.current_task()
         assert task is not None
         with suppress(NotImplementedError, RuntimeError):  # signal handlers need Unix and the main thread

@@ -18,6 +18,7 @@ from logeion.client.admin.access import (
     SALT_BYTES,
     checked_result,
 )
+from logeion.client.arguments import checks_arguments
 from logeion.wire import acls as words
 from logeion.wire import apis, scram
 from logeion.wire.errors import for_code
@@ -187,6 +188,7 @@ class AccessCalls(ABC):
                 request.upsertions.append(apis.ScramCredentialUpsertion(alteration.user, alteration.mechanism, *secret))
         return {row.user: _error_text(row) for row in self._call(ALTER_USERS, request).results}
 
+    @checks_arguments
     def describe_user_scram_credentials(self, users: Iterable[str] | None = None) -> dict[str, dict[str, Any]]:
         """The "error" and the "credential_infos" of these users, or of all users."""
         request = apis.DescribeUserScramCredentialsRequest([*map(apis.UserName, users or ())])

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from logeion.client import clock, instance
+from logeion.client import clock
 from logeion.client.admin.admin import (
     CREATE_PARTITIONS,
     CREATE_TOPICS,
@@ -22,6 +22,7 @@ from logeion.client.admin.admin import (
     Admin,
 )
 from logeion.client.admin.groups import Groups
+from logeion.client.arguments import checks_arguments
 from logeion.client.blocking.background import own_cluster
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.net.cluster import METADATA
@@ -140,7 +141,6 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
 
     def __init__(self, **configs: Any) -> None:
         settings = taken("KafkaAdminClient", set(), configs)
-        settings.setdefault("bootstrap_servers", instance.bootstrap())
         with translated():
             self._background, self._cluster = own_cluster(checked(ClientSettings, settings))
         self._admin = Admin(self._cluster)
@@ -225,6 +225,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
             self.wait_for_topics([topic.name for topic in wanted])
         return answer
 
+    @checks_arguments
     def wait_for_topics(self, topic_names: Iterable[str], timeout_ms: float = 10_000) -> None:
         """Waits until all partitions of these topics have leaders. Raises KafkaTimeoutError."""
         names, until = list(topic_names), clock.now() + timeout_ms / 1000
@@ -238,6 +239,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
                 raise KafkaTimeoutError(f"topics {names} are not ready within {timeout_ms:g} ms")
             time.sleep(0.02)
 
+    @checks_arguments
     def delete_topics(
         self, topics: Iterable[str], timeout_ms: int | None = None, raise_errors: bool = True
     ) -> dict[str, Any]:
@@ -257,6 +259,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         """The names of all topics."""
         return [topic["name"] for topic in self.describe_topics()]
 
+    @checks_arguments
     def describe_topics(self, topics: Iterable[str] | None = None) -> list[dict[str, Any]]:
         """These topics (None: all) with their partitions. A topic that does not exist has an error code."""
         wanted = None if topics is None else [apis.MetadataRequestTopic(name=name) for name in topics]
@@ -403,6 +406,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         self._run(self._offsets.commit(group_id, wanted, notes))
         return dict.fromkeys(wanted)
 
+    @checks_arguments
     def delete_groups(self, group_ids: Iterable[str], group_coordinator_id: int | None = None) -> dict[str, str]:
         """Deletes groups. Returns "OK" or the name of the error for each."""
         found = {}

@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any, cast
 
-from logeion.client import clock, instance
+from logeion.client import clock
 from logeion.client.aio.subscriber import Subscriber
 from logeion.client.blocking.background import closed, log, opened, own_cluster
 from logeion.client.blocking.consumer import on_thread
@@ -97,7 +97,6 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._value = deserializer(settings.pop("value_deserializer", None))
         self._max_poll_records: int = settings.pop("max_poll_records", 500)
         self._timeout_s: float = settings.pop("consumer_timeout_ms", float("inf")) / 1000
-        settings.setdefault("bootstrap_servers", instance.bootstrap())
         strategy = settings.get("partition_assignment_strategy")
         if strategy is not None:
             settings["partition_assignment_strategy"] = [getattr(assignor, "name", assignor) for assignor in strategy]

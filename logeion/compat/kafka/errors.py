@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 from logeion.client.errors import (
     BufferFullError,
+    CallbackWaitError,
     ClientError,
     ClosedError,
     ConnectError,
@@ -71,7 +72,7 @@ def translated() -> Iterator[None]:
         yield
     except (DeadlineError, BufferFullError, TimeoutError, TransactionPendingError) as error:
         raise KafkaTimeoutError(said(error), getattr(error, "hint", "")) from error
-    except (ClosedError, TransactionStateError) as error:
+    except (CallbackWaitError, ClosedError, TransactionStateError) as error:
         raise IllegalStateError(said(error), error.hint) from error
     except TransactionError as error:
         # Programs catch the broker's own error, such as ProducerFencedError.

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from logeion.client import instance
-from logeion.client.blocking.background import leaving_s, own_cluster
+from logeion.client.arguments import checks_arguments
+from logeion.client.blocking.background import own_cluster
 from logeion.client.blocking.producer import Producer, SendFuture
 from logeion.client.consumer.group_offsets import CommittedOffset
+from logeion.client.producer.record_bytes import checked_headers
 from logeion.client.producer.transaction_offsets import GroupIdentity
 from logeion.client.settings import StandaloneProducerSettings, checked
+from logeion.client.topics import TopicName, name_of
 
 from .configs import serializer, taken
 from .errors import IllegalStateError, translated
@@ -31,6 +33,7 @@ KNOWN = {
     "buffer_memory",
     "transactional_id",
     "transaction_timeout_ms",
+    "raise_on_failure",  # not one of kafka-python's
 }
 
 
@@ -104,7 +107,6 @@ class KafkaProducer:
         self._value = serializer(settings.pop("value_serializer", None))
         settings.setdefault("linger_ms", 0)
         settings.setdefault("batch_size", 16_384)
-        settings.setdefault("bootstrap_servers", instance.bootstrap())
         if settings.get("acks") == -1:
             settings["acks"] = "all"
         if settings.get("acks", "all") != "all":
@@ -114,7 +116,7 @@ class KafkaProducer:
             settings["partitioner"] = _adapted(partitioner)
         self._closed = False
         with translated():
-            checked(StandaloneProducerSettings, settings)
+            settings = checked(StandaloneProducerSettings, settings)
             self._background, self._cluster = own_cluster(settings)
             try:
                 self._producer = Producer.of(self._cluster, self._background, settings)
@@ -126,7 +128,7 @@ class KafkaProducer:
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
-        self.close(leaving_s(kind))
+        self._close(lambda: self._producer.leave(kind))
 
     def send(
         self,
@@ -143,7 +145,7 @@ class KafkaProducer:
         """
         if self._closed:
             raise IllegalStateError("KafkaProducer already closed!")
-        pairs = list(headers or ())
+        pairs = list(checked_headers(headers)) if headers else []
         data = value if self._value is None else self._value(topic, pairs, value)
         key_data = key if self._key is None else self._key(topic, pairs, key)
         for what, payload in (("value", data), ("key", key_data)):
@@ -194,10 +196,11 @@ class KafkaProducer:
         with translated():
             self._producer.abort_transaction()
 
-    def partitions_for(self, topic: str) -> set[int]:
+    @checks_arguments
+    def partitions_for(self, topic: TopicName) -> set[int]:
         """The partitions of this topic. Raises UnknownTopicOrPartitionError."""
         with translated():
-            info = self._background.run(self._cluster.topic(topic))
+            info = self._background.run(self._cluster.topic(name_of(topic)))
         return {partition.index for partition in info.partitions}
 
     def bootstrap_connected(self) -> bool:
@@ -208,13 +211,21 @@ class KafkaProducer:
         """An empty dictionary: this client keeps no metrics."""
         return {}
 
+    @checks_arguments
     def close(self, timeout: float | None = None) -> None:
         """Flushes for at most ``timeout`` seconds, then closes the producer."""
+        self._close(lambda: self._producer.close(timeout))
+
+    def _close(self, close_producer: Callable[[], None]) -> None:
         if self._closed:
             return
+        with translated():
+            if not self._background.elsewhere:
+                self._background.check_may_wait()
         self._closed = True
         try:
-            self._producer.close(timeout)
+            with translated():
+                close_producer()
         finally:
             self._background.end(self._cluster.close())
 

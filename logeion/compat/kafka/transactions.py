@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.transaction_info import OPEN_STATES
 from logeion.client.admin.transactions import LIST_TRANSACTIONS, listed, producers_at, write_abort
+from logeion.client.arguments import checks_arguments
 from logeion.client.net.cluster import Cluster
 from logeion.wire.apis import ListTransactionsRequest
 from logeion.wire.errors import UnsupportedVersionError
@@ -108,6 +109,7 @@ class TransactionCalls:
     _cluster: Cluster
     _run: Callable[..., Any]
 
+    @checks_arguments
     def list_transactions(
         self,
         broker_ids: Collection[int] | None = None,
@@ -138,6 +140,7 @@ class TransactionCalls:
             for node in (self._cluster.metadata.brokers if broker_ids is None else broker_ids)
         }
 
+    @checks_arguments
     def describe_transactions(self, transactional_ids: Iterable[str]) -> dict[str, TransactionDescription]:
         """The transaction of each id. Raises TransactionalIdNotFoundError."""
         found = [self._run(self._admin.transaction(name)) for name in transactional_ids]

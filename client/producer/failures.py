@@ -1,0 +1,136 @@
+"""Failed records whose error the program has not looked at: they are logged, and on request raised."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Container, Iterable
+
+from .. import clock
+from ..errors import ClosedError
+from .batches import Failure
+
+log: logging.Logger = logging.getLogger("logeion.client")
+
+# How long the program may take to look at a failure before it is logged.
+GRACE_S = 1.0
+# The least time between two log lines of an open producer.
+INTERVAL_S = 10.0
+# The most causes that one line names.
+CAUSES = 5
+# With more failures than this, those of one topic and kind are merged. Looking at them then no longer counts.
+KEPT = 10_000
+
+
+class Failures:
+    """The failures of one producer. ``add`` runs on the producer's loop; any thread may call the other methods."""
+
+    def __init__(self, known: Container[BaseException] = ()) -> None:
+        """``known`` has the errors that the program has got in another way: from a call of a transaction."""
+        self.raises: bool = False  # the setting ``raise_on_failure``
+        self.muted: bool = False  # the producer's user reports all failures itself
+        self.counted: bool = False  # a warning has counted the records that fail because the producer ends
+        self._known = known
+        self._kept: list[Failure] = []
+        self._timer: clock.Timer | None = None
+        self._quiet_until = 0.0
+
+    def add(self, topic: str, error: BaseException, records: int) -> Failure:
+        """Notes that these records have failed. Their futures mark them as seen in the result."""
+        failure = Failure(topic, error, records, clock.now())
+        if not self.muted:
+            if len(self._kept) >= KEPT:
+                self._shorten()
+            self._kept.append(failure)
+            if self._timer is None and not self.counted:
+                self._log_after(failure)
+        return failure
+
+    def raise_unseen(self) -> None:
+        """With ``raises``, raises the first error that the program has not seen. Its note counts the other ones."""
+        if self.raises and (unseen := self._unseen()):
+            error = unseen[0].error
+            error.add_note(_summary(unseen))
+            for failure in unseen:
+                failure.see_all()
+            raise error
+
+    def finish(self) -> None:
+        """Raises or logs what is left at the producer's end."""
+        self.raise_unseen()
+        self.log_now()
+
+    def log_now(self) -> None:
+        """Logs what is not logged yet, without waiting for the program or the interval."""
+        self._log(self._unseen())
+
+    def stop_timer(self) -> None:
+        """Ends the logging by time. It runs on the producer's loop."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def forget(self) -> None:
+        """Drops all failures in a forked child: the parent process reports them."""
+        self._kept = []
+
+    def _unseen(self) -> list[Failure]:
+        return [failure for failure in self._kept if failure.unseen and failure.error not in self._known]
+
+    def _log_after(self, failure: Failure) -> None:
+        self._timer = clock.Timer(max(failure.at + GRACE_S, self._quiet_until), self._log_due)
+
+    def _log_due(self) -> None:
+        self._timer = None
+        unseen, now = self._unseen(), clock.now()
+        self._kept = [failure for failure in unseen if self.raises or not failure.logged]
+        waiting = [failure for failure in unseen if not failure.logged]
+        due = [failure for failure in waiting if failure.at + GRACE_S <= now + clock.EARLY_S]
+        if due:
+            self._quiet_until = now + INTERVAL_S
+        if len(waiting) > len(due):
+            self._log_after(waiting[len(due)])
+        self._log(due)
+
+    def _log(self, failures: Iterable[Failure]) -> None:
+        new = [
+            failure
+            for failure in failures
+            if not failure.logged and not (self.counted and isinstance(failure.error, ClosedError))
+        ]
+        for failure in new:
+            failure.logged = True
+        if new:
+            log.error("%s", _summary(new))
+
+    def _shorten(self) -> None:
+        kept = self._unseen()
+        if len(kept) > KEPT // 2:
+            kept = _merged(f for f in kept if f.logged and self.raises) + _merged(f for f in kept if not f.logged)
+        self._kept = kept
+
+
+def _merged(failures: Iterable[Failure]) -> list[Failure]:
+    """One failure for each topic and class of error, with the first such error."""
+    found: dict[tuple[str, type], Failure] = {}
+    for failure in failures:
+        kind = failure.topic, type(failure.error)
+        if kind not in found:
+            found[kind] = Failure(failure.topic, failure.error, 0, failure.at)
+            found[kind].logged = failure.logged
+        found[kind].merged += failure.unseen
+    return list(found.values())
+
+
+def _summary(failures: Iterable[Failure]) -> str:
+    merged = _merged(failures)
+    parts = [
+        f"sending {_records(failure.unseen)} to topic {failure.topic!r} failed: "
+        f"{type(failure.error).__name__}: {failure.error}"
+        for failure in merged[:CAUSES]
+    ]
+    if rest := sum(failure.unseen for failure in merged[CAUSES:]):
+        parts.append(f"{_records(rest)} of other topics or with other errors failed too")
+    return "; ".join(parts)
+
+
+def _records(count: int) -> str:
+    return "1 record" if count == 1 else f"{count} records"
