@@ -23,7 +23,7 @@ from ..messages import (
     UseKafkaFormat,
 )
 from ..messages.exit_codes import EXIT_IDLE
-from ..messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
+from ..messages.groups import CROWDED, IDLE, KAFKA_FORMAT, UPKEEP
 from ..metadata.features import GROUP_VERSION, MIGRATING, all_support
 from ..rules.offsets_topic import coordinator_socket, index_socket
 from ..runtime.companion import CompanionShell
@@ -45,6 +45,8 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # How long an idle Coordinator waits for its gateways to hang up.
 GOODBYE_S = 0.5
+# How long a Coordinator stays idle if more than half of ``groups.coordinators_max`` ran at its start.
+CROWDED_IDLE_S = 1.0
 
 # With these requests the server assigns partitions, so it must know the topics first.
 NEED_TOPICS = (ConsumerHeartbeat, ShareHeartbeat, ChangeShareTopics)
@@ -117,13 +119,14 @@ class CoordinatorShell(StateLogShell):
         store, gone = await self._read(index, machine, end)
         if isinstance(machine.membership, (ConsumerGroup, ShareGroup)):
             await self._know_topics(machine)
+        idle_s = self.config.groups.idle_exit_ms / 1000
         service = GroupService(
             self.system,
             self.writer,
             machine,
             store=store,
             index=index,
-            idle_s=self.config.groups.idle_exit_ms / 1000,
+            idle_s=min(idle_s, CROWDED_IDLE_S) if CROWDED in self.spec.configs else idle_s,
             went_idle=self._went_idle,
         )
         service.on_state = self._tell_state

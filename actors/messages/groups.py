@@ -16,6 +16,9 @@ IDLE = "idle"
 # The setting in a Coordinator's spec that makes it remove expired offsets and then stop.
 UPKEEP = "upkeep"
 
+# The setting in a Coordinator's spec that says: the node runs many, so end soon if the group is idle.
+CROWDED = "crowded"
+
 # The setting in the spec of a Coordinator or group index that says: the cluster writes Kafka's record format.
 KAFKA_FORMAT = "kafka-format"
 

@@ -12,6 +12,7 @@ from logeion.client.admin.mirror_source import source_cluster
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import Metadata
 from logeion.wire.apis import MetadataResponse
+from logeion.wire.copies import CLIENT_ID
 from logeion.wire.errors import ConfigError, KafkaError, LogeionError
 from logeion.wire.mirrors import PAUSED, RUNNING, STOPS, MirrorDescription, PartitionStatus
 
@@ -24,11 +25,11 @@ from ..node.monitor.peers import Peers
 from . import shares
 from .copier import Copier
 from .ends import Place, ends_of
+from .memory import Memory
 from .sync import Sync
 
 log: logging.Logger = logging.getLogger(__name__)
 
-CLIENT_ID = "logeion-mirror"
 REQUEST_S = 15.0
 # The pauses between two looks: at the metadata, at the copier's stops, and at the ends of what is not being copied.
 FOLLOW_S, STOPS_S, ENDS_S = 0.05, 0.25, 2.0
@@ -57,10 +58,10 @@ class PinnedMetadata(Metadata):
 class LocalMirror:
     """It is replaced when the mirror's state or its access to the source changes."""
 
-    def __init__(self, stored: MirrorChanged, cluster: ClusterView, peers: Peers) -> None:
+    def __init__(self, stored: MirrorChanged, cluster: ClusterView, peers: Peers, memory: Memory) -> None:
         self.stored: MirrorChanged = stored
         self.name: str = stored.definition.name
-        self._cluster, self._run_dir = cluster, peers.run_dir
+        self._cluster, self._run_dir, self._memory = cluster, peers.run_dir, memory
         self.target: Cluster = UserCluster(peers, m.ConsoleClient(principal=None, host=m.MIRROR), REQUEST_S, CLIENT_ID)
         self._opened: list[Cluster] = [self.target]
         self._copier: Copier | None = None
@@ -102,6 +103,8 @@ class LocalMirror:
             active=lambda: self.fits(self._cluster.image.mirrors.get(self.name)),
             stopped=lambda: shares.stopped(self._cluster.image),
             confirm=lambda: self._cluster.confirmation.confirm(REQUEST_S),
+            promoted=lambda: shares.promoted(self._cluster.image),
+            memory=self._memory,
         )
 
     def report(self) -> MirrorDescription:

@@ -22,6 +22,7 @@ from logeion.wire.mirrors import OpenTransaction, PartitionStatus, PromotionRepo
 
 from .. import messages as m
 from ..gateway.core.requests import Deadline, ask_applied
+from . import shares
 from .ends import Place, ask_leaders, ends_of
 from .service import Mirrors
 
@@ -29,6 +30,8 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # The source's ends must stand still for this long.
 QUIET_S = 2.0
+# So long a group with members at the source must not commit. Consumers commit every five seconds by default.
+COMMITS_S = 6.0
 AGAIN_S = 0.1
 # A forced promotion waits this long for the source's first answer.
 SOURCE_S = 3.0
@@ -65,7 +68,7 @@ class Orderly:
         if mirror.stored.state == mirrors.PAUSED:
             raise _NotReady(f"it is paused; resume it, or {FORCE}")
         await mirror.source.start()
-        await mirror.sync.once()
+        await mirror.sync.once(groups=False)
         await cluster.confirmation.catch_up()
         places = [_place(row) for row in await self._progress()]
         ends = await self._ends(mirror.source, places)
@@ -83,9 +86,18 @@ class Orderly:
         )
         await self._check_stable(mirror.target, ends, "only in the copy", "--force aborts it")
         await mirror.sync.once(final=True)
-        problems, notes = list(mirror.sync.problems), list(mirror.sync.notes)
+        problems, notes = (
+            list(mirror.sync.problems),
+            [*mirror.sync.notes, *shares.left_out(cluster.image, mirror.stored)],
+        )
         if problems:
             raise _NotReady(f"{_some(problems, '; ')}; correct that, or {FORCE}")
+        if mirror.sync.reading:
+            # A member that has crashed or is static stays in its group for a while. Only a commit shows that it runs.
+            before = mirror.sync.reading
+            await asyncio.sleep(COMMITS_S)
+            if groups := await mirror.sync.moved_since(before):
+                raise _NotReady(f"groups still commit at the source ({_some(groups)}); stop their consumers first")
         await self._check_still(ends)
         # That round creates a topic anew if an operator has just deleted it here.
         if await self._ends(mirror.target, places) != ends:
@@ -143,11 +155,12 @@ def _behind(rows: list[PartitionStatus], ends: dict[Place, int]) -> list[str]:
 async def forced(service: Mirrors, name: str, deadline: Deadline) -> m.PromotionPrepared:
     """Pause the mirror, and find what may be missing. Only the metadata quorum must answer. Raises KafkaError."""
     before = service.named(name).stored
-    last = {_place(row): row for row in (await service.describe(name)).partitions}
+    running = await service.describe(name)
+    last = {_place(row): row for row in running.partitions}
     await ask_applied(service.cluster, m.ChangeMirror(change=mirrors.Pause(name)), m.Recorded, deadline)
     mirror, source = service.named(name), None
-    problems: list[str] = []
-    notes: list[str] = []
+    # Without a final round, the last one must tell which groups and queues have not followed.
+    problems, notes = list(running.problems), running.notes
     try:
         async with asyncio.timeout(deadline.left / 3):
             await asyncio.wait_for(mirror.source.start(), SOURCE_S)
@@ -157,15 +170,15 @@ async def forced(service: Mirrors, name: str, deadline: Deadline) -> m.Promotion
                 problems.append("topics, settings and offsets of groups have not followed since the pause")
             else:
                 await mirror.sync.once(final=True)
-                problems += mirror.sync.problems
-                notes += mirror.sync.notes
+                problems = list(mirror.sync.problems)
+                notes = [*mirror.sync.notes, *shares.left_out(service.cluster.image, before)]
                 await service.cluster.confirmation.catch_up()
     except (LogeionError, OSError) as error:
         cause = str(error) or "no answer came in time"
         problems.append(f"the newest topics, settings and offsets of groups may be missing: {cause}")
     # Each node has ended its copier when it answers.
     paused = await service.describe(name)
-    problems += paused.problems
+    problems += [problem for problem in paused.problems if problem not in problems]
     places = [_place(row) for row in paused.partitions]
     source_ends = await ends_of(source, places, deadline.left / 3) if source else {}
     ends = await ends_of(mirror.target, places, deadline.left / 3)

@@ -15,6 +15,7 @@ from ..node.monitor.peers import Peers
 from ..rules.mirrors import mirror_named
 from . import shares
 from .local import LocalMirror
+from .memory import Memory
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -29,6 +30,7 @@ class Mirrors:
         self.cluster: ClusterView = cluster
         self.peers: Peers = peers
         self._running: dict[str, tuple[LocalMirror, asyncio.Task[None]]] = {}
+        self._memories: dict[str, Memory] = {}
 
     def follow(self) -> None:
         """Start and end mirrors after a change of the metadata."""
@@ -37,10 +39,12 @@ class Mirrors:
             if not mirror.fits(stored.get(name)):
                 del self._running[name]
                 task.cancel()
+        ids = [each.mirror_id for each in stored.values() if each.state != PROMOTED]
+        self._memories = {mirror_id: self._memories.get(mirror_id) or Memory() for mirror_id in ids}
         for name, wanted in stored.items():
             if wanted.state != PROMOTED and name not in self._running:
                 log.info("mirror %s of %s is %s", name, wanted.definition.source.bootstrap_servers, wanted.state)
-                mirror = LocalMirror(wanted, self.cluster, self.peers)
+                mirror = LocalMirror(wanted, self.cluster, self.peers, self._memories[wanted.mirror_id])
                 task = self.cluster.loop.create_task(mirror.run())
                 task.add_done_callback(raise_errors)
                 self._running[name] = (mirror, task)

@@ -6,12 +6,13 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from logeion.wire.copies import SOURCE_ID
+from logeion.client.admin.mirror_rules import left_out_note
+from logeion.wire.copies import MARK, SOURCE_ID
 from logeion.wire.mirrors import STARTING, UNKNOWN, MirrorDescription, PartitionStatus
 
 from ..metadata.image import MetadataImage
 from ..metadata.mirrors import MirrorChanged
-from ..rules.mirrors import copies_of
+from ..rules.mirrors import copies_of, marked_by
 from .machine import Assigned
 
 
@@ -33,6 +34,19 @@ def partitions(image: MetadataImage, name: str) -> Iterator[tuple[int, Assigned]
 def stopped(image: MetadataImage) -> set[tuple[str, int]]:
     """The partitions with a stored stop, by the names of their topics."""
     return {(topic.name, number) for topic_id, number in image.mirror_stops if (topic := image.topic_by_id(topic_id))}
+
+
+def promoted(image: MetadataImage) -> set[str]:
+    """The topics that were copies, and are writable now. They keep the id of their source."""
+    settings = ((topic.name, image.configs_of("topic", topic.name)) for topic in image.topics.values())
+    return {name for name, own in settings if own.get(SOURCE_ID) and not own.get(MARK)}
+
+
+def left_out(image: MetadataImage, mirror: MirrorChanged) -> list[str]:
+    """A note about the copies of an earlier mirror of this name that this one does not select, if there are any."""
+    definition = mirror.definition
+    names = [topic.name for topic in marked_by(image, definition.name) if not definition.selects(topic.name)]
+    return [left_out_note(definition.name, names)] if names else []
 
 
 def merged(
@@ -61,5 +75,5 @@ def merged(
         topics=[topic.name for topic in topics],
         partitions=rows,
         problems=problems,
-        notes=list(dict.fromkeys(note for report in answers.values() for note in report.notes)),
+        notes=[*dict.fromkeys(note for report in answers.values() for note in report.notes), *left_out(image, mirror)],
     )

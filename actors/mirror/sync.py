@@ -1,4 +1,4 @@
-"""Makes a mirror's topics, partitions, settings, group offsets and ACLs follow its source.
+"""Makes a mirror's topics, partitions, settings, group offsets, queues and ACLs follow its source.
 
 Each round reads both clusters, and changes what differs. So a round may be cut off or repeated, also on another node.
 ``client/admin/mirror_rules.py`` decides what follows.
@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import heapq
 import logging
+import math
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 
 from logeion.client.acls import Acl
@@ -18,6 +20,7 @@ from logeion.client.admin.admin import Admin
 from logeion.client.admin.copies import until_marked
 from logeion.client.admin.groups import GroupListing
 from logeion.client.admin.mirror_rules import TopicState, some
+from logeion.client.admin.queues import ALTER_OFFSETS, SHARE
 from logeion.client.consumer.group_offsets import OFFSET_COMMIT, CommittedOffset, GroupOffsets, R
 from logeion.client.consumer.scan import for_each
 from logeion.client.errors import ClientError, refusal, said
@@ -28,13 +31,31 @@ from logeion.wire.copies import MARK, SOURCE_ID
 from logeion.wire.fields import Struct
 from logeion.wire.mirrors import MirrorDefinition
 
+from . import queues
+from .memory import Memory
+
 log: logging.Logger = logging.getLogger(__name__)
 
 # The pause between two rounds. Within these limits it is PAUSE_FACTOR times as long as the last round.
 ROUND_S, ROUND_MAX_S, PAUSE_FACTOR = 2.0, 30.0, 4
 # How long one group may hold up a round.
 GROUP_S = 5.0
+GROUPS_AT_ONCE = 32
 PROBLEMS_MAX = 50
+# Unchanged offsets are committed again after this time, so that they do not expire right after a promotion. One round
+# does that for so many groups.
+RENEW_S, RENEWALS_MAX = 3600.0, 200
+# The most partitions that the final round names in its questions about all groups together.
+NAMED_MAX = 50_000
+# The notes about applications that would not go on. They name more than five.
+UNREADY = "groups or queues would skip or repeat work after a promotion"
+NO_WRITE = (
+    "the source has revoked these rights to write, so they are gone here too: grant them again if they are needed"
+)
+DENIED = "the source denies these users to write, and so does this cluster"
+ONLY_HERE = "ACLs that the source lacks are kept"
+HANDED = "the source's ACLs of applications that have moved here no longer follow, and these are missing here"
+LISTED = (UNREADY, NO_WRITE, DENIED, ONLY_HERE, HANDED)
 
 Offsets = dict[TopicPartition, CommittedOffset]
 
@@ -47,7 +68,7 @@ class _CheckedOffsets(GroupOffsets):
         self._check = check
 
     async def ask_once(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
-        if api_key == OFFSET_COMMIT:
+        if api_key in (OFFSET_COMMIT, ALTER_OFFSETS):
             # All that may take long comes before the check.
             node = self.coordinators.pop(group) if group in self.coordinators else await self._find(group)
             await self._cluster.connection(node)
@@ -61,6 +82,7 @@ class Sync:
 
     ``active`` is false once the mirror is promoted. Group offsets do not follow in ``stopped`` partitions: the same
     offset may name another record at the source. ``confirm`` waits until both are current, and is false if that fails.
+    ``promoted`` has the topics here that other mirrors have handed over.
     """
 
     def __init__(
@@ -72,9 +94,13 @@ class Sync:
         active: Callable[[], bool] = lambda: True,
         stopped: Callable[[], Collection[tuple[str, int]]] = tuple,
         confirm: Callable[[], Awaitable[bool]] | None = None,
+        promoted: Callable[[], Collection[str]] = tuple,
+        memory: Memory | None = None,
     ) -> None:
         self.problems: list[str] = []
         self.notes: list[str] = []
+        # The groups that had members at the source in the final round, and unread records, with their offsets.
+        self.reading: dict[str, Offsets] = {}
         self._definition, self._name = definition, definition.name
         self._source, self._target, self._admin = source, target, Admin(target)
         self._source_groups, self._groups = GroupOffsets(source), _CheckedOffsets(target, self._check_current)
@@ -83,8 +109,7 @@ class Sync:
         # The findings of the present round. Each note has the names that it is about.
         self._problems: list[str] = []
         self._notes: dict[str, list[str]] = {}
-        # Only an ACL that was seen at the source is ever deleted here.
-        self._seen_acls: set[Acl] = set()
+        self._promoted, self._memory = promoted, memory or Memory()
 
     async def run(self) -> None:
         """Makes rounds until it is cancelled."""
@@ -101,11 +126,11 @@ class Sync:
                     log.warning("mirror %s: %s", self._name, problem)
             await asyncio.sleep(pause_s)
 
-    async def once(self, final: bool = False) -> None:
+    async def once(self, final: bool = False, *, groups: bool = True) -> None:
         """One round. Raises LogeionError if a cluster does not answer.
 
-        The ``final`` round before a promotion accepts no offsets that a transaction may still change. It also commits
-        unchanged offsets, so that they do not expire right after the promotion.
+        The ``final`` round before a promotion accepts no offsets that a transaction may still change. In that round,
+        a group or queue that would skip or repeat work is a problem.
         """
         async with self._one_round:
             self._problems, self._notes = [], {}
@@ -118,12 +143,17 @@ class Sync:
             if acls is not None:
                 with self._trying("the ACLs do not follow"):
                     await self._follow_acls(acls, copies)
+            if not groups:
+                return
             with self._trying("group offsets do not follow"):
                 await self._follow_groups(copies, final)
             self.problems = sorted(self._problems)
             if (more := len(self.problems) - PROBLEMS_MAX) > 0:
                 self.problems[PROBLEMS_MAX:] = [f"there are {more} more problems"]
-            self.notes = [f"{text} ({some(names)})" for text, names in sorted(self._notes.items())]
+            self.notes = [
+                f"{text} ({some(names, PROBLEMS_MAX if text in LISTED else 5)})"
+                for text, names in sorted(self._notes.items())
+            ]
 
     @contextlib.contextmanager
     def _trying(self, what: str) -> Iterator[None]:
@@ -135,6 +165,12 @@ class Sync:
 
     def _note(self, text: str, name: str) -> None:
         self._notes.setdefault(text, []).append(name)
+
+    def _unready(self, name: str, problem: str, final: bool) -> None:
+        if final:
+            self._problems.append(problem)
+        else:
+            self._note(UNREADY, name)
 
     def _check_active(self) -> None:
         if not self._active():
@@ -173,11 +209,17 @@ class Sync:
                 if not may_add and not (name in here and rules.is_copy(self._name, here[name])):
                     continue
                 if name in here:
-                    await self._take_over(topic, here[name], defaults)
+                    # Only a retention that the mirror is known to have set may become shorter.
+                    by_operator = rules.own_retention(here[name]) not in ({}, self._memory.retention.get(name))
+                    wanted = self._keeping_retention(topic, here[name]) if by_operator else topic
+                    await self._take_over(wanted, here[name], defaults)
                     copies[name] = topic
-                    await self._adjust(topic, here[name], defaults)
+                    await self._adjust(wanted, here[name], defaults)
+                    if not by_operator:
+                        self._remember_retention(topic, defaults)
                 else:
                     marks = {MARK: self._name, SOURCE_ID: topic.topic_id}
+                    self._remember_retention(topic, defaults)
                     new.append(reads.new_topic(topic, rules.first_settings(topic, defaults) | marks))
         self._check_active()
         for result in await reads.create_topics(self._target, new):
@@ -190,7 +232,19 @@ class Sync:
         for name, topic in here.items():
             if name not in self._source.metadata.topics and rules.is_copy(self._name, topic):
                 self._note("topics that the source no longer shows are kept", name)
+        self._memory.retention = {name: set_ for name, set_ in self._memory.retention.items() if name in topics}
         return copies
+
+    def _keeping_retention(self, topic: TopicState, here: TopicState) -> TopicState:
+        self._memory.retention.pop(topic.name, None)
+        kept = rules.longer_retention(topic.settings, here.settings)
+        for name in kept:
+            self._note(rules.retention_note(name, topic, kept), topic.name)
+        return rules.with_settings(topic, kept)
+
+    def _remember_retention(self, topic: TopicState, defaults: Mapping[str, str]) -> None:
+        followed = rules.followed_settings(topic, defaults)
+        self._memory.retention[topic.name] = {name: followed[name] for name in rules.RETENTION if name in followed}
 
     async def _take_over(self, topic: TopicState, here: TopicState, defaults: Mapping[str, str]) -> None:
         """Makes an empty topic a copy, unless it is one. Raises LogeionError if it cannot be one.
@@ -231,96 +285,188 @@ class Sync:
     # Groups
 
     async def _follow_groups(self, copies: Mapping[str, TopicState], final: bool) -> None:
-        offsets = await self._source_offsets(copies, final)
-        if not offsets:
+        listed = {group.group: group for group in await Admin(self._source).groups()}
+        offsets = await self._source_offsets(
+            [group for group in listed.values() if not _is_queue(group)], copies, final
+        )
+        progress = await self._source_progress([name for name, group in listed.items() if _is_queue(group)], copies)
+        self.reading = {}
+        if not offsets and not progress:
             return
         copies, stopped = await self._unchanged(copies), set(self._stopped())
-        used = {where for committed in offsets.values() for where in committed}
+        used = {where for committed in (*offsets.values(), *progress.values()) for where in committed}
         partitions = [where for where in reads.partitions_of(copies.values()) if where in used and where not in stopped]
         await self._target.refresh(copies)
         ends = await (reads.all_offsets if final else reads.known_offsets)(self._target, partitions, reads.END)
         here = {group.group: group for group in await self._admin.groups()}
+        found = await self._groups.committed_of(offsets.keys() & here.keys(), deadline_s=GROUP_S)
+        now = asyncio.get_running_loop().time()
+        renewed = self._memory.renewed = {group: self._memory.renewed.get(group, -math.inf) for group in offsets}
+        oldest = heapq.nsmallest(RENEWALS_MAX, renewed, key=renewed.__getitem__)
+        due = {group for group in oldest if final or renewed[group] + RENEW_S < now}
 
         async def follow(group: str) -> None:
             with self._trying(f"the offsets of the group {group} do not follow"):
-                try:
-                    await self._commit(group, offsets[group], here.get(group), ends, final)
-                except errors.UnknownMemberIdError:
-                    self._note("groups with members here keep their own offsets", group)
+                ours = found.get(group, {})
+                if isinstance(ours, errors.LogeionError):
+                    raise ours
+                if group in due or group not in here:
+                    renewed[group] = now
+                ours = await self._commit(group, offsets[group], ours, here.get(group), ends, group in due)
+                if place := rules.misplaced(offsets[group], ours, ends):
+                    advice = "stop its members here" if _has_members(here.get(group)) else "see `logeion group reset`"
+                    self._unready(group, f"the group {group} has {place}: {advice}", final)
+                elif any(
+                    where in ends and ours[where].offset > theirs.offset for where, theirs in offsets[group].items()
+                ):
+                    self._note("groups have read further here than at the source, and are not moved back", group)
+                if final and _has_members(listed[group]):
+                    self._note("groups still have members at the source, whose later commits are lost", group)
+                    if any(theirs.offset < ends.get(where, 0) for where, theirs in offsets[group].items()):
+                        self.reading[group] = offsets[group]
 
-        await for_each(sorted(offsets), follow)
-        self._groups.coordinators = {name: node for name, node in self._groups.coordinators.items() if name in offsets}
+        async def follow_queue(name: str) -> None:
+            with self._trying(f"the progress of the queue {name} does not follow"):
+                known = self._memory.queues.setdefault(name, {})
+                queue = queues.Follower(name, self._source, self._target, self._groups, known, self._check_current)
+                await queue.follow(progress[name], ends, has_workers=_has_members(here.get(name)))
+                if final and _has_members(listed[name]):
+                    await queue.check_workers(progress[name], ends)
+                if queue.unready:
+                    self._unready(name, f"the queue {name} {queue.unready}", final)
+                for text in queue.notes:
+                    self._note(text, name)
 
-    async def _source_offsets(self, copies: Mapping[str, TopicState], final: bool) -> dict[str, Offsets]:
-        groups = {group.group: group for group in await Admin(self._source).groups()}
-        calls, offsets = self._source_groups, {}
-        calls.coordinators = {name: node for name, node in calls.coordinators.items() if name in groups}
-        # Kafka tells of a first commit in an open transaction only if the request names its partition.
-        asked = reads.partitions_of(copies.values()) if final else None
+        await for_each(sorted(offsets), follow, at_once=GROUPS_AT_ONCE)
+        self._memory.queues = {name: known for name, known in self._memory.queues.items() if name in listed}
+        await for_each(sorted(progress), follow_queue)
+        self._groups.coordinators = {name: node for name, node in self._groups.coordinators.items() if name in listed}
 
-        async def read(group: GroupListing) -> None:
-            if group.kind.lower() == "share":
-                self._note("the progress of queues is not copied", group.group)
-                return
-            with self._trying(f"the offsets of the group {group.group} cannot be read at the source"):
-                committed = await calls.committed(group.group, asked, stable=final, deadline_s=GROUP_S)
-                if followed := {where: offset for where, offset in committed.items() if where.topic in copies}:
-                    offsets[group.group] = followed
-                    if final and _has_members(group):
-                        self._note("groups still have members at the source, whose later commits are lost", group.group)
-
-        await for_each(groups.values(), read)
+    async def _source_offsets(
+        self, groups: list[GroupListing], copies: Mapping[str, TopicState], final: bool
+    ) -> dict[str, Offsets]:
+        calls, names, offsets = self._source_groups, {group.group for group in groups}, {}
+        calls.coordinators = {name: node for name, node in calls.coordinators.items() if name in names}
+        found = {}
+        if final:
+            # Kafka tells of a first commit in an open transaction only if the request names its partition. With many
+            # groups that takes too long for all, and such a transaction is most likely that of a member.
+            asked = reads.partitions_of(copies.values())
+            first = sorted(groups, key=_has_members, reverse=True)[: NAMED_MAX // max(len(asked), 1)]
+            found = await calls.committed_of([group.group for group in first], asked, stable=True, deadline_s=GROUP_S)
+        found |= await calls.committed_of(names - found.keys(), stable=final, deadline_s=GROUP_S)
+        for group, committed in found.items():
+            if isinstance(committed, errors.LogeionError):
+                self._problems.append(
+                    f"the offsets of the group {group} cannot be read at the source: {said(committed)}"
+                )
+            elif followed := {where: offset for where, offset in committed.items() if where.topic in copies}:
+                offsets[group] = followed
         return offsets
 
+    async def _source_progress(self, names: list[str], copies: Collection[str]) -> dict[str, queues.Progresses]:
+        progress = {}
+
+        async def read(name: str) -> None:
+            with self._trying(f"the progress of the queue {name} cannot be read at the source"):
+                found = await queues.progress_of(self._source, self._source_groups, name)
+                if followed := {where: each for where, each in found.items() if where.topic in copies}:
+                    progress[name] = followed
+
+        await for_each(names, read)
+        return progress
+
     async def _commit(
-        self, group: str, theirs: Offsets, listed: GroupListing | None, ends: Mapping[TopicPartition, int], final: bool
-    ) -> None:
-        """Raises UnknownMemberIdError for a group with members. Its coordinator does so if one has just joined."""
-        if listed is not None and _has_members(listed):
-            raise errors.UnknownMemberIdError(group)
-        ours = await self._groups.committed(group, deadline_s=GROUP_S)
-        wanted = rules.followed_offsets(theirs, ours, ends, had_members=bool(listed and listed.protocol_type))
-        if any(where in ends and where not in wanted for where in theirs):
-            self._note("groups have read further here than at the source, and are not moved back", group)
-        changed = {where: offset for where, offset in wanted.items() if final or offset != ours.get(where)}
-        self._check_active()
-        await self._groups.commit(
-            group,
-            {where: committed.offset for where, committed in changed.items()},
-            {where: committed.metadata for where, committed in changed.items()},
-        )
+        self,
+        group: str,
+        theirs: Offsets,
+        ours: Offsets,
+        listed: GroupListing | None,
+        ends: Mapping[TopicPartition, int],
+        renew: bool,
+    ) -> Offsets:
+        """Returns the offsets that the group has here afterwards. A group with members keeps its own."""
+        had_members = bool(listed and listed.protocol_type)
+
+        def changes() -> Offsets:
+            wanted = rules.followed_offsets(theirs, ours, ends, had_members=had_members)
+            return {where: offset for where, offset in wanted.items() if renew or offset != ours.get(where)}
+
+        try:
+            if _has_members(listed):
+                raise errors.UnknownMemberIdError(group)
+            if ours and changes():
+                # With many groups, ``ours`` is seconds old. A consumer here may have committed since.
+                ours = await self._groups.committed(group, deadline_s=GROUP_S)
+            changed = changes()
+            self._check_active()
+            await self._groups.commit(
+                group,
+                {where: committed.offset for where, committed in changed.items()},
+                {where: committed.metadata for where, committed in changed.items()},
+            )
+        except errors.UnknownMemberIdError:
+            self._note("groups with members here keep their own offsets", group)
+            return ours
+        return ours | changed
+
+    async def moved_since(self, before: Mapping[str, Offsets]) -> list[str]:
+        """Those of these groups that have other offsets at the source now. Raises LogeionError."""
+        moved = []
+        for group, now in (await self._source_groups.committed_of(before, deadline_s=GROUP_S)).items():
+            if isinstance(now, errors.LogeionError):
+                raise now
+            if any(where in now and now[where].offset != then.offset for where, then in before[group].items()):
+                moved.append(group)
+        return moved
 
     # ACLs
 
     async def _deny_first(self, topics: Mapping[str, TopicState]) -> set[Acl]:
         """Returns the source's ACLs. Without this step, an ACL with * would open a new topic before its denial."""
-        theirs = set(await Admin(self._source).acls())
-        denials = {acl for acl in theirs if acl.deny and rules.is_followed(acl, topics)}
-        new = denials.difference(await self._admin.acls(deny=True))
+        theirs, ours = set(await Admin(self._source).acls()), set(await self._admin.acls())
+        handed = rules.handed_over(theirs | ours, self._promoted())
+        denials = {acl for acl in rules.wanted_acls(theirs, ours, handed, topics) if acl.deny}
         self._check_active()
-        self._seen_acls |= denials
-        await self._admin.create_acls(sorted(new))
+        self._memory.acls |= denials
+        await self._admin.create_acls(sorted(denials - ours))
         return theirs
 
     async def _follow_acls(self, theirs: set[Acl], copies: Mapping[str, TopicState]) -> None:
-        ours = set(await self._admin.acls())
-        wanted = {acl for acl in theirs if rules.is_followed(acl, copies)}
-        self._seen_acls |= wanted
+        ours, memory = set(await self._admin.acls()), self._memory
+        handed = rules.handed_over(theirs | ours, self._promoted())
+        wanted = rules.wanted_acls(theirs, ours, handed, copies)
+        # This has the ACLs that stand for one with a prefix, too.
+        granted = theirs | rules.wanted_acls(theirs, set(), handed, copies)
+        memory.acls = (memory.acls | wanted) - handed
         # A copy outlives its source's topic. Without its denials, an ACL with * would open it.
-        kept = {acl for acl in self._seen_acls & ours if acl.deny and not rules.is_followed(acl, copies)}
-        new, revoked = sorted(wanted - ours), sorted((self._seen_acls & ours) - theirs - kept)
+        kept = {acl for acl in memory.acls & ours if acl.deny and not rules.is_followed(acl, copies)}
+        new, revoked = sorted(wanted - ours), sorted((memory.acls & ours) - granted - kept)
         self._check_active()
+        memory.writers = (memory.writers - ours - wanted) | {
+            acl for acl in revoked if not acl.deny and acl.operation in ("write", "all")
+        }
         # Denials go last, so that they outlive the permissions which they limit.
         await self._admin.delete_acls(acl for acl in revoked if not acl.deny)
         await self._admin.create_acls(new)
         await self._admin.delete_acls(acl for acl in revoked if acl.deny)
         if new or revoked:
             log.info("mirror %s: created %d ACLs, and deleted %d", self._name, len(new), len(revoked))
-        for acl in sorted(ours - theirs - self._seen_acls):
-            if rules.is_followed(acl, copies):
-                self._note("ACLs that the source lacks are kept", f"{acl.principal} {acl.operation} {acl.name}")
-        self._seen_acls &= theirs | kept
+        for text, acls in (
+            (ONLY_HERE, ours - granted - memory.acls),
+            (HANDED, (theirs & handed) - ours),
+            (NO_WRITE, memory.writers),
+            (DENIED, {acl for acl in wanted if acl.deny and acl.operation in ("write", "all")}),
+        ):
+            for acl in acls:
+                if rules.is_followed(acl, copies):
+                    self._note(text, f"{acl.principal} {acl.operation} {acl.resource} {acl.name}{'*' * acl.prefixed}")
+        memory.acls &= granted | kept
 
 
-def _has_members(group: GroupListing) -> bool:
-    return group.state.lower() not in ("", "empty", "dead")
+def _is_queue(group: GroupListing) -> bool:
+    return group.kind.lower() == SHARE
+
+
+def _has_members(group: GroupListing | None) -> bool:
+    return group is not None and group.state.lower() not in ("", "empty", "dead")

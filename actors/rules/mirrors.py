@@ -38,5 +38,11 @@ def mirror_named(image: MetadataImage, name: str) -> MirrorChanged:
 
 
 def copies_of(image: MetadataImage, name: str) -> list[Topic]:
-    """The topics that are marked as copies of this mirror."""
+    """The topics of this mirror. An earlier mirror of its name may have marked others, too."""
+    mirror = image.mirrors.get(name)
+    return [topic for topic in marked_by(image, name) if mirror is None or mirror.definition.selects(topic.name)]
+
+
+def marked_by(image: MetadataImage, name: str) -> list[Topic]:
+    """The topics that are marked as copies of a mirror of this name."""
     return [topic for topic in image.topics.values() if image.configs_of("topic", topic.name).get(MARK) == name]

@@ -24,18 +24,25 @@ def report(image: MetadataImage, node: int, answer: m.TieringDescribed | None) -
         if node in without_store(image):
             problem = f"node {node} has no store, but the cluster uses tiered storage: set tiering.url, and restart it"
         return apis.DescribeTiersResponse(problems=[problem] if image.uses_store else [])
-    rows, problems = [], []
+    rows, problems, aside = [], [], list[str]()
     for status in sorted(answer.partitions, key=lambda status: -status.lag_bytes):
         if status.topic_id in image.tiers:
             row = _row(image, status)
             rows.append(row)
+            aside += [f"{row.topic}-{row.partition}"] if status.set_aside else []
             if cause := _cause(status, row):
                 lag = f"has {row.lag_bytes:,} bytes to upload" if row.lag_bytes else "cannot use the store"
                 problems.append(f"{row.topic}-{row.partition} on node {node} {lag}: {cause}")
     if len(problems) > NAMED + 1:
         problems[NAMED:] = [f"{len(problems) - NAMED} more partitions on node {node} have problems with tiered storage"]
     problems += (f"tiering/{node}: {problem}" for problem in answer.problems)
-    return apis.DescribeTiersResponse(partitions=rows, problems=problems)
+    kept = [f"records of {named(aside)} are set aside in the store: see `logeion tiering list`"] if aside else []
+    return apis.DescribeTiersResponse(partitions=rows, problems=problems, set_aside=kept)
+
+
+def named(names: list[str]) -> str:
+    """The first few of these names."""
+    return ", ".join(sorted(names)[:NAMED]) + (f" and {len(names) - NAMED} more" if len(names) > NAMED else "")
 
 
 def _row(image: MetadataImage, status: m.TierStatus) -> apis.PartitionTiers:

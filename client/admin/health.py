@@ -37,7 +37,8 @@ class Health(msgspec.Struct, frozen=True):
     of its replicas in sync and a leader that could take records. Replicas that a reassignment still adds do not count.
     No transaction may hang. ``unregistered`` are the voters that should be nodes too, and are not.
     ``losses`` are the losses of data that no operator has acknowledged. ``tiering`` are the nodes' problems with
-    tiered storage.
+    tiered storage, and ``mirrors`` those of mirrors. ``set_aside`` names records that are kept apart from their logs.
+    They are no problem: an operator may want to keep them, and a loss is reported by itself.
     """
 
     cluster_id: str | None
@@ -55,6 +56,8 @@ class Health(msgspec.Struct, frozen=True):
     stalled: tuple[Stalled, ...] = ()
     losses: tuple[str, ...] = ()
     tiering: tuple[str, ...] = ()
+    mirrors: tuple[str, ...] = ()
+    set_aside: tuple[str, ...] = ()
 
     @property
     def healthy(self) -> bool:
@@ -86,7 +89,7 @@ class Health(msgspec.Struct, frozen=True):
             for partition in self.under_replicated
             if partition.leader >= 0 and (partition.topic, partition.partition) not in refusing
         ]
-        return [*found, *map(str, self.hanging), *self.tiering]
+        return [*found, *map(str, self.hanging), *self.tiering, *self.mirrors]
 
     def _awaited(self, state: PartitionState) -> str:
         """Which nodes a partition without a leader waits for, and how to go on without them."""

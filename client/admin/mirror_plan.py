@@ -24,12 +24,21 @@ from . import mirror_reads as reads
 from . import mirror_rules as rules
 from .admin import Admin
 from .mirror_rules import SCHEMAS_TOPIC, TopicState, some
+from .queues import SHARE
 
 # Any of these settings says that a topic has records in an object store.
 TIERED = ("remote.storage.enable", "confluent.tier.enable", "redpanda.remote.write")
 # Kafka's default of delete.retention.ms.
 TOMBSTONES_MS = 86_400_000
 OLD_FORMATS = ("0.8", "0.9", "0.10")
+MIN_ISR = "min.insync.replicas"
+PARTITIONS_MAX = "logeion.limits.partitions"
+# The topics that this cluster creates for its first group, queue and transaction, with the settings of their sizes.
+STATE_TOPICS = {
+    "__consumer_offsets": "logeion.groups.offsets_partitions",
+    "__share_group_state": "logeion.groups.offsets_partitions",
+    "__transaction_state": "logeion.transactions.state_partitions",
+}
 
 T = TypeVar("T")
 
@@ -166,6 +175,11 @@ def _topic_warnings(
             if name.startswith(rules.OURS) and topic.settings[name] != defaults.get(name)
             if name not in rules.first_settings(topic, defaults) and not name.startswith((MARK, *TIERED))
         ]
+        ours = int({**defaults, **rules.first_settings(topic, defaults)}.get(MIN_ISR, 1))
+        if MIN_ISR not in topic.own and int(topic.settings.get(MIN_ISR, 1)) > ours:
+            texts.append(
+                f"the source's default {MIN_ISR}={topic.settings[MIN_ISR]} is not copied; this cluster's is {ours}"
+            )
         for text in texts:
             found.setdefault(text, []).append(topic.name)
     yield from (f"{text} ({some(names)})" for text, names in found.items())
@@ -186,16 +200,24 @@ def _likely_stops(topic: TopicState) -> Iterator[str]:
 
 
 async def _plan_groups(plan: Plan, source: Cluster, topics: Mapping[str, TopicState]) -> None:
-    groups, offsets, denied = await Admin(source).groups(), GroupOffsets(source), []
+    groups, denied = await Admin(source).groups(), []
+    found = await GroupOffsets(source).committed_of(group.group for group in groups if group.kind.lower() != SHARE)
 
-    async def look(group: str) -> None:
+    async def look(queue: str) -> None:
         try:
-            if any(where.topic in topics for where in await offsets.committed(group)):
-                plan.groups.append(group)
+            if any(where.topic in topics for where in await Admin(source).queue_backlog(queue)):
+                plan.groups.append(queue)
         except errors.GroupAuthorizationFailedError:
-            denied.append(group)
+            denied.append(queue)
 
-    await for_each([group.group for group in groups if group.kind.lower() != "share"], look)
+    await for_each([group.group for group in groups if group.kind.lower() == SHARE], look)
+    for group, offsets in found.items():
+        if isinstance(offsets, errors.GroupAuthorizationFailedError):
+            denied.append(group)
+        elif isinstance(offsets, errors.LogeionError):
+            raise offsets
+        elif any(where.topic in topics for where in offsets):
+            plan.groups.append(group)
     if denied:
         raise errors.GroupAuthorizationFailedError(
             f"the mirror's user lacks the right Describe on the groups {some(denied)}"
@@ -203,12 +225,10 @@ async def _plan_groups(plan: Plan, source: Cluster, topics: Mapping[str, TopicSt
     plan.groups.sort()
     if not groups:
         plan.warnings.append("the source has no groups, or the mirror's user lacks the right Describe on them")
-    for kind, text in (
-        ("share", "the progress and settings of queues (share groups) are not copied"),
-        ("streams", "Logeion has no Streams groups: start these programs here with group.protocol=classic"),
-    ):
-        if names := [group.group for group in groups if group.kind.lower() == kind]:
-            plan.warnings.append(f"{text} ({some(names)})")
+    if names := [group.group for group in groups if group.kind.lower() == "streams"]:
+        plan.warnings.append(
+            f"Logeion has no Streams groups: start these programs here with group.protocol=classic ({some(names)})"
+        )
 
 
 async def _plan_access(
@@ -242,6 +262,48 @@ async def _if_shown(listing: Awaitable[list[T]]) -> list[T]:
     return []
 
 
+def _retention_warnings(
+    topics: Mapping[str, TopicState], here: Mapping[str, TopicState], defaults: Mapping[str, str]
+) -> list[str]:
+    found: dict[str, list[str]] = {}
+    for name, topic in topics.items():
+        if name in here and rules.own_retention(here[name]):
+            kept = rules.longer_retention(topic.settings, here[name].settings)
+            texts = [rules.retention_note(setting, topic, kept) for setting in kept]
+        else:
+            shorter = rules.longer_retention(topic.settings, defaults)
+            texts = [
+                f"the source's {setting} replaces this cluster's default, {defaults[setting]}" for setting in shorter
+            ]
+        for text in texts:
+            found.setdefault(text, []).append(name)
+    return [f"{text} ({some(names)})" for text, names in found.items()]
+
+
+async def _other_topics(target: Cluster, definition: MirrorDefinition) -> dict[str, TopicState]:
+    """The topics here that the mirror does not select."""
+    states, _ = await reads.topic_states(target, MirrorDefinition(name=definition.name, source=definition.source))
+    return {name: topic for name, topic in states.items() if not definition.selects(name)}
+
+
+async def _check_room(plan: Plan, target: Cluster, topics: Mapping[str, TopicState]) -> None:
+    """A trial creation checks each topic by itself."""
+    admin = Admin(target)
+    sizes = {topic.name: len(topic.partitions) for topic in await admin.topics()}
+    added = sum(max(topic.partitions - sizes.get(name, 0), 0) for name, topic in topics.items())
+    keys = {PARTITIONS_MAX, *STATE_TOPICS.values()}
+    described = await _if_shown(admin.broker_configs(min(target.metadata.brokers), sorted(keys)))
+    settings = {config.name: int(config.value or 0) for config in described}
+    if not added or not keys <= settings.keys():
+        return
+    taken = sum(sizes.values()) + sum(settings[key] for name, key in STATE_TOPICS.items() if name not in sizes)
+    if taken + added > settings[PARTITIONS_MAX]:
+        plan.obstacles.append(
+            f"the copies need {added} more partitions, but this cluster needs {taken} of its limits.partitions = "
+            f"{settings[PARTITIONS_MAX]} already: raise the limit, or copy fewer topics"
+        )
+
+
 async def _check_target(
     plan: Plan,
     definition: MirrorDefinition,
@@ -263,6 +325,15 @@ async def _check_target(
         if result.error_code not in (0, errors.TopicAlreadyExistsError.code):
             reasons[result.name] = result.error_message or str(errors.for_code(result.error_code)())
     plan.obstacles += [f"{name} cannot be copied: {reason}" for name, reason in sorted(reasons.items()) if reason]
+    plan.warnings += _retention_warnings(topics, here, defaults)
+    marked = [
+        name
+        for name, topic in (await _other_topics(target, definition)).items()
+        if topic.settings.get(MARK) == definition.name
+    ]
+    if marked:
+        plan.warnings.append(rules.left_out_note(definition.name, marked))
+    await _check_room(plan, target, topics)
     if definition.acls:
         try:
             await Admin(target).acls(resource="cluster")

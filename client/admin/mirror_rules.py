@@ -5,9 +5,12 @@ The plan of a new mirror and the running mirror both decide by these rules.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Mapping
 from fnmatch import fnmatchcase
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from logeion.wire.acls import WILDCARD
 from logeion.wire.copies import MARK, RESTORE, SOURCE_ID
@@ -20,6 +23,7 @@ from ..net.metadata import TopicInfo
 from ..positions import TopicPartition
 
 SCHEMAS_TOPIC = "_schemas"
+EVERYBODY = "User:*"
 # The brokers' own topics. Not every broker flags them as internal.
 BROKERS_TOPICS = (
     "__consumer_offsets",
@@ -43,6 +47,9 @@ OURS = (
     *("remote.", "logeion.remote.", "local.retention.", "confluent.tier.", "redpanda.remote."),
     MARK,
 )
+# The settings that say which records a topic keeps.
+POLICY = "cleanup.policy"
+RETENTION = ("retention.ms", "retention.bytes", POLICY)
 # The registry creates its topic with these settings.
 SAFE_SCHEMAS = {"min.insync.replicas": "2", "unclean.leader.election.enable": "false"}
 
@@ -115,6 +122,41 @@ def setting_changes(
     )
 
 
+def own_retention(topic: TopicState) -> dict[str, str]:
+    """Those of ``RETENTION`` that are set on the topic."""
+    return {name: topic.settings[name] for name in RETENTION if name in topic.own}
+
+
+def longer_retention(source: Mapping[str, str], here: Mapping[str, str]) -> dict[str, str]:
+    """The values that replace the source's, so that the copy deletes no record that either side keeps."""
+    kept = {}
+    for name in RETENTION:
+        if name not in source or name not in here:
+            continue
+        if name == POLICY:
+            theirs, ours = ({*side[name].replace(",", " ").split()} for side in (source, here))
+            if theirs - ours:
+                kept[name] = ",".join(sorted(theirs & ours))
+        elif _limit(source[name]) < _limit(here[name]):
+            kept[name] = here[name]
+    return kept
+
+
+def _limit(value: str) -> float:
+    return math.inf if int(value) < 0 else int(value)
+
+
+def with_settings(topic: TopicState, values: Mapping[str, str]) -> TopicState:
+    """The topic as if these were set on it."""
+    return topic._replace(settings={**topic.settings, **values}, own=topic.own.union(values))
+
+
+def retention_note(name: str, source: TopicState, kept: Mapping[str, str]) -> str:
+    """Says that one value of ``longer_retention`` stays."""
+    ours = f"{name}={kept[name]}" if kept[name] else f"an empty {name}"
+    return f"the copy has {ours}, because the source's {name}={source.settings[name]} would delete more"
+
+
 def _same(theirs: str, ours: str) -> bool:
     """Java writes the ratio 0.0001 as 1.0E-4."""
     try:
@@ -137,7 +179,8 @@ def followed_offsets(
 ) -> dict[TopicPartition, CommittedOffset]:
     """The offsets that a group shall have in the partitions of ``ends``. They have no leader epoch.
 
-    A reset at the source is followed, but progress that consumers have made here is never undone.
+    A reset at the source is followed, but progress that consumers have made here is never undone. Their commits in a
+    copy have a leader epoch. An older node may have stored a member's commit without one, hence ``had_members``.
     """
     wanted = {}
     for where, theirs in source.items():
@@ -146,9 +189,29 @@ def followed_offsets(
         # The metadata describes the source's offset, and would be wrong for a lower one.
         offset = min(theirs.offset, ends[where])
         ours = here.get(where)
-        if ours is None or ours.offset <= offset or not (had_members or ours.leader_epoch >= 0):
+        if (
+            ours is None
+            or ours.offset < offset
+            or (ours.leader_epoch < 0 and (ours.offset == offset or not had_members))
+        ):
             wanted[where] = CommittedOffset(offset, theirs.metadata if offset == theirs.offset else "")
     return wanted
+
+
+def misplaced(
+    source: Mapping[TopicPartition, CommittedOffset],
+    here: Mapping[TopicPartition, CommittedOffset],
+    ends: Mapping[TopicPartition, int],
+) -> str:
+    """The first place where a group with the offsets ``here`` would skip or repeat records; empty if there is none."""
+    for where, theirs in source.items():
+        if where not in ends:
+            continue
+        offset, ours = min(theirs.offset, ends[where]), here.get(where)
+        if ours is None or ours.offset < offset or (ours.offset > offset and ours.leader_epoch < 0):
+            at = "no offset" if ours is None else f"the offset {ours.offset}"
+            return f"{at} in {where.topic}-{where.partition} here, but {theirs.offset} at the source"
+    return ""
 
 
 def is_followed(acl: Acl, topics: Collection[str]) -> bool:
@@ -158,6 +221,44 @@ def is_followed(acl: Acl, topics: Collection[str]) -> bool:
     if acl.prefixed:
         return any(topic.startswith(acl.name) for topic in topics)
     return acl.name == WILDCARD or acl.name in topics
+
+
+def handed_over(acls: Collection[Acl], promoted: Collection[str]) -> set[Acl]:
+    """Those of these ACLs that belong to applications which have moved here, so that no mirror may change them.
+
+    These are the ACLs that apply to a promoted topic, and those of the same users on groups and transactional ids.
+    """
+    of_topics = {acl for acl in acls if promoted and acl.resource == "topic" and is_followed(acl, promoted)}
+    users = {acl.principal for acl in of_topics if not acl.deny}
+    return of_topics | {
+        acl
+        for acl in acls
+        if users
+        and acl.resource != "topic"
+        and (acl.principal in users or EVERYBODY in users or acl.principal == EVERYBODY)
+    }
+
+
+def wanted_acls(theirs: set[Acl], ours: set[Acl], handed: set[Acl], topics: Collection[str]) -> set[Acl]:
+    """The ACLs that a mirror of these topics wants here.
+
+    An ACL that is ``handed`` over may cover a copy too, by a prefix or *. If it is missing here, the copy gets its own.
+    """
+    followed = {acl for acl in theirs if is_followed(acl, topics)}
+    return (followed - handed) | {
+        replace(acl, name=topic, prefixed=False)
+        for acl in (followed & handed) - ours
+        if acl.resource == "topic"
+        for topic in topics
+        if is_followed(acl, (topic,))
+    }
+
+
+def left_out_note(mirror: str, topics: Collection[str]) -> str:
+    """Says what becomes of the copies of a deleted mirror that its successor does not select."""
+    return (
+        f"topics of an earlier mirror stay read-only, until a later mirror named {mirror} selects them ({some(topics)})"
+    )
 
 
 def some(names: Collection[str], most: int = 5) -> str:

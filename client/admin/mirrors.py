@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import uuid
 from typing import cast
 
@@ -108,3 +110,14 @@ class Mirrors(AdminBase):
             return msgspec.msgpack.decode(answer.result, type=Result)
 
         return await self._cluster.retrying(attempt, what="a request about mirrors")
+
+
+async def described_mirrors(admin: Mirrors) -> list[MirrorDescription]:
+    """All mirrors with their progress, sorted by name."""
+
+    async def describe(listed: MirrorDescription) -> MirrorDescription:
+        with contextlib.suppress(errors.ResourceNotFoundError):  # it has just been deleted
+            return await admin.describe_mirror(listed.definition.name)
+        return listed
+
+    return await asyncio.gather(*map(describe, await admin.mirrors()))

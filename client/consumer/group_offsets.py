@@ -5,23 +5,27 @@ Each request goes to the group's coordinator, which is looked up first. ``retrie
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import contextlib
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeVar, cast
 
 import msgspec
 
 from logeion.wire import apis
-from logeion.wire.errors import CoordinatorNotAvailableError, NotCoordinatorError, for_code
+from logeion.wire.errors import CoordinatorNotAvailableError, KafkaError, LogeionError, NotCoordinatorError, for_code
 from logeion.wire.fields import Struct
 
 from ..errors import ClientError
 from ..net.cluster import Cluster
-from ..net.coordinators import GROUP, find
+from ..net.coordinators import FIND_COORDINATOR, GROUP, find
 from ..positions import TopicPartition, by_topic
+from .scan import for_each
 
 OFFSET_COMMIT, OFFSET_FETCH = 8, 9
 # The most offsets that one request commits.
 TOGETHER = 1000
+# The most groups whose offsets one request asks for.
+GROUPS_TOGETHER = 100
 
 R = TypeVar("R", bound=Struct)
 
@@ -59,34 +63,62 @@ class GroupOffsets:
         UnstableOffsetCommitError after ``deadline_s``. Kafka reports a partition whose first commit is in such a
         transaction only if ``partitions`` names it.
         """
-        request = apis.OffsetFetchRequest(group_id=group, topics=None, require_stable=stable)
-        one_group = apis.OffsetFetchRequestGroup(group_id=group, topics=None)
-        if partitions is not None:
-            rows = by_topic(partitions).items()
-            request.topics = [apis.OffsetFetchRequestTopic(name=name, partition_indexes=some) for name, some in rows]
-            one_group.topics = [apis.OffsetFetchRequestTopics(name=name, partition_indexes=some) for name, some in rows]
-        request.groups = [one_group]
+        request = _fetch_request([group], partitions, stable)
 
         async def ask() -> dict[TopicPartition, CommittedOffset]:
             answer = await self.ask_once(group, OFFSET_FETCH, request, apis.OffsetFetchResponse)
-            code = answer.groups[0].error_code if answer.groups else answer.error_code
-            if code:
-                raise for_code(code)(f"the offsets of group {group!r}")
-            found = {}
-            for topic in answer.groups[0].topics if answer.groups else answer.topics:
-                for partition in topic.partitions:
-                    where = TopicPartition(topic.name, partition.partition_index)
-                    if partition.error_code:
-                        raise for_code(partition.error_code)(
-                            f"the offset of group {group!r} in {where.topic}[{where.partition}]"
-                        )
-                    if partition.committed_offset >= 0:
-                        found[where] = CommittedOffset(
-                            partition.committed_offset, partition.metadata or "", partition.committed_leader_epoch
-                        )
-            return dict(sorted(found.items()))
+            return _offsets_in(group, answer.groups[0] if answer.groups else answer)
 
         return await self._cluster.retrying(ask, what=f"the offsets of group {group!r}", deadline_s=deadline_s)
+
+    async def committed_of(
+        self,
+        groups: Iterable[str],
+        partitions: Sequence[TopicPartition] | None = None,
+        *,
+        stable: bool = False,
+        deadline_s: float | None = None,
+    ) -> dict[str, dict[TopicPartition, CommittedOffset] | LogeionError]:
+        """``committed`` for many groups, with each group's offsets or its error.
+
+        One request asks about many groups (KIP-699, KIP-709). A group without an answer is then asked about alone.
+        """
+        names = sorted(groups)
+        found: dict[str, dict[TopicPartition, CommittedOffset] | LogeionError] = {}
+        with contextlib.suppress(LogeionError):
+            for at in range(0, len(names), GROUPS_TOGETHER):
+                await self._ask_together(names[at : at + GROUPS_TOGETHER], partitions, stable, found)
+
+        async def ask_alone(group: str) -> None:
+            try:
+                found[group] = await self.committed(group, partitions, stable=stable, deadline_s=deadline_s)
+            except LogeionError as error:
+                found[group] = error
+
+        await for_each([group for group in names if group not in found], ask_alone)
+        return found
+
+    async def _ask_together(
+        self,
+        groups: list[str],
+        partitions: Sequence[TopicPartition] | None,
+        stable: bool,
+        found: dict[str, dict[TopicPartition, CommittedOffset] | LogeionError],
+    ) -> None:
+        if unknown := [group for group in groups if group not in self.coordinators]:
+            question = apis.FindCoordinatorRequest(key=unknown[0], key_type=GROUP, coordinator_keys=unknown)
+            located = cast(apis.FindCoordinatorResponse, await self._cluster.call(FIND_COORDINATOR, question))
+            self.coordinators.update((row.key, row.node_id) for row in located.coordinators if not row.error_code)
+        by_node: dict[int, list[str]] = {}
+        for group in groups:
+            if group in self.coordinators:
+                by_node.setdefault(self.coordinators[group], []).append(group)
+        for node, asked in by_node.items():
+            answer = await self._cluster.call(OFFSET_FETCH, _fetch_request(asked, partitions, stable), node=node)
+            for row in cast(apis.OffsetFetchResponse, answer).groups:
+                if row.group_id in asked:
+                    with contextlib.suppress(KafkaError):
+                        found[row.group_id] = _offsets_in(row.group_id, row)
 
     async def commit(
         self,
@@ -144,7 +176,7 @@ class GroupOffsets:
         if error is not None and error.retriable:
             if error in (NotCoordinatorError, CoordinatorNotAvailableError):
                 self.coordinators.pop(group, None)
-            raise error(f"group {group!r}")
+            raise error(f"group {group!r}: {error()}")
         return cast(R, answer)
 
     async def coordinator(self, group: str) -> int:
@@ -153,6 +185,37 @@ class GroupOffsets:
 
     async def _find(self, group: str) -> int:
         return await find(self._cluster, GROUP, group)
+
+
+def _fetch_request(
+    groups: list[str], partitions: Iterable[TopicPartition] | None, stable: bool
+) -> apis.OffsetFetchRequest:
+    """A version before 8 asks only about the first group."""
+    request = apis.OffsetFetchRequest(group_id=groups[0], topics=None, require_stable=stable)
+    topics = None
+    if partitions is not None:
+        rows = by_topic(partitions).items()
+        request.topics = [apis.OffsetFetchRequestTopic(name=name, partition_indexes=some) for name, some in rows]
+        topics = [apis.OffsetFetchRequestTopics(name=name, partition_indexes=some) for name, some in rows]
+    request.groups = [apis.OffsetFetchRequestGroup(group_id=group, topics=topics) for group in groups]
+    return request
+
+
+def _offsets_in(
+    group: str, answer: apis.OffsetFetchResponse | apis.OffsetFetchResponseGroup
+) -> dict[TopicPartition, CommittedOffset]:
+    if answer.error_code:
+        raise for_code(answer.error_code)(f"the offsets of group {group!r}")
+    found = {}
+    for topic in answer.topics:
+        for row in topic.partitions:
+            if row.error_code:
+                raise for_code(row.error_code)(f"the offset of group {group!r} in {topic.name}[{row.partition_index}]")
+            if row.committed_offset >= 0:
+                found[TopicPartition(topic.name, row.partition_index)] = CommittedOffset(
+                    row.committed_offset, row.metadata or "", row.committed_leader_epoch
+                )
+    return dict(sorted(found.items()))
 
 
 def _first_code(answer: Struct) -> int:

@@ -564,7 +564,7 @@ def _hint(cause: OSError, address: Address, learned_from: str) -> str:
     if learned_from != "bootstrap":
         return (
             f"the bootstrap broker answered, but tells clients to use {address}, which this client cannot reach; "
-            "start the broker with an --advertise HOST:PORT that clients can reach"
+            "if that broker runs, start it with an --advertise HOST:PORT that clients can reach"
         )
     if isinstance(cause, socket.gaierror):
         return f"check the spelling of {address.host!r}, or add it to the hosts file"

@@ -10,6 +10,9 @@ MARK, SOURCE_ID = "logeion.mirror", "logeion.mirror.source.id"
 # The mark of a topic that is being restored from a backup. No mirror has this name.
 RESTORE = ".restore"
 
+# The client id of a mirror, at both clusters.
+CLIENT_ID = "logeion-mirror"
+
 # This bit is set in each copied producer id. A cluster's own ids never reach the bit.
 COPIED_PRODUCER = 1 << 62
 

@@ -137,6 +137,24 @@ class MirrorDescription(msgspec.Struct, frozen=True, kw_only=True, omit_defaults
     notes: list[str] = []
     """Harmless differences from the source. A list of mirrors leaves them out."""
 
+    @property
+    def condition(self) -> str:
+        """The ``state``; or "stopped" if a partition needs an operator, or "failing" if anything else has an error."""
+        if any(row.state in STOPS for row in self.partitions):
+            return "stopped"
+        return "failing" if self.problem else self.state
+
+    @property
+    def problem(self) -> str:
+        """The worst problem of a mirror that has stopped or fails; otherwise empty."""
+        name = self.definition.name
+        if stops := [f"{row.topic}-{row.partition} ({row.state})" for row in self.partitions if row.state in STOPS]:
+            more = f" and {len(stops) - 1} more" if stops[1:] else ""
+            return f"mirror {name} has stopped copying {stops[0]}{more}: see `logeion mirror describe {name}`"
+        errors = (f"{row.topic}-{row.partition}: {row.error}" for row in self.partitions if row.error)
+        cause = next(errors, "") or next(iter(self.problems), "")
+        return cause and f"mirror {name} fails: {cause}"
+
 
 class OpenTransaction(msgspec.Struct, frozen=True, kw_only=True):
     """A transaction of the source whose end was not copied to a partition."""

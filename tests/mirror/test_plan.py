@@ -63,3 +63,7 @@ def test_a_setting_that_may_stop_the_copy_gets_a_warning(settings: dict[str, str
 def test_a_source_may_gain_topic_ids(copied: str, follows: bool) -> None:
     here = TopicState("t", "3" * 32, 1, {MARK: "old", SOURCE_ID: copied}, frozenset())
     assert (not obstacle("old", TopicState("t", AN_ID, 1, {}, frozenset()), here, has_records=True)) == follows
+
+
+def test_a_higher_default_of_in_sync_replicas_gets_a_warning() -> None:
+    assert "this cluster's is 1" in warnings("users", settings={"min.insync.replicas": "2"})

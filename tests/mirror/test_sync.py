@@ -15,6 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 import logeion
+from logeion.actors.mirror.memory import Memory
 from logeion.actors.mirror.sync import Sync
 from logeion.client.acls import Acl
 from logeion.client.admin import mirror_reads, mirror_rules
@@ -49,6 +50,7 @@ class Pair(contextlib.ExitStack):
     def __init__(self, source: Broker, target: Broker) -> None:
         super().__init__()
         self.source, self.target, self.name = source, target, uuid.uuid4().hex
+        self.memory = Memory()
         self.first = TopicPartition(self.name, 0)
         self.run = self.enter_context(asyncio.Runner()).run
         self.there, self.here = Cluster(source.bootstrap), Cluster(target.bootstrap)
@@ -56,7 +58,7 @@ class Pair(contextlib.ExitStack):
         self.definition = MirrorDefinition(name=RESTORE, source=Source(source.bootstrap), topics=(f"{self.name}*",))
 
     def round(self, *, final: bool = False, **options: Any) -> Sync:
-        sync = Sync(self.definition, self.there, self.here, **options)
+        sync = Sync(self.definition, self.there, self.here, **{"memory": self.memory} | options)
         self.run(sync.once(final))
         return sync
 
@@ -120,6 +122,42 @@ def test_a_stopped_topic_does_not_get_the_retention_of_the_source(pair: Pair) ->
     sync = pair.round(stopped=lambda: [(pair.name, 0)])
     assert pair.own_settings()["retention.ms"] == "-1"
     assert "retention.ms" in sync.problems[0]
+
+
+def test_only_a_retention_that_the_mirror_has_set_becomes_shorter(pair: Pair) -> None:
+    def shorten(retention_ms: int) -> tuple[str | None, list[str]]:
+        pair.run(Admin(pair.there).alter_topic(pair.name, set_values={"retention.ms": str(retention_ms)}))
+        notes = pair.round().notes
+        return pair.own_settings()["retention.ms"], notes
+
+    pair.begin(0)
+    assert shorten(9000) == ("9000", [])
+    pair.run(Admin(pair.here).alter_topic(pair.name, set_values={"retention.ms": "20000"}))
+    note = f"the copy has retention.ms=20000, because the source's retention.ms=8000 would delete more ({pair.name})"
+    assert shorten(8000) == ("20000", [note])
+    assert shorten(30000) == ("30000", [])
+    pair.memory = Memory()
+    assert shorten(7000)[0] == "30000"
+
+
+@pytest.mark.parametrize(
+    ("theirs", "kept"),
+    [
+        ({"retention.ms": "5"}, {}),
+        ({"retention.bytes": "5"}, {"retention.bytes": "-1"}),
+        ({"cleanup.policy": "compact,delete"}, {"cleanup.policy": "delete"}),
+        ({"cleanup.policy": "compact"}, {"cleanup.policy": ""}),
+    ],
+)
+def test_a_topic_that_was_created_to_keep_all_records_gets_no_limit(
+    pair: Pair, theirs: dict[str, str], kept: dict[str, str]
+) -> None:
+    pair.target.topic(name=pair.name, configs={"retention.ms": "-1"})
+    pair.source.topic(name=pair.name, configs=theirs)
+    for _ in range(2):
+        assert pair.round().problems == []
+        own = pair.own_settings()
+        assert {name: own[name] for name in mirror_rules.RETENTION if name in own} == {"retention.ms": "-1"} | kept
 
 
 def test_a_deleted_topic_stays_and_gets_nothing_from_its_successor(pair: Pair) -> None:
@@ -187,10 +225,14 @@ def test_a_group_with_members_here_is_left_alone_and_later_only_moved_forward(pa
     with logeion.connect(pair.target.bootstrap) as client:
         consumer = client.consume(pair.name, group_id=pair.name, enable_auto_commit=False)
         until(lambda: consumer.poll(timeout=0.05) or client.admin.group(pair.name).members, ANSWER_S)
-        assert "with members here" in pair.round().notes[0]
+        unready, kept = pair.round().notes
+        assert ("would skip or repeat" in unready, "with members here" in kept) == (True, True)
+        (problem,) = pair.round(final=True).problems
+        assert f"the offset 5 in {pair.name}-0 here, but 7 at the source: stop its members here" in problem
     until(lambda: not pair.run(Admin(pair.here).group(pair.name)).members, ANSWER_S, "the member leaves")
     pair.commit(pair.there, 3)
-    assert "not moved back" in pair.round().notes[0]
+    # Without a leader epoch, this may be the mirror's own commit from before a reset at the source.
+    assert "the offset 5" in pair.round(final=True).problems[0]
     assert pair.committed() == CommittedOffset(5, "text")
     pair.commit(pair.there, 8)
     assert pair.round().notes == []
@@ -201,7 +243,8 @@ def test_a_consumer_without_membership_is_not_moved_back(pair: Pair) -> None:
     pair.begin(10)
     pair.commit(pair.here, 5, epoch=0)
     pair.commit(pair.there, 3)
-    pair.round()
+    sync = pair.round(final=True)
+    assert (sync.problems, "not moved back" in sync.notes[0]) == ([], True)
     assert pair.committed() == CommittedOffset(5, "text", 0)
 
 
@@ -234,7 +277,36 @@ def test_acls_follow_on_request_and_ours_are_kept(pair: Pair) -> None:
     pair.run(source.delete_acls([revoked]))
     pair.run(sync.once())
     assert set(pair.run(target.acls())) == {ours, *lasting}
-    assert sync.notes == [f"ACLs that the source lacks are kept (User:bob read {name})"]
+    only_here, denied, no_write = sync.notes
+    assert only_here == f"ACLs that the source lacks are kept (User:bob read topic {name})"
+    assert denied.endswith(f"(User:eve all topic {name[:9]}*)")
+    assert no_write.endswith(f"grant them again if they are needed (User:ada write topic {name})")
+
+
+def test_the_acls_of_a_promoted_topic_and_of_its_users_are_left_alone(pair: Pair) -> None:
+    name, source, target, moved = pair.name, Admin(pair.there), Admin(pair.here), f"{pair.name[:9]}-moved"
+    pair.source.topic(name=name)
+    pair.definition = replace(pair.definition, acls=True)
+    user, prefix = f"app-{name}", name[:9]
+    of_app = [Acl(user, "read", "topic", prefix, prefixed=True), Acl(user, "write", "transactional_id", name)]
+    unrelated = Acl(f"other-{name}", "read", "group", name)
+    pair.run(source.create_acls([*of_app, unrelated]))
+    pair.round()
+
+    def after_round() -> set[Acl]:
+        assert pair.round(promoted=lambda: [moved]).problems == []
+        return {acl for acl in pair.run(target.acls()) if name in acl.principal}
+
+    # The old cluster locks the application out. The denial must cover the copy, but not the promoted topic.
+    fence = Acl(user, "all", "topic", prefix, prefixed=True, deny=True)
+    pair.run(source.delete_acls([*of_app, unrelated]))
+    pair.run(source.create_acls([fence, Acl(user, "all", "group", name, deny=True)]))
+    assert after_round() == after_round() == {*of_app, replace(fence, name=name, prefixed=False)}
+    pair.run(source.delete_acls([fence]))
+    assert after_round() == {*of_app}
+    pair.run(source.create_acls(of_app))
+    pair.run(target.delete_acls(of_app))
+    assert after_round() == after_round() == {Acl(user, "read", "topic", name)}
 
 
 def test_a_copy_that_outlives_its_source_keeps_its_denials(pair: Pair) -> None:

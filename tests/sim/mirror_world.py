@@ -92,7 +92,9 @@ class _Target(UserCluster):
     async def _open(self, address: Address, learned_from: str) -> Connection:
         """Simulated Gateways have no socket for consoles, and ask for no password."""
         there = Address(f"host-{address.port}", 9092)
-        return await Connection.open(there, client_id="", timeout_s=self.connect_timeout_s, learned_from=learned_from)
+        return await Connection.open(
+            there, client_id=self.client_id, timeout_s=self.connect_timeout_s, learned_from=learned_from
+        )
 
 
 class _LocalMirror(local.LocalMirror):

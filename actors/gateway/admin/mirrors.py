@@ -15,13 +15,15 @@ from ...metadata.image import MetadataImage
 from ...rules.mirrors import check_level, check_options, copies_of, mirror_named
 from ..core.cluster_view import ClusterView
 from ..core.lane_errors import MIRROR, Reply, as_kafka, checked
-from ..core.requests import AGAIN_S, Deadline, ask_applied, ask_controller, error_text, until_applied
+from ..core.requests import AGAIN_S, LONGEST_S, Deadline, ask_applied, ask_controller, error_text, until_applied
 from ..core.rights import ALTER, CLUSTER, DESCRIBE
 from ..port.connection import Exchange
 
 COMMAND_BYTES_MAX = 1024 * 1024
 # The part of a request's time that the mirror process gets. The rest is for the commit and the answer.
 PROCESS_SHARE = 0.8
+# The longest timeout of a promotion, whose check grows with the numbers of groups and partitions.
+PROMOTION_S = 3600.0
 
 _commands: msgspec.msgpack.Decoder[mirrors.Command] = msgspec.msgpack.Decoder(mirrors.Command)
 
@@ -35,7 +37,8 @@ async def administer_mirrors(
         right = DESCRIBE if isinstance(command, mirrors.Describe | mirrors.ListAll) else ALTER
         if denial := exchange.connection.rights.denial(right, CLUSTER):
             raise denial
-        result = await _carry_out(cluster, command, Deadline.of_request(request.timeout_ms))
+        longest_s = PROMOTION_S if isinstance(command, mirrors.Promote) else LONGEST_S
+        result = await _carry_out(cluster, command, Deadline.of_request(request.timeout_ms, longest_s))
     except errors.KafkaError as error:
         return apis.MirrorsResponse(error_code=error.code, error_message=error_text(error))
     return apis.MirrorsResponse(result=msgspec.msgpack.encode(result))

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import closing, suppress
+from pathlib import Path
 
+from logeion.log.formats.names import SET_ASIDE
 from logeion.wire import apis
 
 from ... import messages as m
 from ...lanes.lane import LaneError, socket_path
-from ...storage.tier_report import TIERING_S, report
+from ...storage.tier_report import TIERING_S, named, report
 from ..core.cluster_view import ClusterView
 from ..port.connection import Exchange
 
@@ -21,7 +23,16 @@ async def describe_tiers(
     answer = await _ask(cluster) if cluster.image.uses_store else None
     response = report(cluster.image, cluster.node, answer)
     response.partitions = [row for row in response.partitions if request.topic in (None, row.topic)]
+    if names := await asyncio.to_thread(_set_aside, cluster.data_dir):
+        kept = f"node {cluster.node} has set aside records in {named(names)}: see `logeion doctor`"
+        response.set_aside = [*response.set_aside, kept]
     return response
+
+
+def _set_aside(data_dir: Path) -> list[str]:
+    with suppress(OSError):
+        return [path.name for path in data_dir.iterdir() if path.name.endswith(SET_ASIDE)]
+    return []
 
 
 async def _ask(cluster: ClusterView) -> m.TieringDescribed | None:

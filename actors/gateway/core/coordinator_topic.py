@@ -36,6 +36,7 @@ class CoordinatorTopic:
         self._creating: asyncio.Task[None] | None = None
         # Why the topic is missing, for clients.
         self._missing = f"{name} does not exist yet"
+        self._refused = False
 
     async def topic(self, deadline: Deadline) -> Topic:
         """The topic, created when it is first needed. Raises ``KafkaError``."""
@@ -73,6 +74,7 @@ class CoordinatorTopic:
             await until_running(cluster, [reply.results[0].topic_id], deadline)
         except errors.KafkaError as error:
             before, self._missing = self._missing, f"{self._name} cannot be created: {error}"
+            self._refused = True
             if before != self._missing:
                 log.warning("%s", self._missing)
         finally:
@@ -89,11 +91,14 @@ class CoordinatorTopic:
         It waits because a refused client asks again only after a second or so, and a leader is mostly there sooner. But
         librdkafka may lose a question that waits: it drops its first connection as soon as it knows the brokers, and
         may take a second to ask again. So in a cluster of one node, which coordinates every key, the answer comes at
-        once, and the next request for the key waits until its partition runs.
+        once, and the next request for the key waits until its partition runs. But only this answer can tell why the
+        topic could not be created.
         """
         cluster = self._cluster
         topic = cluster.image.topic(self._name)
-        if not cluster.config.cluster.voters and (topic is None or self._leader(topic, key) == cluster.node):
+        if not cluster.config.cluster.voters and (
+            not self._refused if topic is None else self._leader(topic, key) == cluster.node
+        ):
             if topic is None:
                 self._begin_creating()
             return cluster.node

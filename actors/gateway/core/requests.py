@@ -65,9 +65,9 @@ class Deadline:
         self._at = self._clock() + seconds
 
     @classmethod
-    def of_request(cls, timeout_ms: int) -> Deadline:
+    def of_request(cls, timeout_ms: int, longest_s: float = LONGEST_S) -> Deadline:
         """From a request's own ``timeout_ms``."""
-        return cls(min(max(timeout_ms / 1000, SHORTEST_S), LONGEST_S))
+        return cls(min(max(timeout_ms / 1000, SHORTEST_S), longest_s))
 
     @property
     def left(self) -> float:

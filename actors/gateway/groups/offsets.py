@@ -8,6 +8,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from logeion.wire import apis, errors
+from logeion.wire.copies import CLIENT_ID, MARK, RESTORE
 
 from ... import messages as m
 from ...metadata.image import Topic
@@ -51,8 +52,8 @@ Row = apis.OffsetCommitResponsePartition | apis.TxnOffsetCommitResponsePartition
 class ValidOffsets:
     """Collects the valid offsets of one request, and puts the error codes into the rows of its response."""
 
-    def __init__(self, cluster: ClusterView, version: int) -> None:
-        self._cluster, self._version = cluster, version
+    def __init__(self, cluster: ClusterView, version: int, *, by_mirror: bool = False) -> None:
+        self._cluster, self._version, self._by_mirror = cluster, version, by_mirror
         self._offsets: list[m.OffsetToCommit] = []
         self._rows: list[Row] = []
         self._size = 0
@@ -71,6 +72,11 @@ class ValidOffsets:
             async for row in paced(rows):
                 row.error_code = error.code
             return
+        # A mirror moves back only offsets without a leader epoch. So each other commit in a copy gets the present one.
+        stamps = not self._by_mirror and self._cluster.image.configs_of("topic", topic.name).get(MARK, "") not in (
+            "",
+            RESTORE,
+        )
         async for row, partition in paced(zip(rows, partitions, strict=True)):
             metadata = partition.committed_metadata or ""
             if partition.partition_index not in topic.partitions:
@@ -80,12 +86,15 @@ class ValidOffsets:
             else:
                 self._rows.append(row)
                 self._size += len(metadata) + len(topic.name)
+                epoch = partition.committed_leader_epoch
+                if stamps and epoch < 0:
+                    epoch = topic.partitions[partition.partition_index].leader_epoch
                 self._offsets.append(
                     m.OffsetToCommit(
                         topic=topic.name,
                         partition=partition.partition_index,
                         offset=partition.committed_offset,
-                        leader_epoch=partition.committed_leader_epoch,
+                        leader_epoch=epoch,
                         metadata=metadata,
                         topic_id=topic.topic_id,
                     )
@@ -109,7 +118,8 @@ async def offset_commit(
 ) -> apis.OffsetCommitResponse:
     """Handler of OffsetCommit: the valid offsets are committed atomically, each invalid one gets its error code."""
     version = exchange.header.api_version
-    response, commit = apis.OffsetCommitResponse(topics=[]), ValidOffsets(cluster, version)
+    response = apis.OffsetCommitResponse(topics=[])
+    commit = ValidOffsets(cluster, version, by_mirror=exchange.header.client_id == CLIENT_ID)
     async for asked in paced(request.topics):
         rows = [
             apis.OffsetCommitResponsePartition(partition_index=partition.partition_index)

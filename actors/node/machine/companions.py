@@ -14,7 +14,7 @@ from collections.abc import Iterable
 
 from ... import messages as m
 from ...kinds import BESIDE_LEADER, FOR_SHARE_GROUP, KINDS, ON_DEMAND, Kind, kind_of, placed
-from ...messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
+from ...messages.groups import CROWDED, IDLE, KAFKA_FORMAT, UPKEEP
 from ...metadata.features import writes_kafka_format
 from ...metadata.image import Key
 from .adoption import ActorTable
@@ -188,6 +188,9 @@ class Companions:
     def _start(self, companion: Companion, now: float) -> None:
         assert companion.key is not None
         flags = {UPKEEP: companion.upkeep, KAFKA_FORMAT: writes_kafka_format(self._state.image)}
+        # Otherwise single commits for thousands of groups would fill all places, and each would keep its own for long.
+        half = self.coordinators_max // 2
+        flags[CROWDED] = companion.group is not None and len(self.all) > half and self._count(queues=False) > half
         start = Start(
             actor=companion.actor,
             kind=companion.kind.name,

@@ -20,7 +20,7 @@ from ...gateway.core.rights import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS, EVERYTHI
 from ...metadata.image import Key, PartitionChanged, Topic
 from ...rules.queues_topic import QUEUES_TOPIC
 from ..machine.figures import cluster_row
-from .mirror_figures import stops_in
+from .mirror_figures import describe_all, stops_in
 from .queries import Limit, Listing, Named, Number, Query, Text, topic_named
 from .service import Monitor
 from .tier_figures import Reports, gather_tiers
@@ -54,6 +54,7 @@ class ClusterApi:
         self.logs: Recent[tuple[dict[Key, m.LogEnds], int]] = Recent(self._ask_logs)
         self._clients = Recent(self._ask_clients)
         self._tiers = Recent(lambda: gather_tiers(monitor.peers, CLIENTS_S))
+        self._mirrors = Recent(lambda: describe_all(monitor))
         self._cluster: tuple[tuple[int, int], ClusterRow] | None = None
         self.routes: list[Route] = [
             Route("/api/overview", Need.READ, self._overview, for_users=True),
@@ -74,7 +75,8 @@ class ClusterApi:
         return await self._tiers.get() if self._monitor.node_state.image.uses_store else {}
 
     async def _overview(self, call: Call) -> object:
-        (answers, at_ms), tiers = await asyncio.gather(self._clients.get(), self._tier_reports())
+        asked = self._clients.get(), self._tier_reports(), self._mirrors.get()
+        (answers, at_ms), tiers, mirrors = await asyncio.gather(*asked)
         node_state = self._monitor.node_state
         version = (node_state.image.version, node_state.quorum_leader)
         if self._cluster is None or self._cluster[0] != version:
@@ -100,7 +102,9 @@ class ClusterApi:
         cluster["has_mirrors"] = figures and bool(node_state.image.mirrors)
         cluster["mirror_stops"] = stops_in(node_state.image) if figures else 0
         cluster["tiering"] = [text for found in tiers.values() for text in found.problems][:NAMED] if figures else []
-        healthy = healthy and not cluster["tiering"]
+        cluster["set_aside"] = [text for found in tiers.values() for text in found.set_aside] if figures else []
+        cluster["mirror_problems"] = [each.problem for each in mirrors if each.problem][:NAMED] if figures else []
+        healthy = healthy and not (cluster["tiering"] or cluster["mirror_stops"] or cluster["mirror_problems"])
         return {**cluster, **problems, "nodes": nodes, "healthy": healthy, "node": node_state.node, "at_ms": at_ms}
 
     async def _described(self, rights: Rights) -> list[Topic]:

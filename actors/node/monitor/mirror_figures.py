@@ -42,7 +42,8 @@ async def describe_all(monitor: Monitor) -> list[MirrorDescription]:
 def stops_in(image: MetadataImage) -> int:
     """The number of stopped partitions. A stored stop outlives its mirror, and then does not count."""
     topics = filter(None, (image.topic_by_id(topic_id) for topic_id, _ in image.mirror_stops))
-    return sum(image.configs_of("topic", topic.name).get(MARK, "") in image.mirrors for topic in topics)
+    owners = ((topic.name, image.mirrors.get(image.configs_of("topic", topic.name).get(MARK, ""))) for topic in topics)
+    return sum(mirror is not None and mirror.definition.selects(name) for name, mirror in owners)
 
 
 def state_of(row: PartitionStatus) -> str:

@@ -66,8 +66,10 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
     The exit code is 0 for a healthy cluster. Otherwise it is 10, and the command lists the problems.
 
     The cluster is healthy if the metadata quorum has a leader, every voter and node runs, all replicas are in sync,
-    every partition's leader answers and could take records, no transaction hangs, tiered storage works, and no loss of
-    data waits for its acknowledgement. The check writes no record.
+    every partition's leader answers and could take records, no transaction hangs, tiered storage and mirrors work, and
+    no loss of data waits for its acknowledgement. Records that were set aside get a warning.
+
+    The check writes no record.
     """
     found = _healthy_within(wait_s, older_than_s, bootstrap, timeout_s)
     if output == "json":
@@ -85,6 +87,8 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
         if found.hanging:
             command = again(f"transaction abort --hanging --older-than {older_than_s:g}")
             note(f"try: `{command}` lets the blocked readers go on")
+    for text in found.set_aside if output != "json" else ():
+        say(f"warning: {text}")
     return 0 if found.healthy else UNHEALTHY
 
 
@@ -160,6 +164,8 @@ def _health_object(found: Health) -> dict[str, Any]:
         "hanging_transactions": [hanging_object(transaction) for transaction in found.hanging],
         "losses": list(found.losses),
         "tiering": list(found.tiering),
+        "mirrors": list(found.mirrors),
+        "set_aside": list(found.set_aside),
         "problems": found.problems,
     }
 

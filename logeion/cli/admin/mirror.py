@@ -10,6 +10,7 @@ from logeion.cli.kit import profiles
 from logeion.cli.kit.common import (
     NOT_AUTHORISED,
     NOT_FOUND,
+    UNHEALTHY,
     CliError,
     as_cli_error,
     confirm,
@@ -71,7 +72,7 @@ def create(
     bootstrap: str,
     timeout_s: float,
 ) -> None:
-    """Begin to copy records, topic settings and group offsets into this cluster.
+    """Begin to copy records, topic settings, group offsets and queues into this cluster.
 
     TOPICS are names, or patterns such as 'shop-*'; the default is all topics. New topics that match follow too. The
     copies are read-only until `promote`. Both this host and the nodes must reach the source.
@@ -222,10 +223,16 @@ def alter(
 @output_option
 @connection_options
 def ls(output: str, bootstrap: str, timeout_s: float) -> None:
-    """List the mirrors."""
-    mirrors = run_admin(bootstrap, timeout_s, lambda admin: admin.mirrors())
+    """List the mirrors.
+
+    The state is "stopped" if a partition needs an operator, and "failing" while anything else does not follow.
+    """
+    from logeion.client.admin.mirrors import described_mirrors
+
+    mirrors = run_admin(bootstrap, timeout_s, described_mirrors)
     rows = [
-        (each.definition.name, each.state, each.definition.source.bootstrap_servers, each.topics) for each in mirrors
+        (each.definition.name, each.condition, each.definition.source.bootstrap_servers, each.topics)
+        for each in mirrors
     ]
     if output == "json":
         print_json([dict(zip(("name", "state", "source", "topics"), row, strict=True)) for row in rows])
@@ -237,19 +244,24 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
 @_name
 @output_option
 @connection_options
-def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Show each partition's lag, and what does not follow."""
+def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> int:
+    """Show each partition's lag, and what does not follow.
+
+    The exit code is 10 if the mirror has stopped or fails.
+    """
     found = run_admin(bootstrap, timeout_s, lambda admin: admin.describe_mirror(name))
+    code = UNHEALTHY if found.problem else 0
     if output == "json":
         print_json(_plain(found))
-        return
+        return code
     definition = found.definition
     limit = f", at most {size_text(definition.bytes_per_second)}/s" if definition.bytes_per_second else ""
     but = f" except {' '.join(definition.exclude)}" if definition.exclude else ""
     limit += ", following its deletions" if definition.follow_start else ""
     what = (" ".join(definition.topics) or "all topics") + but + (" with ACLs" if definition.acls else "")
-    say(f"{name} is {found.state}: {what} from {definition.source.bootstrap_servers}{limit}")
+    say(f"{name} is {found.condition}: {what} from {definition.source.bootstrap_servers}{limit}")
     _print_progress(found.partitions, found.problems, found.notes)
+    return code
 
 
 def _print_progress(partitions: list[PartitionStatus], problems: list[str], notes: list[str]) -> None:
@@ -299,7 +311,7 @@ def promote(name: str, force: bool, yes: bool, output: str, bootstrap: str, time
     """End a mirror, and make its topics writable. This cannot be undone.
 
     Stop the source's producers and consumers first. The command refuses until all is copied, the source's ends stand
-    still, and no transaction is open.
+    still, no transaction is open, and each group and queue can go on where it was.
     """
     risk = ", and give up what is not copied yet" if force else ""
     confirm(f"End the mirror {name}{risk}?", yes, unattended=True)

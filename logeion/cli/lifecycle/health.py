@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from logeion.cli.kit.terminal import note
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.health import Health, judge
+from logeion.client.admin.mirrors import described_mirrors
 from logeion.client.admin.operations import Operations, PartitionState
 from logeion.client.admin.probe import stalled
 from logeion.client.admin.tiers import describe_tiers
@@ -22,11 +23,12 @@ from logeion.errors import (
     TransactionalIdAuthorizationFailedError,
     UnsupportedVersionError,
 )
+from logeion.wire.apis import DescribeTiersResponse
 
 from .survey import BROKER_EPOCH, setting
 
 
-async def examine(cluster: Cluster, older_than_s: float | None = HANGING_AFTER_S) -> Health:
+async def examine(cluster: Cluster, older_than_s: float | None = HANGING_AFTER_S, *, mirrors: bool = True) -> Health:
     """The cluster's health, from the brokers' answers to ordinary client requests.
 
     If ``older_than_s`` is None, transactions are not checked.
@@ -55,6 +57,7 @@ async def examine(cluster: Cluster, older_than_s: float | None = HANGING_AFTER_S
     silent = await operations.silent(node for node in state.nodes if not node.fenced)
     found = await _with_unregistered(cluster, judge(state, controller, partitions, least, adding, silent), voting)
     found = await _with_tiering(cluster, await _with_losses(cluster, found))
+    found = await _with_mirrors(cluster, found) if mirrors else found
     return await _with_hanging(cluster, await _with_stalled(cluster, found, partitions), older_than_s)
 
 
@@ -67,15 +70,30 @@ async def _with_losses(cluster: Cluster, found: Health) -> Health:
 
 
 async def _with_tiering(cluster: Cluster, found: Health) -> Health:
-    async def problems_of(node: int) -> list[str]:
+    async def ask(node: int) -> DescribeTiersResponse:
         try:
-            return (await describe_tiers(cluster, node, topic="")).problems
+            return await describe_tiers(cluster, node, topic="")
         except LogeionError as error:
-            return [f"node {node} does not answer: {error}"]
+            return DescribeTiersResponse(problems=[f"node {node} does not answer: {error}"])
 
     nodes = sorted({node.node for node in found.nodes} - {*found.fenced, *found.silent})
-    answers = await asyncio.gather(*map(problems_of, nodes))
-    return replace(found, tiering=tuple(problem for problems in answers for problem in problems))
+    answers = await asyncio.gather(*map(ask, nodes))
+    return replace(
+        found,
+        tiering=tuple(problem for answer in answers for problem in answer.problems),
+        set_aside=tuple(text for answer in answers for text in answer.set_aside),
+    )
+
+
+async def _with_mirrors(cluster: Cluster, found: Health) -> Health:
+    """A node that is away is a problem already, and the description of a mirror would wait for it."""
+    if found.controller is None or found.silent:
+        return found
+    try:
+        described = await described_mirrors(Admin(cluster))
+    except UnsupportedVersionError:
+        return found
+    return replace(found, mirrors=tuple(mirror.problem for mirror in described if mirror.problem))
 
 
 async def _with_stalled(cluster: Cluster, found: Health, partitions: list[PartitionState]) -> Health:

@@ -99,8 +99,8 @@ def risks(seen: Survey, nodes: Sequence[int], min_in_sync: Mapping[str, int]) ->
 
 async def _unhealthy(cluster: Cluster) -> str:
     """The first reason why no node may stop now."""
-    # A hanging transaction is no danger for a restart. A failing store may even need one, for new keys.
-    found = replace(await examine(cluster, None), tiering=())
+    # A hanging transaction or a stopped mirror is no danger for a restart. A failing store may even need one.
+    found = replace(await examine(cluster, None, mirrors=False), tiering=())
     if not found.healthy:
         return found.problems[0]
     operations = Operations(cluster)

@@ -82,8 +82,10 @@ function problems(cluster) {
     away.map((node) => notice("bad", `Node ${node.node} is ${node.state}. ${MEANINGS[node.state]}`)),
     partitions,
     cluster.tiering.map((problem) => notice("warn", problem)),
-    cluster.mirror_stops > 0 &&
-      notice("bad", `The copy of ${plural(cluster.mirror_stops, "partition")} has stopped:`, link("Mirrors", "mirrors")),
+    cluster.mirror_stops > 0
+      ? notice("bad", `The copy of ${plural(cluster.mirror_stops, "partition")} has stopped:`, link("Mirrors", "mirrors"))
+      : cluster.mirror_problems.map((problem) => notice("warn", problem, link("Mirrors", "mirrors"))),
+    cluster.set_aside.map((text) => notice("plain", text)),
     cluster.hidden && notice("plain", "Health and counts cover only the topics that you may describe."),
   ];
 }

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from ..fields import Int16, Int32, Int64, String, Struct
+from typing import Annotated
+
+from ..fields import Int16, Int32, Int64, String, Struct, Tagged
 
 
 class DescribeTiersRequest(Struct):
@@ -27,10 +29,14 @@ class PartitionTiers(Struct):
 
 
 class DescribeTiersResponse(Struct):
-    """Key 32002, version 0, flexible from 0. ``problems`` are sentences for an operator."""
+    """Key 32002, version 0, flexible from 0. ``problems`` are sentences for an operator.
+
+    So is ``set_aside``, about records that are kept apart from their logs, in the store or on the node's disk.
+    """
 
     throttle_time_ms: Int32 = 0
     error_code: Int16 = 0
     error_message: String | None = None
     partitions: list[PartitionTiers] = []
     problems: list[String] = []
+    set_aside: Annotated[list[String], Tagged(0)] = []

@@ -16,7 +16,7 @@ def prepare(monkeypatch):
     """Checks a mirror whose source ends at offset 5. ``end`` and ``stable_end`` are the copy's."""
 
     async def run(end=5, stable_end=5, sync=None, within_s=60):
-        mirror = AsyncMock(sync=Mock(once=AsyncMock(side_effect=sync), problems=[], notes=[]))
+        mirror = AsyncMock(sync=Mock(once=AsyncMock(side_effect=sync), problems=[], notes=[], reading={}))
         service = AsyncMock(named=lambda _: mirror)
         service.describe.return_value.partitions = [PartitionStatus(topic="t", partition=0, state=COPYING, end=5)]
 
@@ -27,10 +27,11 @@ def prepare(monkeypatch):
         return await promotion.Orderly(service, "old", Deadline(within_s)).prepare()
 
     monkeypatch.setattr(promotion, "QUIET_S", 0.0)
+    monkeypatch.setattr(promotion.shares, "left_out", lambda *_: [])
     return run
 
 
-async def hang():
+async def hang(**_):
     await asyncio.Event().wait()
 
 
