@@ -84,14 +84,13 @@ def test_a_plain_commit_here_outlasts_the_mirror_that_saw_it(move: Move) -> None
 
 def test_a_group_that_still_commits_at_the_source_prevents_the_promotion(move: Move) -> None:
     move.begin()
-    done = threading.Event()
+    done, settings = threading.Event(), {"enable_auto_commit": False, "auto_offset_reset": "earliest"}
 
     def consume() -> None:
-        with contextlib.closing(move.there.consume(move.name, group_id=move.name, enable_auto_commit=False)) as member:
-            until(lambda: member.poll(timeout=0.05) or member.assignment, WITHIN_S)
-            # No two commits are equal within the time of a check.
-            for offset in range(10):
-                member.commit({move.first: offset})
+        with contextlib.closing(move.there.consume(move.name, group_id=move.name, **settings)) as member:
+            for _ in range(9):
+                until(lambda: member.poll(timeout=0.05), WITHIN_S)
+                member.commit()
                 if done.wait(3):
                     return
 
