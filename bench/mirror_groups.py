@@ -47,8 +47,12 @@ def main() -> str | None:
     options = parser.parse_args()
 
     async def run(old: str, new: str) -> str | None:
-        async with Cluster(old) as source, Cluster(new) as target:
+        source, target = Cluster(old), Cluster(new)
+        try:
             return await measure(source, target, old, options.groups, options.partitions)
+        finally:
+            await source.close()
+            await target.close()
 
     with broker() as old, broker() as new:
         old.topic(options.partitions, name=TOPIC)

@@ -13,9 +13,11 @@ import pytest
 import logeion
 from logeion import Acl, TopicPartition
 from logeion.testing import Broker, broker
+from logeion.wire.apis import FindCoordinatorRequest
 from tests.harness.command import run_logeion
 from tests.harness.in_process import run
 from tests.harness.polling import until
+from tests.harness.wire_client import ask
 from tests.mirror.harness import WITHIN_S, await_copy
 from tests.mirror.test_sync import GUARDED
 
@@ -178,12 +180,9 @@ def test_the_plan_adds_up_the_partitions_and_names_a_shorter_retention(move: Mov
 
 def test_a_group_that_fails_at_the_limit_of_partitions_is_told_so() -> None:
     with broker({"limits.partitions": "1"}) as node:
-        first = TopicPartition(node.topic(), 0)
-        with (
-            logeion.connect(node.bootstrap) as client,
-            pytest.raises(logeion.errors.LogeionError, match="partitions = 1"),
-        ):
-            client.admin.commit_group_offsets("billing", {first: 0})
+        node.topic()
+        find = FindCoordinatorRequest(key="billing")
+        until(lambda: "limits.partitions = 1" in (ask(node.bootstrap, 10, 3, find).error_message or ""), WITHIN_S)
 
 
 def test_single_commits_for_many_groups_do_not_wait_for_idle_coordinators() -> None:
