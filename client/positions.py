@@ -78,6 +78,7 @@ class Position:
         "records_end",
         "remade",
         "settled",
+        "sought",
         "stop_at",
         "stored",
         "taken_end",
@@ -107,6 +108,7 @@ class Position:
         # (offset, metadata, leader epoch) of the group's last commit, unless this position's progress was that commit.
         self.stored: tuple[int, str, int] | None = None
         self.settled: int = offset  # the start or the last commit: after an aborted transaction, reading returns here
+        self.sought: int = -1  # the offset of the seek that made this position, until the next commit
         self.error: LogeionError | None = None  # raised once the records before it are handed out
         self.out_of_range: bool = False  # the broker's answer; fetched records are handed out first
         self.quiet_until: float = 0.0  # until then it is not fetched, and raises no error again
@@ -145,7 +147,7 @@ class Position:
         """Takes over the state of ``before``, whose records this position reads again."""
         self.done, self.committed, self.settled = before.done, before.committed, before.settled
         self.passed, self.records_end, self.stored = before.progress, self.next_record, before.stored
-        self.epochs, self.topic_id = list(before.epochs), before.topic_id
+        self.epochs, self.topic_id, self.sought = list(before.epochs), before.topic_id, before.sought
 
     def epoch_before(self, offset: int) -> int:
         """The leader epoch of the last record before this offset; -1 if unknown."""
@@ -229,8 +231,9 @@ class Position:
         self.buffered -= freed
         if records and records[0].offset < self.next_record:
             records = [record for record in records if record.offset >= self.next_record]
-        if self.stop_at is not None and records and records[-1].offset >= self.stop_at:
+        if self.stop_at is not None and after > self.stop_at:
             records = [record for record in records if record.offset < self.stop_at]
+            after = self.stop_at  # a commit must not pass the records that were left out
         self.passed = self.progress
         if records:
             self.records_end = records[-1].offset + 1

@@ -167,6 +167,9 @@ class ConsumerSettings(FetchSettings, total=False):
     partition_assignment_strategy: Sequence[str]
     """For the classic protocol: the assignors, by preference. With ``"cooperative-sticky"`` alone, members go on
     reading during a rebalance. Default: ``("range", "cooperative-sticky")``."""
+    until: Literal["end"] | None
+    """With ``"end"`` a loop ends where the partitions ended when the consumer started. ``auto_offset_reset`` is then
+    ``"earliest"`` unless you set it. Default: ``None``, which waits for new records."""
 
 
 class QueueSettings(TypedDict, total=False):
@@ -208,6 +211,7 @@ class StandaloneConsumerSettings(ConsumerSettings, SecuritySettings, RegistrySet
 
 # Settings of other Kafka clients that this client does not have, and what its error says about each.
 ABSENT = {
+    "consumer_timeout_ms": 'use until="end" to stop at the end of the topic, or poll(timeout) to stop after a silence',
     "retries": "use delivery_timeout_ms, which limits the retries by time",
     "max_in_flight_requests_per_connection": "leave it out: it is always 5, and an idempotent producer keeps the order",
     "key_deserializer": "give the topic a type instead: Topic(name, key=…, value=…)",

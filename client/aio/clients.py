@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, Unpack, overload
 
 from ..arguments import checks_arguments
@@ -27,7 +27,7 @@ class Closable(Protocol):
 
 
 class OpenClients:
-    """The open producers and consumers of a client that have no ``async with``: the client closes them at its end."""
+    """The open consumers of a client, and its producers without an ``async with``: it closes them at its end."""
 
     def __init__(self) -> None:
         self._all: set[Closable] = set()
@@ -194,7 +194,7 @@ class Consumer(Subscriber[K, V]):
     @overload
     def __init__(
         self,
-        *topics: Topic[K, V],
+        *topics: Topic[K, V] | Iterable[Topic[K, V]],
         on_assigned: Callback | None = None,
         on_revoked: Callback | None = None,
         on_lost: Callback | None = None,
@@ -205,7 +205,7 @@ class Consumer(Subscriber[K, V]):
     @overload
     def __init__(
         self: Consumer[bytes, bytes],
-        *topics: str,
+        *topics: str | Iterable[str],
         on_assigned: Callback | None = None,
         on_revoked: Callback | None = None,
         on_lost: Callback | None = None,
@@ -252,8 +252,6 @@ class Consumer(Subscriber[K, V]):
 
     async def __aenter__(self) -> Consumer[K, V]:
         await super().__aenter__()
-        if self._open_clients is not None:
-            self._open_clients.discard(self)
         return self
 
     async def _start(self) -> None:
@@ -269,10 +267,9 @@ class Consumer(Subscriber[K, V]):
         if self._open_clients is not None:
             self._open_clients.add(self)
 
-    async def close(self) -> None:
-        """Commits the finished records (not the current one), leaves the group and stops reading."""
+    async def _disconnect(self) -> None:
         try:
-            await super().close()
+            await super()._disconnect()
         finally:
             if self._open_clients is not None:
                 self._open_clients.discard(self)

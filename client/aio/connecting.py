@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeVar, Unpack, overload
 
 from logeion.wire.errors import ConfigError
 
 from ..admin.admin import Admin
 from ..arguments import checks_arguments
+from ..consumer.closing import to_the_end
 from ..consumer.consumer import Consumer
 from ..consumer.member import Callback
 from ..net.cluster import Cluster
@@ -35,7 +36,7 @@ V = TypeVar("V")
 class Client:
     """A connection to a cluster, shared by the producers, consumers and admin calls made from it.
 
-    Leaving its ``async with`` closes the producers and consumers that were used without an ``async with`` of their own.
+    Leaving its ``async with`` closes its consumers, and the producers that have no ``async with`` of their own.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -57,7 +58,7 @@ class Client:
             # After a cancellation, closing must not wait for a flush.
             await self._open_clients.close(flush=kind is None or issubclass(kind, Exception), raising=kind is None)
         finally:
-            await self.cluster.close()
+            await to_the_end(self.cluster.close)
 
     def producer(self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[ProducerSettings]) -> Producer:
         """A producer on this client's connection; see ``ProducerSettings`` for the settings.
@@ -76,7 +77,7 @@ class Client:
     @overload
     def consume(
         self,
-        *topics: Topic[K, V],
+        *topics: Topic[K, V] | Iterable[Topic[K, V]],
         group: str | None = None,
         on_assigned: Callback | None = None,
         on_revoked: Callback | None = None,
@@ -88,7 +89,7 @@ class Client:
     @overload
     def consume(
         self,
-        *topics: str,
+        *topics: str | Iterable[str],
         group: str | None = None,
         on_assigned: Callback | None = None,
         on_revoked: Callback | None = None,

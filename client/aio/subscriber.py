@@ -5,32 +5,44 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Generic, TypeVar, Unpack
 
-from logeion.wire.errors import ConfigError, LogeionError
+from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError
 from logeion.wire.records import Record as RawRecord
 
 from .. import clock, crashes, telemetry
-from ..consumer.classic_member import METADATA_AGE_S
+from ..arguments import checked_argument, checks_arguments
+from ..consumer import starts
 from ..consumer.closing import Closing
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
+from ..consumer.controls import Controls
 from ..consumer.group_offsets import GroupOffsets
+from ..consumer.groupless import Groupless
 from ..consumer.joining import member_of
+from ..consumer.life import Event, Life, State
 from ..consumer.member import Callback, Member
 from ..consumer.spans import HandedSpans, TracedLoop
-from ..errors import ClosedError
+from ..consumer.tasks import begin, cancel
+from ..errors import ArgumentError, ClosedError
 from ..forks import closed_here
 from ..net.cluster import Cluster
-from ..positions import Position, Start, TopicPartition, by_topic
+from ..net.metadata import TopicInfo
+from ..net.retries import advise
+from ..positions import Position, TopicPartition
 from ..producer.producer import Producer
 from ..producer.transaction_offsets import TransactionSource
 from ..registry.readers import Readers, SchemaNeededError
 from ..settings import ConsumerSettings, FetchSettings, checked
-from ..topics import DecodeError, Record, Topic, dead_letter_headers, raw_topic
+from ..topics import DecodeError, Record, Topic, TopicName, dead_letter_headers, raw_topic
 
 K = TypeVar("K")
 V = TypeVar("V")
+T = TypeVar("T")
+# A first read without a group waits at least this long to learn where "latest" is. A record sent after it is then read.
+PLACING_S = 1.0
+# How often a member at the end of its partitions asks whether the group will give it more.
+SETTLING_S = 0.25
 
 # (the record's Position, the record as fetched, the record as handed out)
 Taken = tuple[Position, RawRecord, Record[K, V]]
@@ -52,7 +64,6 @@ class Batch(list[Record[K, V]]):
 
     async def commit(self) -> None:
         """Marks these records as finished and commits them now. Does nothing without a group. Raises KafkaError."""
-        self._subscriber.finish()
         await self._subscriber.commit()
 
 
@@ -65,6 +76,7 @@ class Subscriber(Generic[K, V]):
     coroutine functions.
 
     Without a group all partitions are read. Partitions that are added later are read from their beginning.
+    With ``until="end"`` a loop ends at the offsets where the partitions ended when the consumer started.
     """
 
     def __init__(
@@ -86,14 +98,17 @@ class Subscriber(Generic[K, V]):
         self._reads = {topic.name: self._readers.of(topic) for topic in topics}
         self._lacking: SchemaNeededError | None = None  # why the next record cannot be read yet
         self._group: str | None = taken.get("group_id")
-        self._reset = taken.get("auto_offset_reset", "latest")
+        self._until_end = taken.get("until") == "end"
+        self._reset = taken.setdefault("auto_offset_reset", "earliest" if self._until_end else "latest")
+        self._at_end = False
         self.max_records: int = taken.get("max_poll_records", 500)
         fetch = {name: value for name, value in taken.items() if name in FetchSettings.__annotations__}
         self._consumer = Consumer(cluster, **fetch)
         self._consumer.endless = True
         self._chunks: deque[tuple[Position, deque[RawRecord]]] = deque()
-        # By position, the offset after the records that the program is working on. Empty without a group: no commits.
+        # By position, the offset after the records that the program is working on. Empty unless ``_tracks``.
         self._handed: dict[Position, int] = {}
+        self._tracks = self._group is not None  # whether finished records can be committed
         self._passed: dict[Position, int] = {}  # after skipped and dead-letter records: finished with the next record
         # Records of plain bytes topics are made without ``Topic.read``, which a subclass of Topic may override.
         self._made: Any = Record
@@ -101,20 +116,27 @@ class Subscriber(Generic[K, V]):
         self._stopped = False
         self._dead: DecodeError | None = None
         self._dead_letters: Producer | None = None
-        self._started = False
-        self._growth: asyncio.Task[None] | None = None
+        self._started = self._placed = False
+        self._steps: dict[str, asyncio.Task[Any]] = {}
         self.closing: Closing = Closing("consumer")
         self._spans = HandedSpans(self._group)
         telemetry.LAG.watch(self._lag)
         self.member: Member | None = None
+        self._assigner: Member | Groupless
+        callbacks = on_assigned, on_revoked, on_lost
+        check_callbacks(callbacks)
         if self._group is not None:
-            self.member = member_of(
-                cluster, self._consumer, self._group, list(self._topics), taken, (on_assigned, on_revoked, on_lost)
-            )
+            self.member = member_of(cluster, self._consumer, self._group, list(self._topics), taken, callbacks)
+            self._life, self._assigner = self.member.life, self.member
+        else:
+            self._life = Life(float("inf"), clock.now())
+            self._assigner = Groupless(cluster, self._consumer, self._life, self._topics, self._reset)
 
     async def __aenter__(self) -> Subscriber[K, V]:
         async with self.closing.while_open():
             await self._start()
+            if not self._placed:
+                await self._step(self._place)
         return self
 
     async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
@@ -127,29 +149,36 @@ class Subscriber(Generic[K, V]):
             self.closing.check()
 
     async def _start(self) -> None:
-        if self._started:
-            return
-        if self.member is not None:
-            self.member.start()
-        else:
-            start = Start("start" if self._reset == "earliest" else "end")
-            for topic in self._topics:
-                await self._consumer.assign(topic, start)
-            if self._topics:
-                self._growth = asyncio.create_task(self._grow())
         self._started = True
+        if self.member is not None and not self._until_end and not self._placed:
+            self._placed = True
+            self.member.start()
 
-    async def _grow(self) -> None:
-        """Looks for partitions that are added after the start, and reads them from their beginning."""
-        while True:
-            await clock.sleep(METADATA_AGE_S)
-            with contextlib.suppress(LogeionError):  # fetching meets the same error, and reports it
-                for topic in self._topics:
-                    known = {index for name, index in self._consumer.assignment if name == topic}
-                    info = await self._cluster.topic(topic, fresh=True)
-                    added = [partition.index for partition in info.partitions if partition.index not in known]
-                    if added:
-                        await self._consumer.assign(topic, Start("start"), partitions=added)
+    async def _place(self) -> None:
+        """The part of the start that needs the brokers."""
+        if self._until_end and self._consumer.ends is None:
+            self._consumer.ends = await self.end_offsets()
+        if isinstance(self._assigner, Member):
+            self._assigner.start()
+        else:
+            await self._assigner.start()
+        self._placed = True
+
+    async def _step(self, work: Callable[..., Coroutine[Any, Any, T]], *arguments: object) -> T:
+        """Runs ``work``, which goes on if the caller times out. The next call then waits for the same run."""
+        name = work.__name__
+        task = self._steps[name] = self._steps.get(name) or begin(work(*arguments))
+        if not task.done():
+            await asyncio.wait([task])
+        self._steps.pop(name, None)
+        result: T = task.result()
+        return result
+
+    def subscribe(self, topics: Sequence[Topic[K, V]]) -> None:
+        """Internal: reads these topics from now on, and those among them that are new from their beginning."""
+        self._topics |= {topic.name: topic for topic in topics}
+        self._reads |= {topic.name: self._readers.of(topic) for topic in topics}
+        self._assigner.subscribe(topic.name for topic in topics)
 
     def __aiter__(self) -> AsyncIterator[Record[K, V]]:
         records = self._records()
@@ -163,7 +192,10 @@ class Subscriber(Generic[K, V]):
                 for record in self.fetched():
                     yield record
                 await self.fill()
+                if self._at_end:
+                    return
 
+    @checks_arguments
     def batches(self, *, max_records: int | None = None, max_wait: float = 0.2) -> AsyncIterator[Batch[K, V]]:
         """Iterates over batches of up to ``max_records`` records (default: ``max_poll_records``).
 
@@ -176,11 +208,12 @@ class Subscriber(Generic[K, V]):
         self.usable()
         crashes.reading(self._group, asyncio.current_task())
         with self.closing:
-            while True:
-                yield await self.next_batch(max_records, max_wait)
+            while batch := await self.next_batch(max_records, max_wait):
+                yield batch
 
+    @checks_arguments
     async def batch(self, max_records: int | None = None, max_wait: float = 0.2) -> Batch[K, V]:
-        """The next batch, of at least one record.
+        """The next batch, of at least one record; an empty one only ``at_end``.
 
         No record is lost to an error or a cancellation: records gathered by then are in the next batch.
         """
@@ -192,6 +225,8 @@ class Subscriber(Generic[K, V]):
     async def next_batch(self, max_records: int | None, max_wait: float) -> Batch[K, V]:
         """Internal: ``batch`` without a span."""
         most = self.max_records if max_records is None else max_records
+        if most < 1:
+            raise ConfigError(f"max_records={most}: a batch has at least 1 record")
         self.finish()
         gathered: list[Taken[K, V]] = []
         until: float | None = None
@@ -202,11 +237,13 @@ class Subscriber(Generic[K, V]):
                 now = clock.now()
                 if gathered:
                     until = now + max_wait if until is None else until
-                    if now >= until or self._stopped or (self.member is not None and self.member.wanted_back):
+                    if now >= until or self._stopped or not self._life.rules.hands_out or self._consumer.finished:
                         break
                     await self.fill(until - now, idle=False)
                 else:
                     await self.fill()
+                    if self._at_end:
+                        break
         except BaseException:
             self._put_back(gathered)
             raise
@@ -252,7 +289,7 @@ class Subscriber(Generic[K, V]):
         return len(gathered) > had
 
     def _hand_out(self, gathered: Sequence[Taken[K, V]]) -> list[Record[K, V]]:
-        if self.member is not None:
+        if self._tracks:
             for position, raw, _ in gathered:
                 self._handed[position] = raw.offset + 1
             self._hand_passed()
@@ -285,7 +322,7 @@ class Subscriber(Generic[K, V]):
         A record counts as finished when the next one is asked for. Raises DecodeError, and again at every call until
         the program seeks past the record.
         """
-        member, handed, now, make = self.member, self._handed, clock.now, self._made
+        tracks, life, handed, now, make = self._tracks, self._life, self._handed, clock.now, self._made
         while True:
             # The same as repeated calls of ``take``, inlined for speed.
             while (chunk := self._chunk()) is not None:
@@ -306,15 +343,15 @@ class Subscriber(Generic[K, V]):
                         except (DecodeError, SchemaNeededError):
                             break  # ``take`` below applies the topic's error policy, or has ``fill`` get the schema
                     pop()
-                    if member is None:
+                    if not tracks:
                         yield record
                         continue
                     handed[position] = offset + 1
                     yield record
                     if handed.pop(position, 0):  # 0: ``_read_again`` moved the entry to a new Position
                         position.done = offset + 1
-                    member.last_back = now()
-                    if member.wanted_back:
+                    life.asked_at = now()
+                    if not life.rules.hands_out:
                         return
                 else:
                     continue
@@ -335,7 +372,7 @@ class Subscriber(Generic[K, V]):
         if self._handed:
             self.finish()
         found = self._next()
-        if self.member is not None:
+        if self._tracks:
             if found is not None:
                 self._handed[found[0]] = found[1].offset + 1
             if self._passed:
@@ -344,12 +381,9 @@ class Subscriber(Generic[K, V]):
 
     def _chunk(self) -> tuple[Position, deque[RawRecord]] | None:
         """The position and fetched records to take the next record from; None if no record may be handed out now."""
-        member = self.member
-        if member is not None:
-            member.last_back = clock.now()
-            if member.wanted_back:
-                return None
-        if self._dead is not None or self.closing.begun:
+        if self.member is not None:
+            self._life.asked_at = clock.now()
+        if self._dead is not None or not self._life.rules.hands_out:
             return None  # keep the chunks: ``position`` reads them while the consumer is being closed
         chunks = self._chunks
         while chunks:
@@ -398,47 +432,82 @@ class Subscriber(Generic[K, V]):
             self._handed.clear()
 
     async def fill(self, timeout_s: float | None = None, *, idle: bool = True) -> None:
-        """Internal: waits until there is a record to take, or ``timeout_s`` is over.
+        """Internal: waits until there is a record to take, the consumer is ``at_end``, or ``timeout_s`` is over.
 
         Raises fetch errors, RegistryError and ClosedError.
         """
+        until = None if timeout_s is None else clock.now() + timeout_s
         async with self.closing.while_open():
             try:
-                await self._fill(timeout_s, idle)
+                self._cluster.check_here()
+                if not self._started:
+                    await self._start()
+                    if self.member is None and self._reset != "earliest":
+                        await clock.first_done([self._steps.setdefault("_place", begin(self._place()))], PLACING_S)
+                with contextlib.suppress(TimeoutError):
+                    async with clock.timeout_at(until):
+                        await self._fill(idle)
             except LogeionError as error:
                 if not isinstance(error, ClosedError):
                     telemetry.READ_ERRORS.add(1, self._group or "", telemetry.error_type(error))
                 raise
 
-    async def _fill(self, timeout_s: float | None, idle: bool) -> None:
-        self._cluster.check_here()
-        if not self._started:
-            await self._start()
+    async def _fill(self, idle: bool) -> None:
+        self._at_end = False
+        if not self._placed:
+            try:
+                await self._step(self._place)
+            except LogeionError as error:
+                if isinstance(error, UnknownTopicOrPartitionError) or not advise(error).retry:
+                    raise
+                return  # an outage: the next read tries again
         if self._dead is not None:
-            await self._bury(self._dead)
-            return
-        if idle:
+            self._buried(await self._step(self._bury, self._dead))
+        elif not idle:
+            await self._fetch(idle=False)
+        else:
             self._hand_passed()
             self.finish()
-        member = self.member
-        if member is None or not idle:
-            await self._fetch(timeout_s, idle)
-            return
-        member.back.set()
-        try:
-            await member.not_wanted()
-            await self._fetch(timeout_s)
-        finally:
-            # The program has records from here on: a revocation waits until the program's loop asks for more.
-            member.last_back = clock.now()
-            member.back.clear()
+            if self.member is None:
+                await self._fetch(idle=True)
+                self._at_end = self._has_read_all
+                return
+            with self.member.program_waits():
+                await self.member.readable()
+                await self._fetch(idle=True)
+                if self._has_read_all:
+                    final = await self._step(self._final_assignment)
+                    self._at_end = self._has_read_all and final == self.assignment
 
-    async def _fetch(self, timeout_s: float | None, idle: bool = True) -> None:
+    @property
+    def _has_read_all(self) -> bool:
+        return self._consumer.finished and not any(records and not at.gone for at, records in self._chunks)
+
+    async def _final_assignment(self) -> list[TopicPartition] | None:
+        """The member's partitions, once the group moves none. A member that ended sooner could leave some unread."""
+        assert self.member is not None
+        try:
+            if self._life.state is State.READING and (found := await self.member.final_assignment()) == self.assignment:
+                return found if self._life.state is State.READING else None
+        except LogeionError as error:
+            if not advise(error).retry:
+                raise
+        await clock.sleep(SETTLING_S)
+        return None
+
+    @property
+    def at_end(self) -> bool:
+        """Whether the last read has found that a consumer with ``until="end"`` has no more records."""
+        return self._at_end
+
+    async def _fetch(self, *, idle: bool) -> None:
         if (lacking := self._lacking) is not None:
             self._lacking = None
-            await self._readers.fetch(lacking, timeout_s)
+            await self._readers.fetch(lacking)
             return
-        for position, records in await self._consumer.getchunks(timeout_s=timeout_s, idle=idle):
+        if self.ready and self._life.rules.hands_out:
+            return  # left over from before a rebalance
+        for position, records in await self._consumer.getchunks(idle=idle):
             self._readers.forget_unknown()
             self._chunks.append((position, deque(records)))
             telemetry.CONSUMED.add(len(records), self._group or "", position.tp.topic)
@@ -452,19 +521,23 @@ class Subscriber(Generic[K, V]):
                 lags[labels] = max(at.high_watermark - at.next_record, 0) + waiting.get(at, 0)
         return lags
 
-    async def _bury(self, error: DecodeError) -> None:
+    async def _bury(self, error: DecodeError) -> DecodeError:
         topic = self._topics[error.where.topic]
         if self._dead_letters is None:
             self._dead_letters = await Producer(self._cluster, linger_ms=0).__aenter__()
         raw = error.raw
         # With the record's own timestamp, retention might delete the letter at once.
         await self._dead_letters.send(topic.dead_letters, raw.value, raw.key, headers=dead_letter_headers(error))
+        return error
+
+    def _buried(self, error: DecodeError) -> None:
         self._dead = None
-        if self._chunks and self._chunks[0][1] and self._chunks[0][1][0] is raw:
+        if self._chunks and self._chunks[0][1] and self._chunks[0][1][0] is error.raw:
             position, records = self._chunks[0]
             records.popleft()
-            self._passed[position] = raw.offset + 1
+            self._passed[position] = error.raw.offset + 1
 
+    @checks_arguments
     def assign(
         self, positions: Mapping[TopicPartition, int], epochs: Mapping[TopicPartition, int] | None = None
     ) -> None:
@@ -472,27 +545,71 @@ class Subscriber(Generic[K, V]):
 
         ``epochs`` are the leader epochs of the records before those offsets, where known.
         """
-        self._started = True
+        self._started = self._placed = self._tracks = True
+        self._life.on(Event.START, clock.now())
+        self._life.on(Event.SETTLE, clock.now())
         for tp in self._consumer.assignment:
             if tp not in positions:
                 self._consumer.drop(tp)
         for tp, offset in positions.items():
-            self._consumer.place(tp, offset, epoch=-1 if epochs is None else epochs.get(tp, -1))
+            position = self._consumer.place(tp, offset, epoch=-1 if epochs is None else epochs.get(tp, -1))
+            position.paused = self._life.controls.is_paused(tp)
+        self._life.controls.settled(positions)
 
     # Positions and commits
 
+    @checks_arguments
     def position(self, tp: TopicPartition) -> int:
         """The offset of the next record to be handed out. Raises KeyError if the partition is not assigned."""
+        return self._position(tp)
+
+    def _position(self, tp: TopicPartition) -> int:
         now = self._consumer.at(tp)
-        for position, records in self._chunks:
+        for position, records in self._chunks.copy():  # a callback's thread may ask while the program reads
             if position is now and records:
                 return records[0].offset
         return self._consumer.position(*tp)
 
-    def stand(self) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
+    @checks_arguments
+    async def end_offsets(self, *partitions: TopicPartition) -> dict[TopicPartition, int]:
+        """The offset after the last record of these partitions (default: all of the consumer's topics).
+
+        With ``isolation_level="read_committed"`` a partition ends where its first open transaction begins. Raises
+        KafkaError: UnknownTopicOrPartitionError for a topic that does not exist.
+        """
+        self.closing.check_end()
+        wanted = list(partitions)
+        for name in dict.fromkeys(tp.topic for tp in partitions) or self._topics:
+            info = await self._existing(name)
+            if not partitions:
+                wanted += [TopicPartition(name, partition.index) for partition in info.partitions]
+        for tp in partitions:
+            if not 0 <= tp.partition < len(self._cluster.metadata.topic(tp.topic).partitions):
+                raise UnknownTopicOrPartitionError(f"topic {tp.topic!r} has no partition {tp.partition}")
+        return await self._consumer.offsets_at(wanted, LATEST)
+
+    async def _existing(self, name: str) -> TopicInfo:
+        # A broker may hear of a new topic a moment after its creation.
+        patience = clock.now() + starts.MISSING_AGE_S
+
+        async def ask() -> TopicInfo | None:
+            try:
+                return await self._cluster.topic(name, fresh=True)
+            except UnknownTopicOrPartitionError:
+                if clock.now() < patience:
+                    raise
+                return None
+
+        return await self._cluster.retrying(ask, what=f"metadata of {name!r}") or self._cluster.metadata.topic(name)
+
+    def stand(self, *, finished: bool = False) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
         """Internal: the ``position`` of each assigned partition, and the leader epoch of the record before it (-1:
-        unknown)."""
-        where = {tp: self.position(tp) for tp in self.assignment}
+        unknown). With ``finished``, a partition stands before the records that the program is working on."""
+        # In this order, because the program's thread may hand out a record meanwhile.
+        where = {tp: self._position(tp) for tp in self.assignment}
+        for position in list(self._handed) if finished else ():
+            if self._consumer.at(position.tp) is position:
+                where[position.tp] = max(position.progress, position.settled)
         known = {tp: self._consumer.at(tp) for tp in where}
         return where, {tp: at.epoch_before(where[tp]) for tp, at in known.items() if at is not None}
 
@@ -501,6 +618,11 @@ class Subscriber(Generic[K, V]):
         """Internal: whether ``take`` probably has a record: whether it can be decoded is only known once it is
         taken."""
         return any(records and not at.gone and not at.paused for at, records in self._chunks)
+
+    @property
+    def controls(self) -> Controls:
+        """Internal: the pauses, and the seeks that wait for an assignment."""
+        return self._life.controls
 
     @property
     def reader(self) -> Consumer:
@@ -512,13 +634,25 @@ class Subscriber(Generic[K, V]):
         """The partitions that the consumer reads now."""
         return self._consumer.assignment
 
+    @property
+    def commits_current(self) -> bool:
+        """Internal: whether a ``commit`` by this caller includes the records that the program is working on."""
+        return self._life.rules.commits_current and not self.in_callback
+
+    @property
+    def in_callback(self) -> bool:
+        """Internal: whether the caller is a rebalance callback of this consumer."""
+        return self.member is not None and self.member.in_callback
+
     async def commit(self) -> None:
         """Commits all records handed out so far, including the current one.
 
-        Raises KafkaError if the coordinator refuses the commit, and ClosedError after ``close``.
+        In a rebalance callback, and once ``close`` has begun, it commits only the finished records. Raises KafkaError
+        if the coordinator refuses the commit, and ClosedError after ``close``.
         """
         self.closing.check_end()
-        self.finish()
+        if self.commits_current:
+            self.finish()
         if self.member is not None:
             await self.member.commit()
 
@@ -526,42 +660,70 @@ class Subscriber(Generic[K, V]):
         """The group's committed offsets by partition; empty without a group."""
         return await GroupOffsets(self._cluster).offsets(self._group, stable=True) if self._group is not None else {}
 
+    @checks_arguments
     async def seek(self, tp: TopicPartition, offset: int) -> None:
-        """Continues reading partition ``tp`` at ``offset``. Raises KeyError if the partition is not assigned."""
-        if tp not in self._consumer.assignment:
+        """Continues reading partition ``tp`` at ``offset``. Raises KeyError if the partition is not assigned.
+
+        While the consumer waits for an assignment, the seek applies if that assignment has the partition.
+        """
+        if offset < 0:
+            raise ConfigError(f"offset={offset}: an offset is 0 or more; seek_to_beginning() finds the first one")
+        if self._consumer.at(tp) is not None:
+            self._seek(tp, offset)
+        elif self._may_get(tp) and not self._life.expelled:
+            self._life.controls.seek(tp, offset)
+        else:
             raise KeyError(tp)
+
+    def _seek(self, tp: TopicPartition, offset: int) -> None:
         if self._dead is not None and self._dead.where == tp:
             self._dead = None
-        # Records handed out before the seek belong to the old Position, so finishing them does not affect the new one.
-        before = self._consumer.at(tp)
-        position = self._consumer.place(tp, offset)
-        position.done = offset
-        position.committed = before.committed if before is not None else -1
+        self._at_end = False
+        self._consumer.seek(tp, offset)
 
+    def _may_get(self, tp: TopicPartition) -> bool:
+        """Whether the consumer waits for partitions, and this one may be among them."""
+        return tp.topic in self._topics and not self._consumer.positions
+
+    @checks_arguments
     async def seek_to_time(self, timestamp_ms: int) -> None:
-        """Continues each assigned partition at its first record from ``timestamp_ms`` or later, else at its end."""
-        for topic, indexes in by_topic(self._consumer.assignment).items():
-            found = await self._consumer.offsets(topic, indexes, timestamp_ms)
-            if min(found.values()) < 0:
-                ends = await self._consumer.offsets(topic, indexes, LATEST)
-                found = {index: offset if offset >= 0 else ends[index] for index, offset in found.items()}
-            for index, offset in found.items():
-                await self.seek(TopicPartition(topic, index), offset)
+        """Continues each assigned partition at its first record from ``timestamp_ms`` or later, else at its end.
+
+        While the consumer has no partitions, the seek applies to the next ones that it gets.
+        """
+        found: dict[TopicPartition, int] = {}
+        while unknown := [tp for tp in self.assignment if tp not in found]:  # a rebalance may come between
+            found |= await self._consumer.offsets_at(unknown, timestamp_ms)
+        if not self.assignment:
+            self._life.controls.seek_to_time(timestamp_ms)
+        for tp in self.assignment:
+            self._seek(tp, found[tp])
 
     async def seek_to_beginning(self) -> None:
-        """Continues each assigned partition at its first record."""
+        """Continues each assigned partition at its first record; see ``seek_to_time``."""
         await self.seek_to_time(EARLIEST)
 
+    @checks_arguments
     async def pause(self, *partitions: TopicPartition) -> None:
-        """Stops reading these partitions (default: all) until ``resume``. Raises KeyError if one is not assigned."""
-        await self._pause(partitions, True)
+        """Stops reading these partitions until ``resume``, or until they go to another member.
 
+        Without arguments it pauses all partitions, also those that are assigned later. Raises KeyError for a partition
+        that is not assigned, unless the consumer waits for an assignment.
+        """
+        self._pause(partitions, True)
+
+    @checks_arguments
     async def resume(self, *partitions: TopicPartition) -> None:
-        """Continues reading these paused partitions (default: all). Raises KeyError if one is not assigned."""
-        await self._pause(partitions, False)
+        """Continues reading these paused partitions (default: all). Raises KeyError as ``pause`` does."""
+        self._pause(partitions, False)
 
-    async def _pause(self, partitions: Sequence[TopicPartition], paused: bool) -> None:
-        for tp in partitions or self._consumer.assignment:
+    def _pause(self, partitions: Sequence[TopicPartition], paused: bool) -> None:
+        for tp in partitions:
+            if self._consumer.at(tp) is None and not self._may_get(tp):
+                raise KeyError(tp)
+        assigned = self.assignment
+        self._life.controls.pause(partitions, paused, assigned)
+        for tp in (partitions or assigned) if assigned else ():
             # Fetched records that are not handed out yet are dropped here, and fetched again after ``resume``.
             left = next(
                 (records[0].offset for at, records in self._chunks if at.tp == tp and not at.gone and records), -1
@@ -582,33 +744,56 @@ class Subscriber(Generic[K, V]):
     async def close(self) -> None:
         """Commits the finished records (not the current one), leaves the group and stops reading.
 
-        A loop that reads from the consumer, or waits for a record, ends. In a forked child process ``close`` does
-        nothing: the consumer belongs to the parent.
+        A loop that reads from the consumer, or waits for a record, ends. A cancellation is raised only after all that
+        is done. In a forked child process ``close`` does nothing: the consumer belongs to the parent.
         """
         if self._cluster.elsewhere:
             closed_here()
             return
+        if self.closing.begun and self.in_callback:
+            return  # the first ``close`` waits for this callback
         self._spans.end()
+        self._on(Event.CLOSE)
         self._consumer.stop()
-        await self.closing.close(self._close)
+        await self.closing.close(self._close, lambda: self._on(Event.CANCEL))
+
+    def _on(self, event: Event) -> None:
+        if self.member is None:
+            self._life.on(event, clock.now())
+        else:
+            self.member.on(event)
 
     async def _close(self) -> None:
         self._readers.close()
-        if self._growth is not None:
-            self._growth.cancel()
-            await asyncio.gather(self._growth, return_exceptions=True)
+        await cancel(*self._steps.values())
         try:
-            if self.member is not None:
-                await self.member.close()
-        finally:
-            await self._consumer.close()
-            if self._dead_letters is not None:
-                await self._dead_letters.close()
+            await self._assigner.close()
+        except Exception:
+            await self._disconnect()
+            raise
+        await self._disconnect()  # not after a cancellation: the second run still needs the connections
+
+    async def _disconnect(self) -> None:
+        await self._consumer.close()
+        if self._dead_letters is not None:
+            await self._dead_letters.close()
+        self._on(Event.END)
+
+
+def check_callbacks(callbacks: Sequence[object]) -> None:
+    """Raises ArgumentError unless each of (on_assigned, on_revoked, on_lost) is a function or None."""
+    for name, callback in zip(("on_assigned", "on_revoked", "on_lost"), callbacks, strict=True):
+        if callback is not None and not callable(callback):
+            raise ArgumentError(f"{name} must be a function that takes the partitions, not {type(callback).__name__}")
 
 
 def typed(topics: Sequence[Any]) -> list[Topic[Any, Any]]:
-    """These topics as Topic objects; a name stands for a topic of bytes."""
-    return [raw_topic(topic) if isinstance(topic, str) else topic for topic in topics]
+    """These topics, or lists of topics, as Topic objects; a name stands for a topic of bytes. Raises ArgumentError."""
+    lists = (
+        given if isinstance(given, Iterable) and not isinstance(given, str | bytes) else [given] for given in topics
+    )
+    found = [checked_argument("each of topics", topic, TopicName) for some in lists for topic in some]
+    return [raw_topic(topic) if isinstance(topic, str) else topic for topic in found]
 
 
 def source_of(consumer: Subscriber[Any, Any]) -> TransactionSource:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import weakref
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, Unpack, overload
 
@@ -80,7 +80,7 @@ class Client:
     @overload
     def consume(
         self,
-        *topics: Topic[K, V],
+        *topics: Topic[K, V] | Iterable[Topic[K, V]],
         group: str | None = None,
         on_assigned: Callback | None = None,
         on_revoked: Callback | None = None,
@@ -92,7 +92,7 @@ class Client:
     @overload
     def consume(
         self,
-        *topics: str,
+        *topics: str | Iterable[str],
         group: str | None = None,
         on_assigned: Callback | None = None,
         on_revoked: Callback | None = None,

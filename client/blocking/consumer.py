@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
+import asyncio
+import contextvars
 import inspect
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Generic, TypeVar, Unpack, overload
@@ -10,9 +11,11 @@ from typing import Any, Generic, TypeVar, Unpack, overload
 from logeion.wire.errors import LogeionError
 
 from .. import clock, crashes, instance, telemetry
-from ..aio.subscriber import Subscriber, typed
+from ..aio.subscriber import Subscriber, check_callbacks, typed
+from ..arguments import checked_argument, checks_arguments
 from ..consumer.member import Callback
 from ..consumer.spans import HandedSpans
+from ..consumer.tasks import begin, result_of
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
 from ..settings import StandaloneConsumerSettings, checked
@@ -49,8 +52,7 @@ class Consumer(Generic[K, V]):
 
     Make one directly, with its own connection, or with ``Client.consume``. The consumer starts at its first use.
     Leaving its ``with`` or closing the client closes it and commits the finished records. Use a consumer in one thread
-    only; ``close`` may come from any thread. Rebalance callbacks run on other threads, while your loop waits for its
-    next record.
+    only; ``close`` may come from any thread. Rebalance callbacks run on other threads, one at a time.
     """
 
     _own_cluster: Cluster | None
@@ -58,7 +60,7 @@ class Consumer(Generic[K, V]):
     @overload
     def __init__(
         self,
-        *topics: Topic[K, V],
+        *topics: Topic[K, V] | Iterable[Topic[K, V]],
         on_assigned: Callback | None = None,
         on_revoked: Callback | None = None,
         on_lost: Callback | None = None,
@@ -69,7 +71,7 @@ class Consumer(Generic[K, V]):
     @overload
     def __init__(
         self: Consumer[bytes, bytes],
-        *topics: str,
+        *topics: str | Iterable[str],
         on_assigned: Callback | None = None,
         on_revoked: Callback | None = None,
         on_lost: Callback | None = None,
@@ -123,6 +125,7 @@ class Consumer(Generic[K, V]):
         callbacks: tuple[Callback | None, Callback | None, Callback | None],
         settings: dict[str, Any],
     ) -> None:
+        check_callbacks(callbacks)
         assigned, revoked, lost = (on_thread(callback, background) for callback in callbacks)
 
         async def make() -> Subscriber[Any, Any]:
@@ -136,10 +139,13 @@ class Consumer(Generic[K, V]):
         self._watched_group = settings.get("group_id") if instance.name() else None
         self._spans = HandedSpans(settings.get("group_id"))
         self._started = False
+        # ``close`` waits for a callback that runs, and then for ``on_revoked``.
+        self._callbacks_s = 2 * settings.get("max_poll_interval_ms", 300_000) / 1000 if any(callbacks) else 0.0
         self._closed = False  # set once closing is complete
 
     def __enter__(self) -> Consumer[K, V]:
         self._open()
+        self._background.run(self._core.__aenter__())
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
@@ -156,7 +162,6 @@ class Consumer(Generic[K, V]):
             self._core.closing.check()
             self._started = True
             opened(self)
-            self._background.run(self._core.__aenter__())
 
     def __iter__(self) -> Iterator[Record[K, V]]:
         self._core.usable()
@@ -166,7 +171,10 @@ class Consumer(Generic[K, V]):
                 records = self._core.fetched()
                 yield from records if telemetry.tracer is None else self._spans.around(records, self._spans.begin)
                 self._background.run(self._core.fill())
+                if self._core.at_end:
+                    return
 
+    @checks_arguments
     def batches(self, *, max_records: int | None = None, max_wait: float = 0.2) -> Iterator[Batch[K, V]]:
         """Iterates over batches of up to ``max_records`` records (default: ``max_poll_records``).
 
@@ -175,34 +183,37 @@ class Consumer(Generic[K, V]):
         self._core.usable()
         with self._core.closing:
             self._start()
-            while True:
-                batch = Batch(self._background.run(self._core.next_batch(max_records, max_wait)), self)
+            while batch := Batch(self._background.run(self._core.next_batch(max_records, max_wait)), self):
                 yield from self._spans.around([batch], self._spans.begin_batch)
 
     def poll(self, timeout: float | None = 0.0) -> Record[K, V] | None:
         """The next record, or None if none arrives within ``timeout`` seconds or before the consumer is closed.
 
-        A ``timeout`` of None is no limit. Raises ClosedError after ``close``.
+        A ``timeout`` of None is no limit. A consumer that is ``at_end`` returns None at once. Raises ClosedError after
+        ``close``.
         """
+        if type(timeout) is not float and type(timeout) is not int:  # ``checks_arguments`` is too slow for each record
+            timeout = checked_argument("poll(): timeout", timeout, float | None)
         self._core.closing.check()
         with self._core.closing:
             self._start()
         record = self._core.take()
         until = None if timeout is None else clock.now() + timeout
         while record is None:
-            with contextlib.suppress(TimeoutError), self._core.closing:
-                self._background.run(self._fill(until))
+            with self._core.closing:
+                self._background.run(self._core.fill(None if until is None else until - clock.now()))
             # What has arrived may not be a record to hand out yet: its schema may have to be fetched first.
             record = self._core.take()
-            if (until is not None and clock.now() >= until) or self._core.closing.begun:
+            if (until is not None and clock.now() >= until) or self._core.closing.begun or self._core.at_end:
                 break
         if record is not None:
             self._spans.begin(record)
         return record
 
-    async def _fill(self, until: float | None) -> None:
-        async with clock.timeout_at(until):
-            await self._core.fill()
+    @property
+    def at_end(self) -> bool:
+        """Whether the last read has found that a consumer with ``until="end"`` has no more records."""
+        return self._core.at_end
 
     @property
     def subscriber(self) -> Subscriber[K, V]:
@@ -214,10 +225,25 @@ class Consumer(Generic[K, V]):
         """The partitions that the consumer reads now."""
         return self._core.assignment
 
+    def position(self, tp: TopicPartition) -> int:
+        """The offset of the next record to be handed out. Raises KeyError if the partition is not assigned."""
+        if not self._started:
+            self.__enter__()
+        return self._core.position(tp)
+
+    def end_offsets(self, *partitions: TopicPartition) -> dict[TopicPartition, int]:
+        """The offset after the last record of these partitions (default: all of the consumer's topics).
+
+        With ``isolation_level="read_committed"`` a partition ends where its first open transaction begins. Raises
+        KafkaError: UnknownTopicOrPartitionError for a topic that does not exist.
+        """
+        return self._background.run(self._core.end_offsets(*partitions))
+
     def commit(self) -> None:
         """Commits all records handed out so far, including the current one.
 
-        Raises KafkaError if the coordinator refuses the commit, and ClosedError after ``close``.
+        In a rebalance callback, and once ``close`` has begun, it commits only the finished records. Raises KafkaError
+        if the coordinator refuses the commit, and ClosedError after ``close``.
         """
         self._background.run(self._core.commit())
 
@@ -226,39 +252,52 @@ class Consumer(Generic[K, V]):
         return self._background.run(self._core.committed())
 
     def seek(self, tp: TopicPartition, offset: int) -> None:
-        """Continues reading partition ``tp`` at ``offset``. Raises KeyError if the partition is not assigned."""
+        """Continues reading partition ``tp`` at ``offset``. Raises KeyError if the partition is not assigned.
+
+        While the consumer waits for an assignment, the seek applies if that assignment has the partition.
+        """
         self._background.run(self._core.seek(tp, offset))
 
     def seek_to_time(self, timestamp_ms: int) -> None:
-        """Continues each assigned partition at its first record from ``timestamp_ms`` or later, else at its end."""
+        """Continues each assigned partition at its first record from ``timestamp_ms`` or later, else at its end.
+
+        While the consumer has no partitions, the seek applies to the next ones that it gets.
+        """
         self._background.run(self._core.seek_to_time(timestamp_ms))
 
     def seek_to_beginning(self) -> None:
-        """Continues each assigned partition at its first record."""
+        """Continues each assigned partition at its first record; see ``seek_to_time``."""
         self._background.run(self._core.seek_to_beginning())
 
     def pause(self, *partitions: TopicPartition) -> None:
-        """Stops reading these partitions (default: all) until ``resume``. Raises KeyError if one is not assigned."""
+        """Stops reading these partitions until ``resume``, or until they go to another member.
+
+        Without arguments it pauses all partitions, also those that are assigned later. Raises KeyError for a partition
+        that is not assigned, unless the consumer waits for an assignment.
+        """
         self._background.run(self._core.pause(*partitions))
 
     def resume(self, *partitions: TopicPartition) -> None:
-        """Continues reading these paused partitions (default: all). Raises KeyError if one is not assigned."""
+        """Continues reading these paused partitions (default: all). Raises KeyError as ``pause`` does."""
         self._background.run(self._core.resume(*partitions))
 
     def close(self) -> None:
         """Commits the finished records (not the current one), leaves the group and stops reading.
 
-        Takes seconds at most, even if no broker answers. Another thread or a signal handler may call ``close``: a loop
-        that reads from the consumer then ends.
+        Takes seconds at most, even if no broker answers, plus the time of ``on_revoked``. Another thread or a signal
+        handler may call ``close``: a loop that reads from the consumer then ends.
         """
+        self._close(CLOSE_S + self._callbacks_s)
+
+    def _close(self, limit_s: float) -> None:
         self._spans.end()
-        if self._closed:
+        if self._closed or (self._core.closing.begun and self._core.in_callback):
             return
         closed(self)
         try:
-            self._background.end(self._end(), CLOSE_S)
+            self._background.end(self._end(), limit_s)
         except TimeoutError:
-            log.warning("a consumer is not closed yet after %g s", CLOSE_S)
+            log.warning("a consumer is not closed yet after %g s", limit_s)
         finally:
             self._closed = True
 
@@ -275,7 +314,7 @@ class Consumer(Generic[K, V]):
         Leaving the group spares the other members the wait for this member's session timeout.
         """
         try:
-            self.close()
+            self._close(CLOSE_S)
         except (LogeionError, TimeoutError) as error:
             log.warning("a consumer could not be closed at exit: %s", error)
 
@@ -290,7 +329,13 @@ def on_thread(callback: Callback | None, loop: Background) -> Any:
         return callback
 
     async def call(partitions: list[TopicPartition]) -> None:
-        result = await loop.in_thread(lambda: callback(partitions))
+        context = contextvars.copy_context()
+        thread = begin(loop.in_thread(lambda: context.run(callback, partitions)))
+        try:
+            result = await result_of(thread)
+        except asyncio.CancelledError:
+            await asyncio.wait([thread])  # a thread cannot be stopped, and the next callback must not run beside it
+            raise
         if inspect.isawaitable(result):
             await result
 

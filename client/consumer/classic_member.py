@@ -15,15 +15,16 @@ from logeion.wire.errors import KafkaError, TopicAuthorizationFailedError, for_c
 
 from .. import clock
 from ..net.cluster import Cluster
+from ..positions import TopicPartition
+from . import starts
 from .assignors import decode_assignment
 from .classic_membership import ClassicMembership
 from .consumer import Consumer
+from .life import Event
 from .member import Member
+from .tasks import result_of
 
 JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP, DESCRIBE_GROUPS = 11, 12, 13, 14, 15
-# How often to look for new partitions of existing topics, and for topics that do not exist yet.
-METADATA_AGE_S = 30.0
-MISSING_AGE_S = 2.0
 
 
 class ClassicMember(Member):
@@ -43,20 +44,16 @@ class ClassicMember(Member):
         member = self._membership
         if not member.stable:  # after an error that left the membership intact there is no need to join
             await self._give_up(member.to_revoke())
-            await self._join()
+            self.on(Event.JOIN)
+            await result_of(self._begin_join())
             self._news = True
         surplus = self._surplus()
         await self._give_up(surplus)
-        if not member.stable:
-            return  # the program stayed away too long, and the member has left
         await self._settle()
-        if surplus and member.cooperative:
-            member.rejoin()  # joining again tells the group which partitions were released
-            return
-        if self._may_inherit and await self._inherited_half_a_rebalance():
+        self.life.controls.settled(self._consumer.assignment)
+        # Joining again tells the group which partitions were released.
+        if (surplus and member.cooperative) or (self._may_inherit and await self._inherited_half_a_rebalance()):
             member.rejoin()
-            return
-        self._tries = 0
         await self._stay()
 
     async def _inherited_half_a_rebalance(self) -> bool:
@@ -65,15 +62,35 @@ class ClassicMember(Member):
         A member that releases partitions starts a second rebalance. If it ends before that, a static successor takes
         its place without any rebalance, and nobody would ever get those partitions.
         """
-        member = self._membership
-        request = DescribeGroupsRequest(groups=[member.group])
-        (group,) = cast(DescribeGroupsResponse, await self._ask(DESCRIBE_GROUPS, request)).groups
-        if group.error_code:
-            raise for_code(group.error_code)(f"describing group {member.group!r}")
-        partitions = sum([await self._count(topic, fresh=False) for topic in member.topics])
+        shares = await self._shares()
+        half = shares is not None and not await self._complete(shares)
         self._may_inherit = False
-        owned = {tp for other in group.members for tp in decode_assignment(bytes(other.member_assignment))}
-        return group.group_state == "Stable" and sum(tp.topic in member.topics for tp in owned) < partitions
+        return half
+
+    async def final_assignment(self) -> list[TopicPartition] | None:
+        shares = await self._shares()
+        if shares is None or (self._membership.cooperative and not await self._complete(shares)):
+            return None
+        return shares.get(self._membership.member_id)
+
+    async def _shares(self) -> dict[str, list[TopicPartition]] | None:
+        """The partitions of each member; None during a rebalance."""
+        name = self._membership.group
+        request = DescribeGroupsRequest(groups=[name])
+        answer = await self._ask(DESCRIBE_GROUPS, request, purpose=self._commit_purpose)
+        (group,) = cast(DescribeGroupsResponse, answer).groups
+        if group.error_code:
+            self._coordinator = None
+            raise for_code(group.error_code)(f"describing group {name!r}")
+        if group.group_state != "Stable":
+            return None
+        return {other.member_id: sorted(decode_assignment(bytes(other.member_assignment))) for other in group.members}
+
+    async def _complete(self, shares: dict[str, list[TopicPartition]]) -> bool:
+        """Whether every partition of this member's topics has an owner."""
+        topics = self._membership.topics
+        owned = {tp for share in shares.values() for tp in share if tp.topic in topics}
+        return len(owned) >= sum([await self._count(topic, fresh=False) for topic in topics])
 
     async def _settle(self) -> None:
         """Starts reading new partitions. ``on_assigned`` is called after each join, even if there are none."""
@@ -94,25 +111,22 @@ class ClassicMember(Member):
         counts = {topic: await self._count(topic) for topic in sorted(member.topics_of(answer))}
         self._counts = counts
         member.synced(cast(SyncGroupResponse, await self._ask(SYNC_GROUP, member.sync(answer, counts), limit_s)))
+        self._heard(clock.now())
 
     async def _stay(self) -> None:
         """Sends heartbeats and commits until the member must join again. Raises the errors of both."""
-        look_at = clock.now() + self._look_again_s
-        while True:
-            await clock.sleep(min(self._heartbeat_s, max(self._commit_at - clock.now(), 0.01)))
-            await self._commit_when_due()
+        member, look_at = self._membership, clock.now() + self._look_again_s
+        while member.stable:
+            await self._read_until_beat()
             await self._beat()
-            self._tries = 0
-            if self._away:
-                await self._stayed_away()
-                return
-            if self._membership.leader and clock.now() >= look_at:
+            if member.resubscribed:
+                member.rejoin()
+            elif member.leader and clock.now() >= look_at:
                 look_at = clock.now() + self._look_again_s
                 if await self._grown():
-                    self._membership.rejoin()
-                    return
+                    member.rejoin()
 
-    async def _beat(self) -> None:
+    async def _send_beat(self) -> None:
         answer = cast(HeartbeatResponse, await self._ask(HEARTBEAT, self._membership.heartbeat()))
         if answer.error_code:
             raise for_code(answer.error_code)(f"heartbeat in group {self._membership.group!r}")
@@ -120,7 +134,7 @@ class ClassicMember(Member):
     @property
     def _look_again_s(self) -> float:
         """Seconds until the next look for new partitions; fewer while a topic does not exist yet."""
-        return METADATA_AGE_S if all(self._counts.values()) else MISSING_AGE_S
+        return starts.METADATA_AGE_S if all(self._counts.values()) else starts.MISSING_AGE_S
 
     async def _count(self, topic: str, *, fresh: bool = True) -> int:
         """The topic's number of partitions; 0 if the topic does not exist yet.
@@ -144,13 +158,8 @@ class ClassicMember(Member):
     async def _leave(self) -> None:
         request = self._membership.leave(for_good=self._leaves)
         if request is not None:
-            # On the shared connection: on the member's own, it might wait behind a join that is not answered yet.
-            node = self._coordinator
-            if node is not None:
-                await self._cluster.call(LEAVE_GROUP, request, node=node)
-
-    def _forget_membership(self) -> None:
-        self._membership.forget()
+            # Not on the connection for heartbeats: there it might wait behind a join that is not answered yet.
+            await self._ask(LEAVE_GROUP, request, purpose=self._commit_purpose)
 
     def _unheard(self) -> None:
         """Nothing to do: each request of a classic member is complete by itself."""

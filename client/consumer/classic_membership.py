@@ -7,7 +7,7 @@ After the sync it releases only the partitions that have moved, and then joins o
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from logeion.wire import apis, errors
@@ -64,11 +64,16 @@ class ClassicMembership:
         self.protocol: str = ""
         self.leader: bool = False
         self.owned: list[TopicPartition] = []
+        self.resubscribed: bool = False  # the topics have changed since the last join
 
     @property
     def stable(self) -> bool:
         """Whether this is a member of the current generation, which may commit."""
         return self.phase == "stable"
+
+    def subscribe(self, topics: Iterable[str]) -> None:
+        """Makes the next join ask for these topics."""
+        self.topics, self.resubscribed = tuple(sorted(set(topics))), True
 
     def to_revoke(self) -> list[TopicPartition]:
         """The partitions to release before joining again."""
@@ -91,7 +96,7 @@ class ClassicMembership:
 
     def join(self, reason: str = "") -> apis.JoinGroupRequest:
         """The request to join, or to join again."""
-        self.phase = "out"
+        self.phase, self.resubscribed = "out", False
         data = encode_subscription(Subscription(self.topics, tuple(self.owned), self.generation))
         return apis.JoinGroupRequest(
             group_id=self.group,

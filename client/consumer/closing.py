@@ -1,13 +1,16 @@
-"""Closing a consumer while another task or thread waits for its next record."""
+"""Closing a consumer while another task or thread waits for its next record, or while its task is cancelled."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import sys
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any
 
 from ..errors import ClosedError
+
+Work = Callable[[], Coroutine[Any, Any, None]]
 
 
 class Closing:
@@ -20,7 +23,7 @@ class Closing:
         self.begun: bool = False
         self._what = what
         self._waits: set[asyncio.Timeout] = set()
-        self._task: asyncio.Task[None] | None = None
+        self._ended = asyncio.Event()
 
     def check(self) -> None:
         """Raises ClosedError once ``close`` was called."""
@@ -29,7 +32,7 @@ class Closing:
 
     def check_end(self) -> None:
         """Raises ClosedError once ``close`` is complete. Until then callbacks may still use the consumer."""
-        if self._task is not None and self._task.done():
+        if self._ended.is_set():
             self.check()
 
     def __enter__(self) -> None: ...
@@ -53,13 +56,51 @@ class Closing:
                 self.check()
             raise
 
-    async def close(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Runs ``work`` once and raises what it raises. A second call only waits until the first is done."""
-        if self._task is not None:
-            await asyncio.wait([self._task])
+    async def close(self, work: Work, cancelled: Callable[[], object] = lambda: None) -> None:
+        """Runs ``work`` by ``to_the_end``, and raises what it raises. A second call only waits for the first."""
+        if self.begun:
+            await to_the_end(self._wait, cancelled)
             return
         self.begun = True
-        self._task = asyncio.create_task(work())
         for wait in self._waits:
             wait.reschedule(0.0)
-        await asyncio.shield(self._task)
+        try:
+            await to_the_end(work, cancelled)
+        finally:
+            self._ended.set()
+
+    async def _wait(self) -> None:
+        await self._ended.wait()
+
+
+async def to_the_end(work: Work, cancelled: Callable[[], object] = lambda: None) -> None:
+    """Runs ``work`` in a task until it ends. A cancellation of the caller calls ``cancelled``, and is raised later.
+
+    The caller must not go on sooner: it would close the connections that ``work`` needs, or end the loop. The end of
+    ``asyncio.run`` cancels every task, so ``work`` may be begun a second time.
+    """
+    cancellation: asyncio.CancelledError | None = None
+    with _shielded_from_anyio():
+        for _ in range(2):
+            task = asyncio.create_task(work())
+            while not task.done():
+                try:
+                    await asyncio.wait([task])
+                except asyncio.CancelledError as error:
+                    cancellation = error
+                    cancelled()
+            if not task.cancelled():
+                break
+    try:
+        task.result()
+    finally:
+        if cancellation is not None:
+            raise cancellation
+
+
+def _shielded_from_anyio() -> contextlib.AbstractContextManager[object]:
+    """A cancelled scope of anyio cancels its task again in every turn of the loop, so a wait in it would spin."""
+    if "anyio._backends._asyncio" not in sys.modules:
+        return contextlib.nullcontext()
+    scope: contextlib.AbstractContextManager[object] = sys.modules["anyio"].CancelScope(shield=True)
+    return scope

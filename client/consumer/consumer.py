@@ -25,7 +25,7 @@ from ..forks import watch
 from ..net.backoff import Troubles
 from ..net.cluster import Cluster
 from ..net.retries import advise
-from ..positions import Position, Start, TopicPartition, are_ids
+from ..positions import Position, Start, TopicPartition, are_ids, by_topic
 from .fetch_session import FetchSession
 from .read_replicas import ReadReplicas
 from .resets import EARLIEST as EARLIEST
@@ -81,6 +81,7 @@ class Consumer:
         self.held: set[TopicPartition] = set()
         self._positions: dict[TopicPartition, Position] = {}
         self.endless = False  # True: more partitions may be assigned later, so reading never finishes
+        self.ends: dict[TopicPartition, int] | None = None  # if set, where every partition stops; 0 if it is not named
         self._buffered = 0
         self._fetchers: dict[int, asyncio.Task[None]] = {}
         self._sessions: dict[int, FetchSession] = {}
@@ -152,7 +153,16 @@ class Consumer:
 
         ``epoch`` is the leader epoch of the record before that offset, if known.
         """
-        return self._put(Position(tp, offset, stop_at, epoch))
+        return self._put(Position(tp, offset, stop_at if self.ends is None else self.ends.get(tp, 0), epoch))
+
+    def seek(self, tp: TopicPartition, offset: int) -> Position:
+        """Internal: ``place``, at an offset that the program has chosen. Everything before it counts as finished."""
+        # Records handed out before the seek belong to the old Position, so finishing them does not affect the new one.
+        before = self._positions.get(tp)
+        position = self.place(tp, offset)
+        position.done = position.sought = offset
+        position.committed = -1 if before is None else before.committed
+        return position
 
     def _put(self, position: Position) -> Position:
         position.paused = self.drop(position.tp)
@@ -208,6 +218,16 @@ class Consumer:
         found = await self.found_offsets(topic, partitions, timestamp)
         return {index: answer.offset for index, answer in found.items()}
 
+    async def offsets_at(self, partitions: Iterable[TopicPartition], timestamp: int) -> dict[TopicPartition, int]:
+        """Internal: ``offsets`` for partitions of any topics. A partition without such a record gets its end."""
+        found = {}
+        for topic, indexes in by_topic(partitions).items():
+            offsets = await self.offsets(topic, indexes, timestamp)
+            if older := [index for index, offset in offsets.items() if offset < 0]:
+                offsets |= await self.offsets(topic, older, LATEST)
+            found |= {TopicPartition(topic, index): offset for index, offset in offsets.items()}
+        return found
+
     async def found_offsets(
         self, topic: str, partitions: Iterable[int], timestamp: int
     ) -> dict[int, apis.ListOffsetsPartitionResponse]:
@@ -242,7 +262,9 @@ class Consumer:
     @property
     def finished(self) -> bool:
         """Whether every partition was read to the end that ``to_end`` set."""
-        return not self.endless and all(position.finished for position in self._positions.values())
+        if self.endless and self.ends is None:
+            return False
+        return all(position.finished for position in self._positions.values())
 
     async def getmany(self, *, timeout_s: float | None = None) -> dict[TopicPartition, list[Record]]:
         """Waits for records and returns them by partition, in order of their offsets.

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 from typing import cast
 
-from logeion.wire.apis import ConsumerGroupHeartbeatResponse
+from logeion.wire.apis import (
+    ConsumerGroupDescribeRequest,
+    ConsumerGroupDescribeResponse,
+    ConsumerGroupHeartbeatResponse,
+)
+from logeion.wire.errors import for_code
 
-from .. import clock
+from ..positions import TopicPartition
 from .consumer_membership import ConsumerMembership
 from .member import Member
 
-CONSUMER_GROUP_HEARTBEAT = 68
+CONSUMER_GROUP_HEARTBEAT, CONSUMER_GROUP_DESCRIBE = 68, 69
 
 
 class ConsumerMember(Member):
@@ -20,25 +25,34 @@ class ConsumerMember(Member):
 
     async def _round(self) -> None:
         member = self._membership
-        await self._beat()
-        self._tries = 0
-        names = self._names()
-        if member.unknown_ids(names):
-            await self._cluster.refresh(member.topics)
-            names = self._names()
-        change = member.change(names)
+        await self._join()
+        change = member.change(self._names())
         await self._give_up(change.revoked)
         member.taken(change.added)
         if missing := self._missing():
             await self._take_up(missing)
-        if change.revoked or change.added:
-            return  # report the change at once: the coordinator waits for it
-        until = clock.now() + self._beat_s
-        while (now := clock.now()) < until:
-            await clock.sleep(max(min(until, self._commit_at) - now, 0.01))
-            await self._commit_when_due()
-        if self._away:
-            await self._stayed_away()
+        self.life.controls.settled(self._consumer.assignment)
+        if not (change.revoked or change.added):  # a change is reported at once: the coordinator waits for it
+            await self._read_until_beat()
+
+    async def _join(self) -> None:
+        await self._beat()
+        if self._membership.unknown_ids(self._names()):
+            await self._cluster.refresh(self._membership.topics)
+
+    async def final_assignment(self) -> list[TopicPartition] | None:
+        member = self._membership
+        request = ConsumerGroupDescribeRequest(group_ids=[member.group])
+        answer = await self._ask(CONSUMER_GROUP_DESCRIBE, request, purpose=self._commit_purpose)
+        (group,) = cast(ConsumerGroupDescribeResponse, answer).groups
+        if group.error_code:
+            self._coordinator = None
+            raise for_code(group.error_code)(f"describing group {member.group!r}")
+        for found in group.members:
+            if found.member_id == member.member_id and group.group_state == "Stable":
+                topics = found.assignment.topic_partitions
+                return sorted(TopicPartition(topic.topic_name, index) for topic in topics for index in topic.partitions)
+        return None
 
     @property
     def _beat_s(self) -> float:
@@ -47,18 +61,15 @@ class ConsumerMember(Member):
     def _names(self) -> dict[str, str]:
         return {info.topic_id: name for name, info in self._cluster.metadata.topics.items()}
 
-    async def _beat(self) -> None:
+    async def _send_beat(self) -> None:
         request = self._membership.heartbeat()
         answer = await self._ask(CONSUMER_GROUP_HEARTBEAT, request)
         self._membership.answered(cast(ConsumerGroupHeartbeatResponse, answer))
 
     async def _leave(self) -> None:
         request = self._membership.leave(for_good=self._leaves)
-        if request is not None and self._coordinator is not None:
-            await self._cluster.call(CONSUMER_GROUP_HEARTBEAT, request, node=self._coordinator)
-
-    def _forget_membership(self) -> None:
-        self._membership.forget()
+        if request is not None:
+            await self._ask(CONSUMER_GROUP_HEARTBEAT, request)
 
     def _unheard(self) -> None:
         self._membership.unheard()

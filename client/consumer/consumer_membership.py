@@ -8,7 +8,7 @@ leaves as a static member, which may come back.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from logeion.wire import apis, errors
 
@@ -47,11 +47,17 @@ class ConsumerMembership:
         self._target: dict[str, frozenset[int]] | None = None
         # The owned partitions as last reported to the coordinator; None: report them again.
         self._reported: frozenset[TopicPartition] | None = None
+        self._resubscribed = False  # the topics have changed since the join
+        self._announced = False  # a heartbeat to join was sent, so the coordinator may know this member
 
     @property
     def stable(self) -> bool:
         """Whether this member has joined, and so may commit."""
         return self.generation > JOIN
+
+    def subscribe(self, topics: Iterable[str]) -> None:
+        """Makes the next heartbeat ask for these topics."""
+        self.topics, self._resubscribed, self._reported = tuple(sorted(set(topics))), True, None
 
     def heartbeat(self) -> apis.ConsumerGroupHeartbeatRequest:
         """The next heartbeat: complete when the member joins, later only with what has changed."""
@@ -64,10 +70,11 @@ class ConsumerMembership:
             request.subscribed_topic_names = list(self.topics)
             request.server_assignor = self.assignor
             request.topic_partitions = []
-            self._reported = frozenset()
+            self._reported, self._resubscribed, self._announced = frozenset(), False, True
         elif self._reported != frozenset(self.owned):
             request.instance_id = self.instance_id
             request.topic_partitions = self._owned_by_id()
+            request.subscribed_topic_names = list(self.topics) if self._resubscribed else None
             self._reported = frozenset(self.owned)
         return request
 
@@ -76,8 +83,8 @@ class ConsumerMembership:
         self._reported = None
 
     def leave(self, *, for_good: bool = False) -> apis.ConsumerGroupHeartbeatRequest | None:
-        """The heartbeat that leaves the group; None for a member that never joined."""
-        if not self.stable:
+        """The heartbeat that leaves the group; None for a member that never asked to join."""
+        if not self._announced:
             return None
         return apis.ConsumerGroupHeartbeatRequest(
             group_id=self.group,
@@ -126,7 +133,7 @@ class ConsumerMembership:
 
     def forget(self) -> None:
         """Drops the state of this membership, so that the next heartbeat joins."""
-        self.generation = JOIN
+        self.generation, self._announced = JOIN, False
         self.owned = []
         self._target = self._reported = None
 

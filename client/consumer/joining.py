@@ -8,13 +8,14 @@ from typing import Any
 
 from logeion.wire.errors import ConfigError
 
-from .. import instance
+from .. import clock, instance
 from ..net.cluster import Cluster
 from .classic_member import ClassicMember
 from .classic_membership import ClassicMembership
 from .consumer import Consumer
 from .consumer_member import ConsumerMember
 from .consumer_membership import ConsumerMembership
+from .life import Life
 from .member import Callback, Member
 
 # Settings that the broker decides under KIP-848.
@@ -37,6 +38,7 @@ def member_of(
         seat = instance.Seat(running, group, instance_id, poll_ms / 1000 + 2 * instance.REPORT_S)
         instance_id, heartbeat_ms = seat.instance_id, instance.HEARTBEAT_MS
     options: dict[str, Any] = {
+        "life": Life(poll_ms / 1000, clock.now()),
         "heartbeat_s": taken.get("heartbeat_interval_ms", heartbeat_ms) / 1000,
         "commit_s": taken.get("auto_commit_interval_ms", 5000) / 1000,
         "auto_commit": taken.get("enable_auto_commit", True),

@@ -1,7 +1,7 @@
 """The I/O of a group member: sends its requests to the coordinator, and takes up and gives up partitions.
 
 The part that both group protocols share is here. ``classic_member`` and ``consumer_member`` add how to join the group
-and stay in it. The decisions are in ``classic_membership`` and ``consumer_membership``.
+and stay in it. The decisions are in ``life``, ``classic_membership`` and ``consumer_membership``.
 """
 
 from __future__ import annotations
@@ -9,14 +9,17 @@ from __future__ import annotations
 import abc
 import asyncio
 import contextlib
+import contextvars
 import inspect
+import itertools
 import logging
 import weakref
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from typing import Any, cast
 
 from logeion.wire import apis
 from logeion.wire.errors import (
+    IllegalGenerationError,
     KafkaError,
     LogeionError,
     OffsetOutOfRangeError,
@@ -33,28 +36,35 @@ from .. import clock
 from ..errors import ClientError
 from ..instance import REPORT_S, Progress, Seat
 from ..net.cluster import Cluster
-from ..net.metadata import TopicInfo
 from ..net.retries import advise, backoff_s
 from ..positions import Position, TopicPartition, are_ids
 from .classic_membership import ClassicMembership
-from .consumer import EARLIEST, LATEST, Consumer
+from .consumer import Consumer
 from .consumer_membership import ConsumerMembership
 from .group_offsets import OFFSET_COMMIT, CommittedOffset, GroupOffsets
+from .life import Event, Life, State
+from .starts import Starts
+from .tasks import begin, cancel, result_of
 
-CLOSE_S, LAST_COMMIT_S, LEAVE_S = 5.0, 3.0, 2.0
+LAST_COMMIT_S, LEAVE_S = 3.0, 2.0
 # How long the commit before a revocation may take: the other members wait for it.
 GIVE_UP_S = 5.0
 log: logging.Logger = logging.getLogger("logeion.client")
 Callback = Callable[[list[TopicPartition]], object]
 # The members in this process. Unlike a WeakSet, this can be listed while another thread adds to it.
 _members: weakref.WeakValueDictionary[int, Member] = weakref.WeakValueDictionary()
+# The task of the callback that this code runs in. Threads and tasks that a callback starts inherit it.
+_callback_task: contextvars.ContextVar[object] = contextvars.ContextVar("logeion_callback", default=None)
+
+
+class _InterruptedError(Exception):
+    """Ends a round whose member was expelled, or has failed, in the middle of a step."""
 
 
 class Member(abc.ABC):
     """A member of a group. One task joins, sends heartbeats, commits, and assigns partitions to a ``Consumer``.
 
-    Partitions are given up only while the program's loop is ``back`` to wait for more records, so that no record is
-    still being worked on. A loop that stays away longer than the rebalance timeout loses its partitions.
+    While that task waits for the program or for a callback, a second one sends the heartbeats. ``life`` has the state.
     """
 
     def __init__(
@@ -63,6 +73,7 @@ class Member(abc.ABC):
         membership: ClassicMembership | ConsumerMembership,
         consumer: Consumer,
         *,
+        life: Life,
         heartbeat_s: float,
         commit_s: float,
         auto_commit: bool,
@@ -75,6 +86,7 @@ class Member(abc.ABC):
         self._reporting: asyncio.Task[None] | None = None
         self._leaves = seat is not None and seat.leaves
         self._purpose = cluster.own_purpose("member")
+        self._commit_purpose = cluster.own_purpose("commit")  # a commit must not wait behind a join
         self._offsets = GroupOffsets(cluster)
         self._membership: ClassicMembership | ConsumerMembership = membership
         self._consumer = consumer
@@ -82,27 +94,33 @@ class Member(abc.ABC):
         self._heartbeat_s = heartbeat_s
         self._commit_s = commit_s
         self._auto_commit = auto_commit
-        self._reset = reset
-        self._on_assigned, self._on_revoked, self._on_lost = callbacks
+        self.life = life
+        self._starts = Starts(cluster, consumer, life.controls, reset, f"group {membership.group!r}")
+        self._first_topics: tuple[str, ...] = membership.topics  # until they were looked at
+        self._callbacks = dict(zip(("on_assigned", "on_revoked", "on_lost"), callbacks, strict=True))
         self._coordinator: int | None = None
         self._tries = 0
         self._commit_at = clock.now() + commit_s
+        self._beat_at = 0.0
+        self._heard_at = clock.now()  # when the last request that kept the session alive was sent
+        self._silence = ""  # why the heartbeats since then have failed
         self._task: asyncio.Task[None] | None = None
-        self._seen: dict[str, TopicInfo] = {}  # the topics as of the last time partitions were taken up
-        self._looked = False
-        self._unwanted = asyncio.Event()
-        self._unwanted.set()
+        # These go on when their caller is cancelled.
+        self._beating: asyncio.Task[None] | None = None
+        self._joining: asyncio.Task[None] | None = None
+        self._leaving: asyncio.Task[None] | None = None
+        self._callback: asyncio.Task[None] | None = None
+        self._revoked: set[TopicPartition] | None = None  # of the last on_revoked, until they are dropped
+        self._expelled = False  # from the expulsion until the partitions are dropped
+        self._drops = 0  # how often partitions were dropped
+        self._changed = asyncio.Event()
         # Positions in partitions that were revoked or lost. A transaction with their uncommitted records must fail.
         self.given_up: dict[TopicPartition, Position] = {}
-        self.losses: int = 0  # how often the member has lost its partitions without a revocation
-        self.expelled: bool = False  # from such a loss until the next assignment
-        self.wanted_back: bool = False
-        self.back: asyncio.Event = asyncio.Event()
-        self.last_back: float = clock.now()
 
     def start(self) -> None:
         """Joins the group, in the background."""
         _members[id(self)] = self
+        self.on(Event.START)
         self._task = asyncio.create_task(self._live())
         self._task.add_done_callback(self._ended)
         if self._seat is not None:
@@ -114,8 +132,8 @@ class Member(abc.ABC):
             await clock.sleep(REPORT_S / 5)
         seen = None
         while True:
-            if self.back.is_set() or self.last_back != seen:
-                seen = self.last_back
+            if self.life.waiting or self.life.asked_at != seen:
+                seen = self.life.asked_at
                 progress.alive()
             await clock.sleep(REPORT_S)
 
@@ -123,7 +141,54 @@ class Member(abc.ABC):
         if not task.cancelled() and (cause := task.exception()) is not None:
             error = LogeionError(f"the group membership stopped: {cause!r}")
             error.__cause__ = cause  # usually an error in a callback: the traceback shows where
-            self._consumer.fail(error)
+            self._fail(error)
+
+    def _fail(self, error: LogeionError) -> None:
+        self._consumer.fail(error)
+        self.on(Event.FAIL)
+
+    def on(self, event: Event) -> None:
+        """Reports this event to ``life``."""
+        self.life.on(event, clock.now())
+        self._wake()
+
+    def _wake(self, _: object = None) -> None:
+        self._changed.set()
+        self._changed = asyncio.Event()
+
+    async def _change(self, until: float | None = None) -> None:
+        """Waits until the state may have changed, or until that time."""
+        with contextlib.suppress(TimeoutError):
+            async with clock.timeout_at(until):
+                await self._changed.wait()
+
+    @contextlib.contextmanager
+    def program_waits(self) -> Iterator[None]:
+        """A block in which the program has no unfinished record, so that partitions may be revoked."""
+        before = self.life.state
+        self.life.asks(clock.now())
+        if self.life.state is not before:
+            self._wake()
+        try:
+            yield
+        finally:
+            self.life.works(clock.now())
+
+    async def readable(self) -> None:
+        """Waits until no partitions are being given up. Call it inside ``program_waits``."""
+        while self.life.rules.holds_reads:
+            await self._change()
+
+    def subscribe(self, topics: Iterable[str]) -> None:
+        """Asks the group for these topics from now on."""
+        self._membership.subscribe(topics)
+        self._wake()
+
+    @property
+    def in_callback(self) -> bool:
+        """Whether the caller is one of this member's callbacks."""
+        task = self._callback
+        return task is not None and not task.done() and _callback_task.get() is task
 
     def leave_at_close(self) -> None:
         """Makes a static member leave the group when it is closed, so that the others need not wait for it."""
@@ -157,10 +222,6 @@ class Member(abc.ABC):
         member = self._membership
         state = "<stable>" if member.stable else "<rebalancing>"
         return member.generation, member.member_id, member.instance_id, state
-
-    async def not_wanted(self) -> None:
-        """Waits until no partitions have to be given up."""
-        await self._unwanted.wait()
 
     async def commit(self, deadline_s: float | None = None) -> None:
         """Commits finished records that are not committed yet. Raises KafkaError.
@@ -198,6 +259,7 @@ class Member(abc.ABC):
                 for tp, offset in offsets.items():
                     if (position := member._consumer.at(tp)) is not None:
                         position.stored = offset.offset, offset.metadata, offset.leader_epoch
+                        position.sought = -1
 
     def standing(self) -> dict[TopicPartition, CommittedOffset]:
         """The commit that changes nothing, for each partition with a valid position."""
@@ -236,7 +298,11 @@ class Member(abc.ABC):
             position = self._consumer.at(tp)
             topics.setdefault((tp.topic, "" if position is None else position.topic_id), []).append(entry)
 
-        async def ask() -> None:
+        what, drops = f"a commit of group {self._membership.group!r}", self._drops
+
+        async def attempt() -> None:
+            if self._expelled or (self._drops != drops and not all(map(self._consumer.at, news))):
+                raise IllegalGenerationError(f"{what}: a rebalance has taken the partitions from the consumer")
             # Decided for each attempt: the topic may be gone by now.
             doubtful = [(name, its_id) for name, its_id in topics if its_id and not known.is_still(name, its_id)]
             if valid := {key: rows for key, rows in topics.items() if key not in doubtful}:
@@ -245,12 +311,30 @@ class Member(abc.ABC):
                 if (await self._cluster.topic(name)).topic_id == topic_id:
                     raise UnknownTopicOrPartitionError(f"commit of {name}: a broker did not know the topic")
 
-        what = f"a commit of group {self._membership.group!r}"
-        try:
-            await self._cluster.retrying(ask, what=what, deadline_s=deadline_s)
-        except StaleMemberEpochError:
-            await self._beat()
-            await self._cluster.retrying(ask, what=what, deadline_s=deadline_s)
+        async def ask() -> None:
+            for tries in itertools.count(1):
+                generation, joining = self._membership.generation, self._is_joining
+                try:
+                    return await attempt()
+                except StaleMemberEpochError:
+                    if self._membership.generation == generation:
+                        await self._beat()
+                    if self._membership.generation == generation:
+                        raise
+                except (RebalanceInProgressError, IllegalGenerationError):
+                    # A cooperative member keeps partitions through a join, and commits them in the next generation.
+                    moved = joining or self._is_joining or self._membership.generation != generation
+                    if not moved or self._expelled or not all(map(self._consumer.at, news)):
+                        raise
+                await clock.sleep(backoff_s(tries))
+
+        await self._cluster.retrying(ask, what=what, deadline_s=deadline_s)
+        for position in filter(None, map(self._consumer.at, news)):
+            position.sought = -1
+
+    @property
+    def _is_joining(self) -> bool:
+        return self._joining is not None and not self._joining.done()
 
     async def _commit_once(self, topics: Mapping[tuple[str, str], list[apis.OffsetCommitRequestPartition]]) -> None:
         """Sends one commit, with the current member epoch. ``topics`` are by name and id. Raises KafkaError."""
@@ -265,8 +349,8 @@ class Member(abc.ABC):
                 for (name, topic_id), rows in topics.items()
             ],
         )
-        answer = cast(apis.OffsetCommitResponse, await self._ask(OFFSET_COMMIT, request, by_id=are_ids(names)))
-        for topic in answer.topics:
+        answer = await self._ask(OFFSET_COMMIT, request, by_id=are_ids(names), purpose=self._commit_purpose)
+        for topic in cast(apis.OffsetCommitResponse, answer).topics:
             for partition in topic.partitions:
                 if partition.error_code:
                     name = topic.name or names.get(topic.topic_id, topic.topic_id)
@@ -278,184 +362,325 @@ class Member(abc.ABC):
     def _membership_moved(self, error: KafkaError) -> bool:
         return error.name in ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE")
 
-    async def close(self) -> None:
-        """Commits the finished records and leaves the group."""
-        if self._reporting is not None:
-            self._reporting.cancel()
-        try:
-            await self._close()
-        finally:
-            if self._seat is not None:
-                self._seat.close()
+    # Closing
 
-    async def _close(self) -> None:
-        if self._task is None:
-            return
-        self._task.cancel()
-        await asyncio.gather(self._task, return_exceptions=True)
-        self._task = None
-        self._unwanted.set()
-        # If the coordinator cannot be reached, it removes this member when the session times out. Each step has its own
-        # time limit, so that a step without an answer does not prevent the next one.
-        try:
-            if self._auto_commit and self._membership.stable:
-                await self._within(LAST_COMMIT_S, self.commit(), "its last positions may not be committed")
-        finally:
-            try:
-                revoking = self._call_back(self._on_revoked, list(self._membership.owned))
-                await self._within(CLOSE_S, revoking, "its callback on_revoked failed")
-            finally:
-                await self._within(LEAVE_S, self._leave(), "the coordinator may not know that it has left")
+    async def close(self) -> None:
+        """Commits the finished records, runs ``on_revoked`` and leaves the group. Raises what that callback raises.
+
+        If it is cancelled, another call does the rest.
+        """
+        self.on(Event.CLOSE)
+        failure = None
+        if self._task is not None:
+            await cancel(self._task, self._reporting)
+            # Each step has its own time limit, so that a step without an answer does not prevent the next one.
+            with self._heartbeats():
+                if self._auto_commit:
+                    await self._within(LAST_COMMIT_S, self._last_commit(), "its last positions may not be committed")
+                failure = await self._last_callbacks()
+            await cancel(self._joining, self._beating, self._leaving)
+            # If the coordinator cannot be reached, it removes this member when the session times out.
+            await self._within(LEAVE_S, self._leave(), "the coordinator may not know that it has left")
+            self._task = None
+        self._cluster.release(self._purpose)
+        self._cluster.release(self._commit_purpose)
+        if self._seat is not None:
+            self._seat.close()
+        if isinstance(failure, LogeionError):
+            self._warn(f"its callback failed: {failure}")
+        elif failure is not None:
+            raise failure
+
+    async def _last_commit(self) -> None:
+        if self._joining is not None and self._joining.cancelled() and self.uncommitted():
+            self._begin_join()  # the end of ``asyncio.run`` has cancelled it, and the group may be a generation further
+        await self.commit()
+
+    async def _last_callbacks(self) -> BaseException | None:
+        """Ends the callback that runs, and tells the program of the partitions that it still has. Returns the error."""
+        last = "on_lost" if self._expelled else "on_revoked"
+        running = None if self.in_callback else self._callback  # a callback may be the caller of ``close``
+        if running is not None and not running.done():
+            if self.life.callback == "on_assigned":
+                running.cancel()
+                if self._callbacks[last] is None:
+                    return None
+            if not await self._ends_in_time(running):
+                return None
+            if not running.cancelled() and running.exception() is not None:
+                return running.exception()
+        told = None if running is not None and running.cancelled() else self._revoked
+        rest = [tp for tp in self._consumer.assignment if tp not in (told or ())]
+        if (told is not None and not rest) or (task := self._begin_callback(last, rest)) is None:
+            return None
+        self._revoked = set(self._consumer.assignment)
+        return task.exception() if await self._ends_in_time(task) else None
+
+    async def _ends_in_time(self, callback: asyncio.Task[None]) -> bool:
+        while not callback.done():
+            if why := self.life.overdue(clock.now() + clock.EARLY_S):
+                self._warn(why)
+                callback.cancel()
+                return False
+            await self._change(self.life.callback_until)
+        return True
 
     async def _within(self, limit_s: float, step: Coroutine[Any, Any, None], what: str) -> None:
         try:
             async with clock.timeout(limit_s):
                 await step
         except (LogeionError, TimeoutError) as error:
-            why = str(error) or f"not done within {limit_s:g} s"
-            log.warning("a member of group %r was closed, and %s: %s", self._membership.group, what, why)
+            self._warn(f"{what}: {str(error) or f'not done within {limit_s:g} s'}")
 
-    # The one task
+    def _warn(self, what: str) -> None:
+        log.warning("a member of group %r was closed, and %s", self._membership.group, what)
+
+    # The main task
 
     async def _live(self) -> None:
-        while True:
+        while not self._membership.topics:
+            await self._change()
+        while self.life.state is not State.FAILED:
             try:
-                if not self._looked:
-                    await self._look()
-                await self._round()
-            except KafkaError as error:
-                meaning = self._membership.refused(error)
-                if self._seat is not None and isinstance(error, UnreleasedInstanceIdError):
-                    # The runner could not release the id of this instance's last member. That session will end.
-                    meaning = "again"
-                    if not self._tries:
-                        log.warning("a member of group %r waits for its predecessor: %s", self._membership.group, error)
-                if meaning == "fatal":
-                    self._consumer.fail(error)
-                    return
-                if meaning == "lost":
+                if self.life.state is State.LOSING:
                     await self._lose()
-                    if self._away:  # joining now would make the others rebalance for a member that does not read
-                        await self.back.wait()
-                elif meaning not in ("rejoin", "behind"):
-                    await self._pause()
+                await self._starts.look(self._first_topics)
+                self._first_topics = ()
+                await self._round()
+            except _InterruptedError:
+                pass
             except LogeionError as error:
-                if not advise(error).retry:
-                    self._consumer.fail(error)
-                    return
-                await self._pause()
+                if self._refused(error):
+                    await clock.sleep(backoff_s(self._tries))
+                self.on(Event.JOIN)
 
-    async def _pause(self) -> None:
-        """Waits after a failed request, and makes the next one look up the coordinator again."""
-        self._unheard()
-        self._tries += 1
-        self._coordinator = None
-        await clock.sleep(backoff_s(self._tries))
+    def _refused(self, error: LogeionError) -> bool:
+        """Acts on the error of a request. Returns whether to wait, and then repeat the request."""
+        if not isinstance(error, KafkaError):
+            meaning = "again" if advise(error).retry else "fatal"
+        elif self._seat is not None and isinstance(error, UnreleasedInstanceIdError):
+            # The runner could not release the id of this instance's last member. That session will end.
+            meaning = "again"
+            if not self._tries:
+                log.warning("a member of group %r waits for its predecessor: %s", self._membership.group, error)
+        else:
+            meaning = self._membership.refused(error)
+        if meaning == "fatal":
+            self._fail(error)
+        elif meaning == "lost":
+            self._expel(self.life.overdue(clock.now()) or self._silence or f"the coordinator has removed it: {error}")
+        elif meaning not in ("rejoin", "behind"):
+            self._unheard()
+            self._tries += 1
+            self._coordinator = None
+            return True
+        return False
 
     @abc.abstractmethod
     async def _round(self) -> None:
-        """Joins the group, or stays in it, until something changes. Raises KafkaError for ``refused``, LogeionError."""
+        """Joins the group, or stays in it, until something changes. Raises LogeionError, for ``_refused``."""
 
     @abc.abstractmethod
-    async def _beat(self) -> None:
-        """Sends a heartbeat to the coordinator. Raises KafkaError."""
+    async def _join(self) -> None:
+        """Gets this member's next assignment. Raises LogeionError."""
+
+    @abc.abstractmethod
+    async def _send_beat(self) -> None:
+        """Sends a heartbeat to the coordinator. Raises LogeionError."""
 
     @abc.abstractmethod
     async def _leave(self) -> None:
         """Tells the coordinator that this member leaves the group."""
 
     @abc.abstractmethod
-    def _forget_membership(self) -> None:
-        """Makes the next round join as a new member."""
-
-    @abc.abstractmethod
     def _unheard(self) -> None:
         """Notes that the last request may not have arrived."""
 
+    @abc.abstractmethod
+    async def final_assignment(self) -> list[TopicPartition] | None:
+        """This member's partitions as the coordinator has them; None while partitions move. Raises LogeionError."""
+
+    def _begin_join(self) -> asyncio.Task[None]:
+        """Joins in a task that ``close`` leaves running: its commit may need the next generation."""
+        self._joining = begin(self._join())
+        return self._joining
+
     async def _commit_when_due(self) -> None:
         now = clock.now()
-        if self._auto_commit and now >= self._commit_at:
+        if now >= self._commit_at:
             self._commit_at = now + self._commit_s
             try:
                 # This task also sends the heartbeats. A slow commit is therefore given up until the next time: a long
                 # wait for the coordinator could end the session.
-                await self.commit(max(self._heartbeat_s, 1.0))
+                if self._auto_commit:
+                    await self.commit(max(self._beat_s, 1.0))
             except LogeionError as error:
                 if not advise(error).retry:
                     raise
                 log.info("a commit of group %r failed and will be repeated: %s", self._membership.group, error)
+
+    async def _read_until_beat(self) -> None:
+        """Commits when that is due, until the next heartbeat is."""
+        self.on(Event.SETTLE)
+        while True:
+            await clock.sleep(max(min(self._beat_at, self._commit_at) - clock.now(), 0.01))
+            await self._commit_when_due()
+            if await self._left_as_overdue():
+                raise _InterruptedError
+            if clock.now() + clock.EARLY_S >= self._beat_at:
+                return
+
+    # Heartbeats
 
     @property
     def _beat_s(self) -> float:
         """Seconds between heartbeats: the coordinator's value if it sets one."""
         return self._heartbeat_s
 
-    @property
-    def _away(self) -> bool:
-        """Whether the program's loop has not asked for a record within the rebalance timeout."""
-        limit_s = self._membership.rebalance_timeout_ms / 1000
-        return not self.back.is_set() and clock.now() - self.last_back > limit_s
+    async def _beat(self) -> None:
+        """Sends a heartbeat, after any that is under way. Raises LogeionError."""
+        while self._beating is not None and not self._beating.done():
+            await asyncio.wait([self._beating])
+        if not self._expelled:
+            task = self._beating = begin(self._timed_beat())
+            await asyncio.wait([task])
+            if not task.cancelled():
+                return task.result()
+        raise IllegalGenerationError(f"the consumer is not a member of group {self._membership.group!r} any more")
 
-    async def _stayed_away(self) -> None:
-        """Leaves the group, so that other members get the partitions, and waits for the program's loop to come back."""
-        await self._leave()
-        self._forget_membership()
-        await self._lose()
-        await self.back.wait()
+    async def _timed_beat(self) -> None:
+        began = clock.now()
+        if not self._silence and began - self._heard_at > 2 * max(self._beat_s, 0.25):
+            self._silence = f"it has sent no heartbeat for {began - self._heard_at:.1f} s; {self.session_advice}"
+        try:
+            await self._send_beat()
+        except RebalanceInProgressError:
+            self._heard(began)
+            raise
+        except BaseException as error:
+            self._unheard()
+            if advise(error).retry:
+                self._silence = f"its heartbeats have not reached the coordinator: {error}"
+            raise
+        finally:
+            self._beat_at = clock.now() + self._beat_s
+        self._heard(began)
+
+    def _heard(self, at: float) -> None:
+        self._heard_at, self._silence, self._tries = at, "", 0
+        self._beat_at = clock.now() + self._beat_s
+
+    @contextlib.contextmanager
+    def _heartbeats(self) -> Iterator[None]:
+        """A block that may take long. Heartbeats go on during it, until ``life`` finds the program overdue."""
+        task = asyncio.create_task(self._keep_beating())
+        task.add_done_callback(self._ended)
+        try:
+            yield
+        finally:
+            task.cancel()
+
+    async def _keep_beating(self) -> None:
+        while self.life.rules.heartbeats:
+            await clock.sleep(max(self._beat_at - clock.now(), 0.01))
+            if self._is_joining or self._membership.generation <= 0:
+                self._beat_at = clock.now() + self._beat_s
+            elif self.life.closing or not await self._left_as_overdue():
+                try:
+                    await self._beat()
+                except LogeionError as error:
+                    if self.life.closing:
+                        self._coordinator = None if advise(error).retry else self._coordinator
+                    elif self._refused(error):
+                        self._beat_at = clock.now() + backoff_s(self._tries)
+
+    async def _left_as_overdue(self) -> bool:
+        """Leaves the group if the program or a callback takes too long, so that other members get the partitions."""
+        if self.life.overdue(clock.now()):
+            await self._commit_before_giving_up()
+        if not (why := self.life.overdue(clock.now())):
+            return False
+        self._expel(why)
+        self._leaving = begin(self._drop_out())
+        return True
+
+    async def _drop_out(self) -> None:
+        await cancel(self._beating)
+        try:
+            async with clock.timeout(LEAVE_S):  # otherwise the session times out
+                await self._leave()
+        finally:
+            self._membership.forget()
+
+    def _expel(self, why: str) -> None:
+        if self._consumer.assignment and not self._expelled:
+            self.life.lost()
+            log.warning("a member of group %r lost its partitions: %s", self._membership.group, why)
+        self._expelled = True
+        self.on(Event.EXPEL)
+
+    def _expect(self, state: State) -> None:
+        """Ends the round if the heartbeats' task has changed the state."""
+        if self.life.state is not state:
+            raise _InterruptedError
 
     # Partitions
 
     async def _give_up(self, partitions: list[TopicPartition]) -> None:
         if not partitions:
             return
-        self.wanted_back = True
-        self._unwanted.clear()
+        self.on(Event.REVOKE)
+        with self._heartbeats():
+            while self.life.state is State.DRAINING:
+                await self._change()
+            self._expect(State.REVOKING)
+            await self._commit_before_giving_up()
+            self._expect(State.REVOKING)
+            self._revoked = set(partitions)
+            await self._call_back("on_revoked", partitions)
+            self._expect(State.REVOKING)
+        self.life.controls.revoked(filter(None, map(self._consumer.at, partitions)), self._membership.generation)
+        self._forget(partitions)
+        self.on(Event.RELEASE)
+
+    async def _commit_before_giving_up(self) -> None:
         try:
-            until = clock.now() + self._membership.rebalance_timeout_ms / 1000
-            while not self.back.is_set():
-                try:
-                    async with clock.timeout(max(min(self._beat_s, until - clock.now()), 0.01)):
-                        await self.back.wait()
-                except TimeoutError:
-                    if clock.now() >= until:
-                        await self._stayed_away()
-                        return
-                    with contextlib.suppress(RebalanceInProgressError):
-                        await self._beat()
             if self._auto_commit:
-                # If this fails, the next owner reads the uncommitted records again.
-                with contextlib.suppress(LogeionError):
-                    await self.commit(GIVE_UP_S)
-            await self._call_back(self._on_revoked, partitions)
-            self._forget(partitions)
-        finally:
-            self.wanted_back = False
-            self._unwanted.set()
+                await self.commit(GIVE_UP_S)
+        except LogeionError as error:
+            group = self._membership.group
+            log.warning("a member of group %r gives up partitions whose records will be read again: %s", group, error)
 
     async def _lose(self) -> None:
+        if self._leaving is not None:
+            await asyncio.wait([self._leaving])
+        await cancel(self._beating)  # its answer must not count for the next membership
         gone = self._consumer.assignment
-        why = f"the coordinator received no heartbeat in time; {self.session_advice}"
-        if self._away:
-            limit_ms = self._membership.rebalance_timeout_ms
-            why = f"the program has not asked for a record within max_poll_interval_ms ({limit_ms})"
         self._forget(gone)
+        self._expelled = False
         if gone:
-            self.losses, self.expelled = self.losses + 1, True
-            log.warning("a member of group %r lost its partitions: %s", self._membership.group, why)
-            await self._call_back(self._on_lost, gone)
+            self._revoked = set()
+            await self._call_back("on_lost", gone)
+            self._revoked = None
+        # Joining now would make the others rebalance for a member that does not read.
+        self.on(Event.ABSENT if self.life.absent(clock.now()) else Event.RELEASE)
+        while self.life.state is State.AWAY:
+            await self._change()
 
     def _forget(self, partitions: list[TopicPartition]) -> None:
         self._membership.released(partitions)
+        self._drops, self._revoked = self._drops + 1, None
         for tp in partitions:
             position, earlier = self._consumer.at(tp), self.given_up.get(tp)
             self._consumer.drop(tp)
             if position is not None and position.next_record > position.settled and not (earlier and earlier.ahead):
                 position.batches.clear()
                 self.given_up[tp] = position
+        self._consumer.release(partitions)
 
     def _missing(self) -> list[TopicPartition]:
         """Partitions that this member owns and does not read yet: new ones, and those that failed to start before."""
-        reading = set(self._consumer.assignment)
+        reading = set(self._consumer.assignment) - self._consumer.held
         return [tp for tp in self._membership.owned if tp not in reading]
 
     def _surplus(self) -> list[TopicPartition]:
@@ -464,94 +689,65 @@ class Member(abc.ABC):
         return [tp for tp in self._consumer.assignment if tp not in owned]
 
     async def _take_up(self, partitions: list[TopicPartition]) -> None:
-        if partitions:
-            known = await self._committed(partitions)
-            committed = {tp: offset.offset for tp, offset in known.items()}
-            missing: dict[str, list[int]] = {}
-            for tp in partitions:
-                if tp not in committed:
-                    missing.setdefault(tp.topic, []).append(tp.partition)
-            for topic in {tp.topic for tp in partitions}:
-                await self._cluster.topic(topic)
-            nowhere: dict[TopicPartition, LogeionError] = {}
-            for topic, indexes in missing.items():
-                if self._reset == "none":
-                    error = OffsetOutOfRangeError(
-                        f"group {self._membership.group!r} has no committed offset in {topic}{indexes}, "
-                        "and auto_offset_reset is none"
-                    )
-                    nowhere |= {TopicPartition(topic, index): error for index in indexes}
-                    continue
-                # A partition added after this member joined is read from its start: all of its records are new.
-                added = [index for index in indexes if self._reset == "earliest" or self._is_new(topic, index)]
-                for where, some in ((EARLIEST, added), (LATEST, [index for index in indexes if index not in added])):
-                    for index, offset in (await self._consumer.offsets(topic, some, where)).items():
-                        committed[TopicPartition(topic, index)] = offset
+        self.on(Event.ASSIGN)
+        with self._heartbeats():
             # No record is handed out before ``on_assigned`` has run, because it may seek.
-            self._consumer.held.update(partitions)
-            for tp in partitions:
-                epoch = known[tp].leader_epoch if tp in known else -1
-                position = self._consumer.place(tp, committed.get(tp, 0), epoch=epoch)
-                if tp in known:
-                    position.stored = known[tp].offset, known[tp].metadata, epoch
-                if tp in nowhere:
-                    position.error = nowhere[tp]
-                elif tp not in known and self._reset == "latest":
-                    # Commit this start at the end, too. Otherwise the next owner would start at a later end, and skip
-                    # the records that arrive while no member reads.
-                    position.done = position.next_record
-        for topic in self._membership.topics:
-            if topic in self._cluster.metadata.topics:
-                self._seen[topic] = self._cluster.metadata.topics[topic]
-        self.expelled = False
-        await self._call_back(self._on_assigned, partitions)
+            if new := [tp for tp in partitions if self._consumer.at(tp) is None]:
+                await self._starts.place(new, await self._committed(new), self._membership.generation)
+            self._expect(State.ASSIGNING)
+            self.life.expelled = False
+            await self._call_back("on_assigned", partitions)
+            self._expect(State.ASSIGNING)
         self._consumer.release(partitions)
-
-    async def _look(self) -> None:
-        """Notes which partitions exist when this member joins, to recognise those that are added later."""
-        for topic in self._membership.topics:
-            try:
-                self._seen[topic] = await self._cluster.topic(topic)
-            except UnknownTopicOrPartitionError:
-                group = self._membership.group
-                log.warning(
-                    "group %r waits for topic %r, which does not exist yet: check the topic's name", group, topic
-                )
-        self._looked = True
-
-    def _is_new(self, topic: str, index: int) -> bool:
-        before, now = self._seen.get(topic), self._cluster.metadata.topics.get(topic)
-        if before is None or now is None:
-            return before is None
-        return now.topic_id != before.topic_id or index >= len(before.partitions)
+        self.on(Event.SETTLE)
 
     async def _committed(self, partitions: list[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:
-        """The committed offsets of these partitions.
-
-        Waits for unfinished transactions that commit offsets of this group, and sends heartbeats meanwhile.
-        """
+        """The committed offsets of these partitions. Waits for unfinished transactions that commit some of them."""
         while True:
             try:
                 group, limit_s = self._membership.group, self._beat_s
                 return await self._offsets.committed(group, partitions, stable=True, deadline_s=limit_s)
             except UnstableOffsetCommitError as error:
                 log.info("%s; trying again: %s", self._membership.group, error)
-                await self._beat()
+                self._expect(State.ASSIGNING)
+                if not self._membership.stable:
+                    self.on(Event.JOIN)
+                    raise _InterruptedError from None
 
-    async def _call_back(self, callback: Callback | None, partitions: list[TopicPartition]) -> None:
-        if callback is not None:
+    # Callbacks
+
+    async def _call_back(self, name: str, partitions: list[TopicPartition]) -> None:
+        if (task := self._begin_callback(name, partitions)) is not None:
+            await result_of(task)
+
+    def _begin_callback(self, name: str, partitions: list[TopicPartition]) -> asyncio.Task[None] | None:
+        if (callback := self._callbacks[name]) is None:
+            return None
+
+        async def call() -> None:
+            _callback_task.set(asyncio.current_task())
             result = callback(partitions)
             if inspect.isawaitable(result):
                 await result
 
+        self.life.calls(name, clock.now())
+        self._callback = begin(call())
+        self._callback.add_done_callback(self._called)
+        return self._callback
+
+    def _called(self, task: asyncio.Task[None]) -> None:
+        if task is self._callback:
+            self.life.calls("", clock.now())
+            self._wake()
+
     async def _ask(
-        self, api_key: int, request: Struct, timeout_s: float | None = None, *, by_id: bool = False
+        self, api_key: int, request: Struct, timeout_s: float | None = None, *, by_id: bool = False, purpose: str = ""
     ) -> Struct:
-        if self._coordinator is None:
-            self._coordinator = await self._offsets.coordinator(self._membership.group)
+        if (node := self._coordinator) is None:
+            node = self._coordinator = await self._offsets.coordinator(self._membership.group)
         try:
             return await self._cluster.call(
-                api_key, request, node=self._coordinator, timeout_s=timeout_s, purpose=self._purpose, by_id=by_id
+                api_key, request, node=node, timeout_s=timeout_s, purpose=purpose or self._purpose, by_id=by_id
             )
         except ClientError:
             self._coordinator = None  # the coordinator may be gone: the next request looks it up again

@@ -45,7 +45,7 @@ class TransactionSource:
     ) -> None:
         self._member, self._reader, self._finish, self._seek = member, reader, finish, seek
         self._sent: dict[Position, int] = {}
-        self._losses, self._began_expelled = self._member.losses, self._member.expelled
+        self._losses, self._began_expelled = self._member.life.losses, self._member.life.expelled
         self._chosen: dict[TopicPartition, CommittedOffset] = {}
 
     @property
@@ -91,7 +91,7 @@ class TransactionSource:
             names = ", ".join(f"{position.tp.topic}[{position.tp.partition}]" for position in lost)
             raise IllegalGenerationError(f"a rebalance of group {self._member.group!r} took {names} from the consumer")
         # A transaction may begin before its consumer has joined again, if it then processes the new member's records.
-        if self._member.losses != self._losses or (
+        if self._member.life.losses != self._losses or (
             self._began_expelled and not any(position.ahead for position in self._sent)
         ):
             raise IllegalGenerationError(

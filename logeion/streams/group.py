@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 
-from logeion.client import clock
 from logeion.client.consumer.consumer import Consumer
 from logeion.client.consumer.joining import member_of
 from logeion.client.consumer.member import Member
@@ -68,12 +67,8 @@ class Group:
 
         Call it only while all is committed: tasks are given up during the call.
         """
-        self.member.back.set()
-        try:
-            await self.member.not_wanted()
-        finally:
-            self.member.last_back = clock.now()
-            self.member.back.clear()
+        with self.member.program_waits():
+            await self.member.readable()
         if self.identity(()) == self._outdated:
             return {}, False
         return {position.tp.partition: position for position in self._claims.positions}, self._assigned

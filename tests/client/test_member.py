@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from logeion.client.aio.subscriber import Subscriber
-from logeion.client.consumer import classic_member
 from logeion.client.consumer import member as members
+from logeion.client.consumer import starts
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.errors import ConnectError
 from logeion.client.positions import TopicPartition
@@ -99,7 +99,7 @@ def test_a_commit_that_gets_no_answer_does_not_hold_up_the_heartbeats() -> None:
 
 
 def test_a_topic_that_is_created_after_the_group_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(classic_member, "MISSING_AGE_S", 0.05)
+    monkeypatch.setattr(starts, "MISSING_AGE_S", 0.05)
 
     async def work() -> None:
         cluster = FakeCluster()

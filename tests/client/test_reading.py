@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from logeion.client.aio import subscriber as subscribers
 from logeion.client.aio.subscriber import Subscriber, typed
+from logeion.client.consumer import starts
 from logeion.client.positions import TopicPartition
 from logeion.client.topics import DecodeError, Topic
 from logeion.errors import CorruptMessageError, OffsetOutOfRangeError, TopicAuthorizationFailedError
@@ -172,6 +172,7 @@ async def fetches(cluster: FakeCluster, records: Subscriber[Any, Any]) -> int:
     while waiting_clock.now() < end:
         with contextlib.suppress(TopicAuthorizationFailedError, OffsetOutOfRangeError):
             await records.fill(0.05)
+            records.take()
     return cluster.count(FETCH) - before
 
 
@@ -227,7 +228,7 @@ def test_a_consumer_starts_when_it_is_first_asked_for_a_record() -> None:
 
 
 def test_partitions_that_are_added_later_are_read_without_a_group_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(subscribers, "METADATA_AGE_S", 0.05)
+    monkeypatch.setattr(starts, "METADATA_AGE_S", 0.05)
 
     async def work() -> None:
         cluster = FakeCluster(a=1)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from logeion.client.aio.subscriber import Subscriber
-from logeion.client.consumer import classic_member
+from logeion.client.consumer import starts
 from logeion.client.consumer.consumer import Consumer
 from logeion.client.positions import Position, Start, TopicPartition
 from logeion.errors import NotLeaderOrFollowerError, OffsetOutOfRangeError
@@ -320,7 +320,7 @@ def test_what_comes_before_a_group_has_read_anything_and_while_nobody_reads_is_n
 
 
 def test_a_partition_that_is_added_under_a_group_is_read_from_its_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(classic_member, "METADATA_AGE_S", 0.05)
+    monkeypatch.setattr(starts, "METADATA_AGE_S", 0.05)
 
     async def work() -> None:
         cluster = cluster_of([b"before the group"])
@@ -338,7 +338,7 @@ def test_a_partition_that_is_added_under_a_group_is_read_from_its_start(monkeypa
 def test_a_topic_that_comes_after_its_group_is_read_from_its_start(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(classic_member, "MISSING_AGE_S", 0.05)
+    monkeypatch.setattr(starts, "MISSING_AGE_S", 0.05)
 
     async def work() -> None:
         cluster = FakeCluster()

@@ -15,6 +15,7 @@ import pytest
 import logeion
 from logeion import Record, Topic, TopicPartition
 from logeion.client import Client
+from logeion.client.consumer.life import State
 from logeion.client.topics import DecodeError
 from tests.harness import async_polling
 from tests.harness.polling import until
@@ -240,7 +241,7 @@ def test_a_partition_is_not_taken_from_under_a_record_in_hand(bootstrap: str, or
 
             thread = threading.Thread(target=second)
             thread.start()
-            until(lambda: consumer.subscriber.member.wanted_back, 30, "the rebalance")
+            until(lambda: consumer.subscriber.member.life.state is State.DRAINING, 30, "the rebalance")
             assert not joined.wait(0.5)
             mine = [held, next(records)]
             thread.join(20)

@@ -199,6 +199,7 @@ def test_an_expelled_member_commits_nothing_although_no_offset_moved(
         await member._leave()
         member._membership = before
         if noticed != "never":
+            member._expel("a test")
             await member._lose()
 
     async def work() -> None:

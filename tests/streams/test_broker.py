@@ -21,6 +21,7 @@ import pytest
 import logeion
 from logeion import Topic, TopicPartition, streams
 from logeion.client import instance
+from logeion.client.consumer.life import State
 from logeion.client.partitioner import by_crc32
 from logeion.client.producer.transaction_requests import TransactionRequests
 from logeion.streams import runtime
@@ -411,7 +412,7 @@ def test_a_process_may_join_in_the_middle_of_a_commit(scene: Scene, monkeypatch:
 
     def join(first: Runtime) -> None:
         scene.start(counter.processor, "b")
-        until(lambda: first._group.member.wanted_back, WAIT_S)
+        until(lambda: first._group.member.life.state is State.DRAINING, WAIT_S)
 
     once_before(monkeypatch, "send_offsets", lambda: counter.calls, join)
     scene.send(counter.source, KEYS)

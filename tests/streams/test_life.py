@@ -10,7 +10,7 @@ import pytest
 from logeion import Topic, TopicPartition, streams
 from logeion.cli.backups import create
 from logeion.client.blocking.background import background
-from logeion.client.consumer import classic_member
+from logeion.client.consumer import starts
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.errors import ConnectionLostError
 from logeion.streams import layout, own_offsets
@@ -257,7 +257,7 @@ def test_a_processor_without_state_goes_back_once_even_if_the_reset_keeps_the_me
 @pytest.mark.second_tier
 def test_a_processor_without_state_follows_inputs_that_grow(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(layout, "WATCH_S", 0.05)
-    monkeypatch.setattr(classic_member, "METADATA_AGE_S", 0.05)
+    monkeypatch.setattr(starts, "METADATA_AGE_S", 0.05)
     processor, (first, second), sink = copier(scene, "ab")
 
     def grow(topic: Topic[str, str], partitions: int, key: str) -> None:

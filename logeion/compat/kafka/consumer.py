@@ -3,25 +3,31 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import inspect
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+import sys
+import threading
+from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping
 from typing import Any, cast
 
 from logeion.client import clock
 from logeion.client.aio.subscriber import Subscriber
-from logeion.client.blocking.background import closed, log, opened, own_cluster
+from logeion.client.arguments import checked_argument, checks_arguments
+from logeion.client.blocking.background import EXIT_S, closed, log, opened, own_cluster
 from logeion.client.blocking.consumer import on_thread
 from logeion.client.consumer.closing import Closing
 from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.consumer.spans import HandedSpans
+from logeion.client.consumer.tasks import begin, cancel
 from logeion.client.settings import StandaloneConsumerSettings, checked
-from logeion.client.topics import Topic
+from logeion.client.topics import Topic, TopicName, name_of
 from logeion.wire.errors import KafkaError, LogeionError, OffsetOutOfRangeError, UnknownTopicOrPartitionError
 from logeion.wire.records import Record as RawRecord
 
 from .configs import Coder, deserializer, taken
-from .errors import IllegalArgumentError, IllegalStateError, translated
+from .errors import IllegalArgumentError, IllegalStateError, KafkaTimeoutError, translated
 from .structs import (
     ConsumerGroupMetadata,
     ConsumerRebalanceListener,
@@ -91,7 +97,8 @@ class _Raw(Topic[Any, Any]):
 class KafkaConsumer(Iterator[ConsumerRecord]):
     """kafka-python's consumer, with its settings. Use it in one thread. Heartbeats do not depend on ``poll``."""
 
-    def __init__(self, *topics: str, **configs: Any) -> None:
+    @checks_arguments
+    def __init__(self, *topics: TopicName | Iterable[TopicName], **configs: Any) -> None:
         settings = taken("KafkaConsumer", FETCH | GROUP | OWN, configs)
         self._key = deserializer(settings.pop("key_deserializer", None))
         self._value = deserializer(settings.pop("value_deserializer", None))
@@ -113,8 +120,8 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         level = settings.get("isolation_level", "read_uncommitted")
         self._asker = self._run(_make(lambda: Consumer(self._cluster, isolation_level=level)))
         self._topics: frozenset[str] | None = None
-        self._pattern: re.Pattern[str] | None = None
-        self._look_at = 0.0
+        self._watching: asyncio.Task[None] | None = None  # looks for the topics of a pattern
+        self._reader = threading.get_ident()  # the thread that works on the returned records
         self._listener: ConsumerRebalanceListener | None = None
         self._manual = False
         self._committing: asyncio.Task[None] | None = None
@@ -123,55 +130,61 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._gone = False
         opened(self)
         if topics:
-            self.subscribe(topics)
+            self.subscribe([name for given in topics for name in (given if isinstance(given, list) else [given])])
 
     def __enter__(self) -> KafkaConsumer:
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
-        # After an error the last records may not be processed, so their offsets must not be committed.
-        self.close(autocommit=kind is None)
+        self._close(autocommit=True, finished=kind is None and self._has_finished(), timeout_ms=None)
 
-    def _run(self, work: Any) -> Any:
+    def _run(self, work: Any, timeout_ms: float | None = None) -> Any:
         with translated():
-            return self._background.run(work)
+            return self._background.run(work if timeout_ms is None else _within(work, timeout_ms))
 
     # Subscription and assignment
 
     def subscribe(
         self,
-        topics: Iterable[str] = (),
+        topics: Iterable[TopicName] = (),
         pattern: str | None = None,
         listener: ConsumerRebalanceListener | None = None,
     ) -> None:
         """Reads these topics, or all present and future topics whose names ``pattern`` matches from the start."""
         if self._manual:
             raise IllegalStateError(ONE_WAY)
-        names = frozenset(topics)
+        given = [topics] if isinstance(topics, Topic) else topics or ()
+        names = frozenset(map(name_of, checked_argument("subscribe(): topics", given, Iterable[TopicName])))
+        pattern = checked_argument("subscribe(): pattern", pattern, str | re.Pattern | None)
         if bool(names) == (pattern is not None):
             raise IllegalStateError(ONE_WAY if names else "Must provide topics or a pattern")
         self._listener = listener
-        self._pattern = re.compile(pattern) if pattern is not None else None
-        if self._pattern is not None:
-            names = self._matching()
-        self._follow(names)
+        wanted = None if pattern is None else re.compile(pattern)
+        if wanted is not None:
+            names = self._run(self._cluster.retrying(lambda: self._matching(wanted), what="the list of topics"))
+        self._run(cancel(self._watching))
+        if self._core is None or names != self._topics:
+            self._run(self._replace(names, self._settings).__aenter__())
+            self._topics = names
+        if wanted is not None:
+            self._watching = self._run(_make(lambda: asyncio.create_task(self._watch(wanted))))
 
-    def _matching(self) -> frozenset[str]:
-        assert self._pattern is not None
-        self._look_at = clock.now() + PATTERN_S
-        self._run(self._cluster.retrying(self._cluster.refresh, what="the list of topics"))
+    async def _matching(self, pattern: re.Pattern[str]) -> frozenset[str]:
+        await self._cluster.refresh()
         found = self._cluster.metadata.topics.values()
-        return frozenset(topic.name for topic in found if not topic.internal and self._pattern.match(topic.name))
+        return frozenset(topic.name for topic in found if not topic.internal and pattern.match(topic.name))
 
-    def _follow(self, topics: frozenset[str]) -> None:
-        """Starts to read these topics, unless the consumer already reads exactly these."""
-        if self._core is not None and topics == self._topics:
-            return
-        self._run(self._end(autocommit=True))
-        self._topics = topics
-        if topics:
-            self._run(self._begin(topics, self._settings).__aenter__())
+    async def _watch(self, pattern: re.Pattern[str]) -> None:
+        """Follows the pattern's topics in the background, so that an outage does not hold up ``poll``."""
+        while True:
+            await clock.sleep(PATTERN_S)
+            with contextlib.suppress(LogeionError):
+                names = await self._matching(pattern)
+                if names != self._topics and self._core is not None:
+                    self._topics = names
+                    self._core.subscribe([_Raw(name, self._key, self._value) for name in sorted(names)])
 
+    @checks_arguments
     def assign(self, partitions: Iterable[TopicPartition]) -> None:
         """Reads exactly these partitions, without joining the group. Starts at the group's committed offsets."""
         if self._topics is not None:
@@ -179,9 +192,8 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         wanted = [TopicPartition(*tp) for tp in partitions]
         self._manual = True
         positions, epochs = self._run(self._starts(wanted))
-        self._run(self._end(autocommit=True))
         settings = {k: v for k, v in self._settings.items() if k in FETCH}
-        core = self._begin(frozenset(tp.topic for tp in wanted), settings)
+        core = self._replace(frozenset(tp.topic for tp in wanted), settings)
         self._run(_make(lambda: core.assign(positions, epochs)))
 
     async def _starts(
@@ -207,7 +219,10 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
                 found[tp] = (await self._asker.offsets(tp.topic, [tp.partition], where))[tp.partition]
         return found, epochs
 
-    def _begin(self, topics: Collection[str], settings: Mapping[str, Any]) -> Subscriber[Any, Any]:
+    def _replace(self, topics: Collection[str], settings: Mapping[str, Any]) -> Subscriber[Any, Any]:
+        """Ends the present subscription or assignment, and makes a consumer of these topics."""
+        earlier = self._core
+        self._run(self._end(autocommit=True, finished=self._has_finished()))
         raw = [_Raw(name, self._key, self._value) for name in topics]
         listener, loop = self._listener, self._background
         callbacks = {
@@ -217,20 +232,29 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         }
         options = {**settings, **callbacks}
         core: Subscriber[Any, Any] = self._run(_make(lambda: Subscriber(self._cluster, raw, **options)))
+        if earlier is not None:
+            core.controls.keep_pauses(earlier.controls)
         self._core = core
         return core
 
-    async def _end(self, *, autocommit: bool, timeout_s: float = COMMIT_S) -> None:
+    def _has_finished(self) -> bool:
+        """Whether a call that ends the reading says that the returned records are processed, as kafka-python assumes.
+
+        It does not if it has interrupted the work on them: by an exception or a signal, or from another thread.
+        """
+        return sys.exception() is None and threading.get_ident() == self._reader and not _in_signal_handler()
+
+    async def _end(self, *, autocommit: bool, finished: bool) -> None:
+        await cancel(self._watching, self._committing)
         core = self._core
         if core is None:
             return
-        if autocommit and self._auto_commit:
+        if finished:
             core.finish()
-            if core.member is None:
-                if self._committing is not None:
-                    self._committing.cancel()
-                await self._commit_positions(*core.stand(), timeout_s)
-        elif core.member is not None:
+        if core.member is None:
+            if autocommit and self._auto_commit:
+                await self._commit_positions(*core.stand(finished=True), COMMIT_S)
+        elif not autocommit:
             core.member.keep_uncommitted()
         try:
             await core.close()  # while ``_core`` is still set, because a listener may commit
@@ -239,8 +263,8 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
     def unsubscribe(self) -> None:
         """Ends the subscription or assignment."""
-        self._run(self._end(autocommit=True))
-        self._topics, self._pattern, self._manual = None, None, False
+        self._run(self._end(autocommit=True, finished=self._has_finished()))
+        self._topics, self._manual = None, False
 
     def subscription(self) -> set[str] | None:
         """The subscribed topics; None without a subscription."""
@@ -259,8 +283,11 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
         The records of the previous call count as processed now, so their offsets can be committed.
         """
+        if type(timeout_ms) is not int or max_records is not None:  # ``checks_arguments`` is too slow for each poll
+            timeout_ms = checked_argument("poll(): timeout_ms", timeout_ms, float)
+            max_records = checked_argument("poll(): max_records", max_records, int | None)
         self._spans.end()
-        core = self._reading()
+        core, self._reader = self._reading(), threading.get_ident()
         if max_records is not None and max_records <= 0:
             raise IllegalArgumentError("max_records must be at least 1")
         until = clock.now() + timeout_ms / 1000
@@ -286,17 +313,16 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._spans.end()
         if self._closing.begun:
             raise StopIteration
-        core = self._reading()
+        core, self._reader = self._reading(), threading.get_ident()
         until = clock.now() + self._timeout_s
         while (record := core.take()) is None:
             self._commit_when_due(core)
-            wait = min(until - clock.now(), PATTERN_S)
+            wait = min(until - clock.now(), max(self._commit_s, 0.1))
             if wait <= 0:
                 raise StopIteration
             self._wait(core, wait)
             if self._closing.begun:
                 raise StopIteration
-            core = self._reading()
         self._spans.begin(record)
         return cast(ConsumerRecord, record)
 
@@ -307,16 +333,15 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
     def _reading(self) -> Subscriber[Any, Any]:
         if self._closing.begun:
             raise IllegalStateError("KafkaConsumer is closed")
-        if self._pattern is not None and clock.now() >= self._look_at:
-            self._follow(self._matching())
+        return self._subscriber()
+
+    def _subscriber(self) -> Subscriber[Any, Any]:
+        """The consumer behind this one. A listener may still use it during ``close``."""
+        if self._gone:
+            raise IllegalStateError("KafkaConsumer is closed")
         if self._core is None:
-            if self._pattern is None:
-                raise IllegalStateError("Consumer is not subscribed to any topics or assigned any partitions")
-            # No topic matches the pattern yet.
-            self._begin((), {k: v for k, v in self._settings.items() if k in FETCH})
-        core = self._core
-        assert core is not None
-        return core
+            raise IllegalStateError("Consumer is not subscribed to any topics or assigned any partitions")
+        return self._core
 
     # Positions
 
@@ -325,10 +350,12 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             raise IllegalStateError("Partition is not assigned")
         return self._core
 
+    @checks_arguments
     def position(self, partition: TopicPartition, timeout_ms: float | None = None) -> int:
         """The offset of the next record that will be returned."""
         return self._assigned(partition).position(TopicPartition(*partition))
 
+    @checks_arguments
     def highwater(self, partition: TopicPartition) -> int | None:
         """The partition's high watermark as of the last fetch; None before the first fetch."""
         found = self._assigned(partition).reader.high_watermark(TopicPartition(*partition))
@@ -338,56 +365,68 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         """Continues at this offset. Raises ValueError for a partition that is not assigned, or a negative offset."""
         if not isinstance(offset, int) or offset < 0:
             raise ValueError("Offset must be a non-negative integer")
+        partition = checked_argument("seek(): partition", partition, TopicPartition)
         if partition not in self.assignment():
             raise ValueError("Unassigned partition")
-        self._run(self._reading().seek(TopicPartition(*partition), offset))
+        self._run(self._subscriber().seek(TopicPartition(*partition), offset))
 
+    @checks_arguments
     def seek_to_beginning(self, *partitions: TopicPartition) -> None:
         """Continues at the first record of these partitions, or of all assigned ones."""
-        self._seek_all(self.beginning_offsets, partitions)
+        self._seek_all(EARLIEST, partitions)
 
+    @checks_arguments
     def seek_to_end(self, *partitions: TopicPartition) -> None:
         """Continues at the end of these partitions, or of all assigned ones."""
-        self._seek_all(self.end_offsets, partitions)
+        self._seek_all(LATEST, partitions)
 
-    def _seek_all(self, where: Callable[[Any], dict[TopicPartition, int]], given: Collection[TopicPartition]) -> None:
-        for tp, offset in where(given or self.assignment()).items():
-            self.seek(tp, offset)
+    def _seek_all(self, where: int, given: Collection[TopicPartition]) -> None:
+        if not given and self._core is not None:
+            self._run(self._core.seek_to_time(where))  # before an assignment, that seek waits for it
+        for tp, answer in self._found(dict.fromkeys(given, where), None).items():
+            self.seek(tp, answer.offset)
 
+    @checks_arguments
     def pause(self, *partitions: TopicPartition) -> None:
         """Returns no records of these partitions until ``resume``."""
-        self._run(self._reading().pause(*(TopicPartition(*tp) for tp in partitions)))
+        self._run(self._subscriber().pause(*(TopicPartition(*tp) for tp in partitions)))
 
+    @checks_arguments
     def resume(self, *partitions: TopicPartition) -> None:
         """Returns records of these paused partitions again."""
-        self._run(self._reading().resume(*(TopicPartition(*tp) for tp in partitions)))
+        self._run(self._subscriber().resume(*(TopicPartition(*tp) for tp in partitions)))
 
     def paused(self) -> set[TopicPartition]:
         """The partitions that are paused."""
         return set() if self._core is None else self._core.reader.paused
 
+    @checks_arguments
     def beginning_offsets(
         self, partitions: Iterable[TopicPartition], timeout_ms: float | None = None
     ) -> dict[TopicPartition, int]:
         """The offset of each partition's first record."""
-        return {tp: answer.offset for tp, answer in self._found(dict.fromkeys(partitions, EARLIEST)).items()}
+        return {
+            tp: answer.offset for tp, answer in self._found(dict.fromkeys(partitions, EARLIEST), timeout_ms).items()
+        }
 
+    @checks_arguments
     def end_offsets(
         self, partitions: Iterable[TopicPartition], timeout_ms: float | None = None
     ) -> dict[TopicPartition, int]:
         """The offset that the next record of each partition will have."""
-        return {tp: answer.offset for tp, answer in self._found(dict.fromkeys(partitions, LATEST)).items()}
+        return {tp: answer.offset for tp, answer in self._found(dict.fromkeys(partitions, LATEST), timeout_ms).items()}
 
+    @checks_arguments
     def offsets_for_times(
         self, timestamps: Mapping[TopicPartition, int], timeout_ms: float | None = None
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
         """Each partition's first record that is not older than its timestamp (ms since 1970); None if there is none."""
         return {
             tp: OffsetAndTimestamp(answer.offset, answer.timestamp, answer.leader_epoch) if answer.offset >= 0 else None
-            for tp, answer in self._found(timestamps).items()
+            for tp, answer in self._found(timestamps, timeout_ms).items()
         }
 
-    def _found(self, wanted: Mapping[TopicPartition, int]) -> dict[TopicPartition, Any]:
+    def _found(self, wanted: Mapping[TopicPartition, int], timeout_ms: float | None) -> dict[TopicPartition, Any]:
         async def ask() -> dict[TopicPartition, Any]:
             found = {}
             for (topic, partition), timestamp in wanted.items():
@@ -396,12 +435,16 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
                 found[TopicPartition(topic, partition)] = answer[partition]
             return found
 
-        return cast("dict[TopicPartition, Any]", self._run(ask()))
+        return cast("dict[TopicPartition, Any]", self._run(ask(), timeout_ms))
 
     # Committing
 
+    @checks_arguments
     def commit(self, offsets: Mapping[TopicPartition, Any] | None = None, timeout_ms: float | None = None) -> None:
-        """Commits these positions, or those behind all returned records. Raises KafkaError."""
+        """Commits these positions, or those behind all returned records. Raises KafkaError.
+
+        In a listener, and once ``close`` has begun, records that are not processed yet are left out.
+        """
         if self._group is None:
             raise IllegalStateError("Requires group_id")
         if self._gone:
@@ -410,16 +453,18 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         if offsets is None:
             if core is None:
                 return
-            wanted, epochs = core.stand()
+            if core.commits_current:
+                core.finish()
+            wanted, epochs = core.stand(finished=True)
             notes: dict[TopicPartition, str] = {}
         else:
             wanted = {TopicPartition(*tp): int(getattr(offset, "offset", offset)) for tp, offset in offsets.items()}
             notes = {TopicPartition(*tp): getattr(offset, "metadata", "") or "" for tp, offset in offsets.items()}
             epochs = {TopicPartition(*tp): getattr(offset, "leader_epoch", -1) for tp, offset in offsets.items()}
         if core is not None and core.member is not None:
-            self._run(core.member.commit_offsets(wanted, notes, epochs=epochs))
+            self._run(core.member.commit_offsets(wanted, notes, epochs=epochs), timeout_ms)
         else:
-            self._run(GroupOffsets(self._cluster).commit(self._group, wanted, notes, epochs))
+            self._run(GroupOffsets(self._cluster).commit(self._group, wanted, notes, epochs), timeout_ms)
 
     def commit_async(
         self,
@@ -435,6 +480,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         if callback is not None:
             callback(offsets, error)
 
+    @checks_arguments
     def committed(
         self, partition: TopicPartition, metadata: bool = False, timeout_ms: float | None = None
     ) -> int | OffsetAndMetadata | None:
@@ -442,7 +488,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         if self._group is None:
             raise IllegalStateError("Requires group_id")
         tp = TopicPartition(*partition)
-        found = self._run(GroupOffsets(self._cluster).committed(self._group, [tp], stable=True)).get(tp)
+        found = self._run(GroupOffsets(self._cluster).committed(self._group, [tp], stable=True), timeout_ms).get(tp)
         if found is None:
             return None
         return OffsetAndMetadata(found.offset, found.metadata, found.leader_epoch) if metadata else int(found.offset)
@@ -477,10 +523,11 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._run(self._cluster.retrying(self._cluster.refresh, what="the list of topics"))
         return {name for name, info in self._cluster.metadata.topics.items() if not info.internal}
 
-    def partitions_for_topic(self, topic: str) -> set[int]:
+    @checks_arguments
+    def partitions_for_topic(self, topic: TopicName) -> set[int]:
         """The topic's partitions; an empty set if there is no such topic."""
         try:
-            info = self._run(self._cluster.topic(topic))
+            info = self._run(self._cluster.topic(name_of(topic)))
         except UnknownTopicOrPartitionError:
             return set()
         return {partition.index for partition in info.partitions}
@@ -500,37 +547,45 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         """An empty dictionary: this client keeps no metrics."""
         return {}
 
+    @checks_arguments
     def close(self, autocommit: bool = True, timeout_ms: float | None = None) -> None:
         """Leaves the group and disconnects. With automatic commits, first commits the records that were returned.
 
         Another thread or a signal handler may call this: ``poll`` then returns the records that it has, and a loop over
-        the consumer ends.
+        the consumer ends. The records of the last ``poll`` are then not committed, because they may not be processed.
+        Nor are they while an exception is being handled. After ``timeout_ms`` closing goes on in the background.
         """
-        self._spans.end()
-        if self._gone:
-            return
-        timeout_s = COMMIT_S if timeout_ms is None else timeout_ms / 1000
-        closed(self)
-        try:
-            with translated():
-                self._background.end(self._closing.close(lambda: self._disconnect(autocommit, timeout_s)))
-        finally:
-            self._gone = True
+        self._close(autocommit=autocommit, finished=self._has_finished(), timeout_ms=timeout_ms)
 
-    async def _disconnect(self, autocommit: bool, timeout_s: float) -> None:
+    def _close(self, *, autocommit: bool, finished: bool, timeout_ms: float | None) -> None:
+        self._spans.end()
+        if self._gone or (self._closing.begun and self._core is not None and self._core.in_callback):
+            return
+
+        async def end() -> None:
+            task = begin(self._closing.close(lambda: self._disconnect(autocommit, finished)))
+            if (await clock.first_done([task], None if timeout_ms is None else timeout_ms / 1000))[0]:
+                return task.result()
+            log.warning("a consumer is not closed yet after %g ms: its positions may not be committed", timeout_ms)
+
+        closed(self)
+        with translated():
+            self._background.end(end())
+        self._gone |= self._background.elsewhere
+
+    async def _disconnect(self, autocommit: bool, finished: bool) -> None:
         try:
-            await self._end(autocommit=autocommit, timeout_s=timeout_s)
+            await self._end(autocommit=autocommit, finished=finished)
             await self._asker.close()
         finally:
+            self._gone = True
             await self._cluster.close()
 
     def close_at_exit(self, timeout_s: float) -> None:
         """Internal: leaves the group when the interpreter exits. Otherwise the other members wait for the session
         timeout."""
         try:
-            if self._core is not None:
-                self._run(self._core.close())  # commits only records known to be processed
-            self.close(autocommit=False)
+            self._close(autocommit=True, finished=False, timeout_ms=EXIT_S * 1000)
         except (LogeionError, TimeoutError) as error:
             log.warning("a consumer could not be closed at exit: %s", error)
 
@@ -538,3 +593,23 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 async def _make(build: Callable[[], Any]) -> Any:
     """Calls ``build`` on the background loop, where all objects of the client must be made."""
     return build()
+
+
+async def _within(work: Coroutine[Any, Any, Any], timeout_ms: float) -> Any:
+    try:
+        async with clock.timeout(timeout_ms / 1000):
+            return await work
+    except TimeoutError:
+        raise KafkaTimeoutError(f"no result within timeout_ms ({timeout_ms:g})", "allow more time") from None
+
+
+def _in_signal_handler() -> bool:
+    """Whether a signal handler is among the callers. Python passes it the frame that it has interrupted."""
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_back is not None:
+        names, rest, _, values = inspect.getargvalues(frame)
+        more = values.get(rest) if rest else ()
+        if any(given is frame.f_back for given in (*map(values.get, names), *(more if type(more) is tuple else ()))):
+            return True
+        frame = frame.f_back
+    return False
