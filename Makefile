@@ -134,13 +134,16 @@ matrix: install ## the compiled wheel on each Python and on Debian's kernel, the
 
 WORLDS := $(addprefix sim-,cluster transaction queue mirror tiering)
 .PHONY: sim $(WORLDS) sim-group sim-raft sim-planted
-sim: $(WORLDS) sim-group sim-raft sim-planted ## all simulators, SEEDS=10000 worlds each from SEED=0 on; one alone: sim-cluster, -transaction, -queue, -mirror, -tiering, -group, -raft, -planted
+sim: $(WORLDS) sim-group sim-consumer sim-raft sim-planted ## all simulators, SEEDS=10000 worlds each from SEED=0 on; one alone: sim-cluster, -transaction, -queue, -mirror, -tiering, -group, -consumer, -raft, -planted
 
 $(WORLDS): sim-%: install
 	$(PY) -m tests.sim.$*_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep --go-on
 
 sim-group: install
 	echo classic consumer | xargs -n 1 -P 2 $(PY) -m tests.sim.group_world --start $(SEED) --seeds $(SEEDS) --protocol
+
+sim-consumer: install
+	$(PY) -m tests.sim.consumer_world --start $(SEED) --seeds $(SEEDS)
 
 sim-raft: install
 	$(PY) -m tests.sim.raft_world --start $(SEED) --seeds $(SEEDS)

@@ -139,7 +139,7 @@ class Position:
     @property
     def fetchable(self) -> bool:
         """Whether there is something to fetch now."""
-        if self.paused or self.moving or self.error is not None or (self.out_of_range and self.batches):
+        if self.gone or self.paused or self.moving or self.error is not None or (self.out_of_range and self.batches):
             return False
         return self.stop_at is None or self.next_fetch < self.stop_at
 

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from bench.harness import report, results
 from tests.harness.tools import ROOT
 
-SIMULATORS = ("cluster", "transaction", "queue", "mirror", "tiering", "group", "raft", "planted")
+SIMULATORS = ("cluster", "transaction", "queue", "mirror", "tiering", "group", "consumer", "raft", "planted")
 PARTS = {
     "tests": ["long-tests"],
     "sim": [f"sim-{name}" for name in SIMULATORS],

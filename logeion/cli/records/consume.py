@@ -140,7 +140,8 @@ def consume(
             for topic in dict.fromkeys(topics):
                 await consumer.assign(topic, start, partitions=partitions or None, to_end=not follow)
             _check_offset(consumer, ", ".join(topics), start)
-            if not await _print(consumer, follow, lines, count or sys.maxsize) and begin and start.kind == "time":
+            printed = await _print(consumer, follow, lines, count or sys.maxsize, timeout_s)
+            if not printed and begin and start.kind == "time":
                 note(f"note: {', '.join(topics)!r} has no record from {begin.removeprefix('@')} or later")
 
     with writing():
@@ -184,12 +185,14 @@ def _printer(form: str | None, output: str) -> BatchPrinter:
     return lambda tp, records: b"".join([line(tp, record) for record in records])
 
 
-async def _print(consumer: Consumer, follow: bool, lines: _Lines, most: int) -> int:
+async def _print(consumer: Consumer, follow: bool, lines: _Lines, most: int, limit_s: float) -> int:
     """Returns the number of printed records."""
     total = _to_read(consumer) if not follow and not on_terminal() else 0
     done = 0
     with Progress(min(total, most)) as progress:
-        while (some := await (consumer.getmany(timeout_s=LOOK_AGAIN_S) if follow else _next(consumer))) or follow:
+        while (
+            some := await (consumer.getmany(timeout_s=LOOK_AGAIN_S) if follow else _next(consumer, limit_s))
+        ) or follow:
             if follow and reader_gone():
                 raise BrokenPipeError
             for tp, records in some.items():
@@ -202,19 +205,26 @@ async def _print(consumer: Consumer, follow: bool, lines: _Lines, most: int) -> 
     return done
 
 
-async def _next(consumer: Consumer) -> dict[TopicPartition, list[Record]]:
-    """The next records; none once all partitions are read to their ends."""
+async def _next(consumer: Consumer, limit_s: float) -> dict[TopicPartition, list[Record]]:
+    """The next records; none once all partitions are read to their ends. Raises DeadlineError after a stall."""
+    from logeion.client.errors import DeadlineError
+
+    waited_s = 0.0
     while True:
         left = _to_read(consumer)
-        if (some := await consumer.getmany(timeout_s=STALLED_S)) or consumer.finished:
+        wait_s = limit_s - waited_s if waited_s else min(STALLED_S, limit_s)
+        if (some := await consumer.getmany(timeout_s=wait_s)) or consumer.finished:
             return some
-        if _to_read(consumer) == left:
-            stalled = next(position for position in consumer.positions if not position.finished)
-            note(
-                f"note: still waiting for offset {stalled.next_record} of {stalled.tp.topic}-{stalled.tp.partition}; "
-                "`logeion cluster health` may name the cause"
-            )
-            return await consumer.getmany()
+        if _to_read(consumer) != left:
+            waited_s = 0.0
+            continue
+        stalled = next(position for position in consumer.positions if not position.finished)
+        what = f"offset {stalled.next_record} of {stalled.tp.topic}-{stalled.tp.partition}"
+        hint = "`logeion cluster health` may name the cause"
+        if waited_s or wait_s == limit_s:
+            raise DeadlineError(f"{what} has not come within {limit_s:g} s", hint)
+        waited_s = wait_s
+        note(f"note: still waiting for {what}; {hint}")
 
 
 async def _print_as_member(

@@ -1,0 +1,320 @@
+"""Draws the lives of a group's consumers: the real asyncio client, the real coordinator's machine, and a fake clock.
+
+Members join, raise, are cancelled, are slow in records and callbacks, pause, and close at any point. The judge allows
+no skipped record, no repetition of a finished one, no record of a paused partition, no late read, and no warning.
+
+    python -m tests.sim.consumer_world --seeds 2000 --start 0       (prints each seed that fails, and its cause)
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import itertools
+import logging
+import random
+import selectors
+import sys
+from types import SimpleNamespace
+from typing import Any
+from unittest import mock
+
+from logeion.actors import messages as m
+from logeion.actors.coordinator.machine import GroupMachine
+from logeion.actors.coordinator.step import Now, Settings, Step
+from logeion.actors.gateway.groups import membership
+from logeion.client import clock
+from logeion.client.aio.subscriber import Subscriber, typed
+from logeion.client.consumer import joining
+from logeion.client.errors import ClosedError
+from logeion.client.positions import TopicPartition
+from logeion.wire import apis
+from tests.client.fakes import FakeCluster
+from tests.sim.world.client_loop import _Future, _Task
+from tests.sim.world.engine import Violated
+
+PARTITIONS, RECORDS, TOPIC_ID = 3, 16, "a".ljust(32)
+# Slow work takes longer than a session, and far less than max_poll_interval_ms.
+SESSION_MS, HEARTBEAT_MS, SLOW_S = 6_000, 2_000, 8.0
+CLASSIC = {"session_timeout_ms": SESSION_MS, "heartbeat_interval_ms": HEARTBEAT_MS}
+PROTOCOLS = {
+    "eager": CLASSIC,
+    "cooperative": CLASSIC | {"partition_assignment_strategy": ["cooperative-sticky"]},
+    "consumer": {"group_protocol": "consumer"},
+}
+NODE: Any = SimpleNamespace(config=SimpleNamespace(limits=SimpleNamespace(partitions=1000)))
+EXCHANGE: Any = SimpleNamespace(
+    header=SimpleNamespace(api_version=9, client_id="c"),
+    connection=SimpleNamespace(peer=("host", 1), rights=SimpleNamespace(principal="")),
+)
+
+
+class _Clock(selectors.DefaultSelector):
+    now = 0.0
+
+    def select(self, timeout: float | None = None) -> list[Any]:
+        assert timeout is not None, "every task waits for ever"
+        self.now += timeout + 1e-6
+        return []
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    """Skips every wait."""
+
+    def __init__(self) -> None:
+        self.numbers, self._clock = itertools.count(), _Clock()
+        super().__init__(self._clock)
+
+    def time(self) -> float:
+        return self._clock.now
+
+    def create_future(self) -> Any:
+        return _Future(loop=self)
+
+    def create_task(self, coroutine: Any, **options: Any) -> Any:
+        return _Task(coroutine, loop=self, **options)
+
+
+class Coordinator:
+    """The group's machine, as the gateway's handlers ask it."""
+
+    def __init__(self) -> None:
+        settings = Settings(consumer_session_timeout_ms=SESSION_MS, consumer_heartbeat_interval_ms=HEARTBEAT_MS)
+        self.machine = GroupMachine("g", settings)
+        self.machine.topics = {"a": (TOPIC_ID, PARTITIONS)}
+        self._tokens = itertools.count(1)
+        self._waiting: dict[int, asyncio.Future[Any]] = {}
+
+    async def ask(self, _: str, message: Any, *__: object) -> Any:
+        token = next(self._tokens)
+        answer = self._waiting[token] = asyncio.get_running_loop().create_future()
+        self._follow(self.machine.handle(token, message, Now(clock.now(), 0), f"member-{token}"))
+        return await answer
+
+    def tick(self) -> None:
+        self._follow(self.machine.elapsed(Now(clock.now(), 0)))
+        clock.call_later(1.0, self.tick)
+
+    def _follow(self, step: Step) -> None:
+        for token, reply in step.replies:
+            self._waiting.pop(token).set_result(reply)
+
+
+class Network(FakeCluster):
+    """One member's connections. Each answers in order, and a request that was given up still arrives."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(a=PARTITIONS)
+        self.world, self.logs, self.committed = world, world.log.logs, world.log.committed
+        self._lines: dict[str, asyncio.Lock] = {}
+
+    async def call(self, api_key: int, body: Any, *, purpose: str = "", **options: Any) -> Any:
+        task = asyncio.create_task(self._serve(api_key, body, purpose))
+        await asyncio.wait([task])
+        return task.result()
+
+    async def _serve(self, api_key: int, body: Any, purpose: str) -> Any:
+        async with self._lines.setdefault(purpose, asyncio.Lock()):
+            await asyncio.sleep(self.world.random.uniform(0, self.world.latency_s))
+            answer = await self._answer(api_key, body)
+            await asyncio.sleep(self.world.random.uniform(0, self.world.latency_s))
+            return answer
+
+    async def _answer(self, api_key: int, body: Any) -> Any:
+        groups: Any = self.world.coordinator
+        match api_key:
+            case 8:
+                commit = m.CommitOffsets(
+                    group="g", generation=body.generation_id_or_member_epoch, member_id=body.member_id, offsets=[]
+                )
+                self.codes[8] = [(await groups.ask("g", commit)).code]
+                answer = self._commit(body, False)
+                self.world.check_commits()
+                return answer
+            case 11:
+                return await membership.join_group(NODE, groups, EXCHANGE, body)
+            case 12:
+                return await membership.heartbeat(groups, EXCHANGE, body)
+            case 13:
+                return await membership.leave_group(NODE, groups, EXCHANGE, body)
+            case 14:
+                return await membership.sync_group(NODE, groups, EXCHANGE, body)
+            case 68:
+                return await membership.consumer_group_heartbeat(NODE, groups, EXCHANGE, body)
+        answer = await super().call(api_key, body)
+        if isinstance(answer, apis.FetchResponse) and not answer.responses:
+            await asyncio.sleep(3.0)
+        return answer
+
+
+class ProgramError(Exception):
+    """The program's work on a record has failed."""
+
+
+class Program:
+    """One member. It commits automatically, or in ``on_revoked``."""
+
+    def __init__(self, world: World) -> None:
+        self.world, self.random = world, world.random
+        self.automatic = self.random.random() < 0.6
+        self.commits_in_callbacks = not self.automatic or self.random.random() < 0.5
+        self.current: list[Any] = []
+        self.paused = False
+        self.consumer: Subscriber[Any, Any] = Subscriber(
+            Network(world),
+            typed(["a"]),
+            group_id="g",
+            auto_offset_reset="earliest",
+            enable_auto_commit=self.automatic,
+            on_assigned=self.on_assigned,
+            on_revoked=self.on_revoked,
+            **PROTOCOLS[world.protocol],
+        )
+        self.task = asyncio.create_task(self.run(self.random.choice([self.iterate, self.in_batches, self.poll])))
+
+    async def on_assigned(self, _: list[TopicPartition]) -> None:
+        await self.take_time(self.world.slow_callbacks)
+
+    async def on_revoked(self, _: list[TopicPartition]) -> None:
+        await self.take_time(self.world.slow_callbacks)
+        if self.commits_in_callbacks:
+            await self.consumer.commit()
+
+    async def take_time(self, chance_of_slow: float) -> None:
+        slow = not self.world.calm and self.random.random() < chance_of_slow
+        await asyncio.sleep(SLOW_S if slow else self.random.uniform(0, 0.3))
+
+    async def run(self, read: Any) -> None:
+        with contextlib.suppress(ProgramError, ClosedError):
+            async with self.consumer:
+                await read()
+
+    async def iterate(self) -> None:
+        async for record in self.consumer:
+            await self.work([record])
+
+    async def in_batches(self) -> None:
+        async for batch in self.consumer.batches(max_records=3, max_wait=0.5):
+            await self.work(batch)
+
+    async def poll(self) -> None:
+        """The steps of the blocking ``poll``."""
+        while True:
+            if (record := self.consumer.take()) is not None:
+                if self.paused:
+                    self.world.violated("a paused consumer got a record")
+                await self.work([record])
+                continue
+            if self.paused != (wanted := not self.world.calm and self.random.random() < (0.8 if self.paused else 0.1)):
+                self.paused = wanted
+                await (self.consumer.pause() if wanted else self.consumer.resume())
+            began = clock.now()
+            await self.consumer.fill(1.0)
+            if clock.now() - began > 1.1:
+                self.world.violated("a read has outlasted its timeout")
+
+    async def work(self, records: list[Any]) -> None:
+        places = [(record.partition, record.offset) for record in records]
+        if again := self.world.finished.intersection(places):
+            self.world.violated(f"finished records are repeated: {sorted(again)}")
+        await self.take_time(0.05)
+        if not self.world.calm and self.random.random() < 0.04:
+            raise ProgramError
+        if not self.consumer.closing.begun:  # a close by another task leaves the current record unfinished
+            self.world.finished.update(places)
+        self.world.worked.update(places)
+
+
+class World(logging.Handler):
+    def __init__(self, seed: int) -> None:
+        super().__init__(logging.WARNING)
+        self.random = random.Random(seed)
+        self.protocol = list(PROTOCOLS)[seed % len(PROTOCOLS)]
+        self.latency_s = self.random.choice([0.002, 0.05, 0.15])
+        self.slow_callbacks = self.random.choice([0.0, 0.0, 0.3])
+        self.log, self.coordinator = FakeCluster(a=PARTITIONS), Coordinator()
+        self.finished: set[tuple[int, int]] = set()
+        self.worked: set[tuple[int, int]] = set()
+        self.violations: list[str] = []
+        self.calm = False
+
+    def violated(self, what: str) -> None:
+        self.violations.append(f"{self.protocol}, at {clock.now():.2f} s: {what}")
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.violated(f"a warning: {record.getMessage()}")
+
+    def check_commits(self) -> None:
+        for tp, end in self.log.committed.items():
+            if skipped := [offset for offset in range(end) if (tp.partition, offset) not in self.worked]:
+                self.violated(f"unfinished records are committed: {skipped} of partition {tp.partition}")
+
+    async def run(self) -> None:
+        self.coordinator.tick()
+        programs, closers = [Program(self)], []
+        for _ in range(RECORDS // 2):
+            for partition in range(PARTITIONS):
+                self.log.write("a", partition, [b"x", b"y"])
+            await asyncio.sleep(self.random.uniform(0, self.random.choice([0.5, 6.0])))
+            alive = [program for program in programs if not program.task.done()]
+            act = self.random.choice(["join", "join", "cancel", "close"]) if alive else "join"
+            if act == "join":
+                programs.append(Program(self))
+            elif act == "close":
+                closers.append(asyncio.create_task(self.random.choice(alive).consumer.close()))
+            elif not (program := self.random.choice(alive)).consumer.closing.begun:
+                program.task.cancel()
+        self.calm = True
+        programs.append(Program(self))
+        until = clock.now() + 120
+        while len(self.worked) < PARTITIONS * RECORDS and not self.violations:
+            await asyncio.sleep(1.0)
+            if clock.now() > until:
+                self.violated(f"only {len(self.worked)} records are finished")
+        for program in programs:
+            await program.consumer.close()
+        for task in [*closers, *(program.task for program in programs)]:
+            with contextlib.suppress(asyncio.CancelledError):
+                await task
+        ends = {tp.partition: end for tp, end in self.log.committed.items()}
+        if left := sorted(place for place in self.finished if place[1] >= ends.get(place[0], 0)):
+            self.violated(f"finished records are not committed after the last close: {left}")
+
+
+def run_seed(seed: int) -> None:
+    """Raises Violated."""
+    world, logger = World(seed), logging.getLogger("logeion.client")
+    ids = SimpleNamespace(uuid4=lambda: f"{world.random.getrandbits(64):x}")
+    with (
+        asyncio.Runner(loop_factory=_Loop) as runner,
+        mock.patch.object(clock, "now", runner.get_loop().time),
+        mock.patch.object(joining, "uuid", ids),
+        mock.patch.object(logger, "handlers", [world]),
+    ):
+        try:
+            runner.run(world.run())
+        except Exception as error:
+            world.violated(f"a program has got {error!r}")
+        violations = list(world.violations)
+    if violations:
+        raise Violated(f"seed {seed}, {violations[0]}")
+
+
+def main() -> int:
+    options = argparse.ArgumentParser(description=__doc__)
+    options.add_argument("--seeds", type=int, default=2000)
+    options.add_argument("--start", type=int, default=0)
+    chosen, failed = options.parse_args(), 0
+    for seed in range(chosen.start, chosen.start + chosen.seeds):
+        try:
+            run_seed(seed)
+        except Violated as violation:
+            failed += 1
+            print(violation, flush=True)
+    print(f"{failed} of {chosen.seeds} seeds failed")
+    return int(failed > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

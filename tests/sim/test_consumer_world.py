@@ -1,0 +1,40 @@
+"""The lives of consumers in the simulator, and planted bugs that show what its judge finds."""
+
+from __future__ import annotations
+
+import contextlib
+
+import pytest
+
+from logeion.client.aio.subscriber import Subscriber
+from logeion.client.consumer.controls import Controls
+from logeion.client.consumer.member import Member
+from tests.sim.consumer_world import Violated, run_seed
+
+
+def test_no_seed_skips_or_repeats_a_record():
+    for seed in range(12):
+        run_seed(seed)
+
+
+async def commit_only_if_stable(member):
+    if member._membership.stable:
+        await member.commit()
+
+
+PLANTED = {
+    "a commit in on_revoked includes the current record": (Subscriber, "commits_current", True, "unfinished records"),
+    "no heartbeats during callbacks": (Member, "_heartbeats", lambda _: contextlib.nullcontext(), "lost its|UNKNOWN"),
+    "no commit in a rebalance": (Member, "_last_commit", commit_only_if_stable, "finished records are repeated"),
+    "a rebalance ends a pause": (Controls, "is_paused", lambda *_: False, "a paused consumer"),
+}
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("bug", PLANTED)
+def test_a_planted_bug_is_found(bug, monkeypatch):
+    owner, name, planted, symptom = PLANTED[bug]
+    monkeypatch.setattr(owner, name, planted)
+    with pytest.raises(Violated, match=symptom):
+        for seed in range(300):
+            run_seed(seed)
