@@ -440,7 +440,7 @@ class Member(abc.ABC):
     async def _live(self) -> None:
         while not self._membership.topics:
             await self._change()
-        while self.life.state is not State.FAILED:
+        while self.life.state is not State.FAILED and not self.life.closing:
             try:
                 if self.life.state is State.LOSING:
                     await self._lose()
