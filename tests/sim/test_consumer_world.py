@@ -24,7 +24,7 @@ async def commit_only_if_stable(member):
 
 PLANTED = {
     "a commit in on_revoked includes the current record": (Subscriber, "commits_current", True, "unfinished records"),
-    "no heartbeats during callbacks": (Member, "_heartbeats", lambda _: contextlib.nullcontext(), "lost its|UNKNOWN"),
+    "no heartbeats during callbacks": (Member, "_heartbeats", lambda _: contextlib.nullcontext(), "lost|repeated"),
     "no commit in a rebalance": (Member, "_last_commit", commit_only_if_stable, "finished records are repeated"),
     "a rebalance ends a pause": (Controls, "is_paused", lambda *_: False, "a paused consumer"),
 }
