@@ -118,6 +118,7 @@ class LogFetched(Message, frozen=True, kw_only=True):
     ``diverging_epoch`` >= 0: the two logs diverge at or before (``diverging_epoch``, ``diverging_end``). The follower
     cuts its log and ignores the rest of this answer. ``code`` 1 (OFFSET_OUT_OF_RANGE): the follower's end is not in
     ``log_start``..``end``. ``code`` 109 (OFFSET_MOVED_TO_TIERED_STORAGE): it is below the leader's ``local_start``.
+    ``remote_end`` is how far a tiered log is uploaded, or -1.
     """
 
     epoch: int
@@ -128,6 +129,7 @@ class LogFetched(Message, frozen=True, kw_only=True):
     diverging_end: int = -1
     code: int = 0
     local_start: int = -1
+    remote_end: int = -1
 
 
 class Persisted(Message, frozen=True, kw_only=True):
@@ -141,11 +143,12 @@ class Persisted(Message, frozen=True, kw_only=True):
 
 
 class Watermark(Message, frozen=True, kw_only=True):
-    """Partition to a Replica whose fetch is parked, unanswered: the high watermark or the log's start has moved."""
+    """Partition to a Replica whose fetch is parked, unanswered: the watermark, log start or remote end has moved."""
 
     epoch: int
     high_watermark: int
     log_start: int
+    remote_end: int = -1
 
 
 # What a follower and its leader say to each other.

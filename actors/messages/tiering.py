@@ -33,6 +33,7 @@ class LocalTier(Message, frozen=True, kw_only=True):
     From there to its end the log has ``pending_bytes``. ``lag_bytes`` of them are in ``lag_segments`` closed segments.
 
     Only a follower fills in ``wanted_end``: its local retention waits for this remote end; -1 if it does not wait.
+    ``announced_end`` is the remote end by its leader's word, or -1. It only says when to read the manifest.
     """
 
     topic_id: str
@@ -53,6 +54,7 @@ class LocalTier(Message, frozen=True, kw_only=True):
     lag_segments: int = 0
     lag_bytes: int = 0
     wanted_end: int = -1
+    announced_end: int = -1
 
 
 class RemoteTier(Message, frozen=True, kw_only=True):
@@ -90,6 +92,15 @@ class RemoteStateFound(Message, frozen=True, kw_only=True):
     snapshot: bytes
     # The newest time of all remote segments. Without it the replica cannot apply ``retention.ms`` by itself.
     youngest_ms: int | None = None
+    # So many bytes of the snapshot have come before, as ``SnapshotPart``.
+    position: int = 0
 
 
-AnyTieringMessage = LocalTier | RemoteTier | FindRemoteState | RemoteStateFound
+class SnapshotPart(Message, frozen=True, kw_only=True):
+    """Tiering to Replica, unanswered: a part of the snapshot of the ``RemoteStateFound`` that follows."""
+
+    position: int
+    data: bytes
+
+
+AnyTieringMessage = LocalTier | RemoteTier | FindRemoteState | RemoteStateFound | SnapshotPart

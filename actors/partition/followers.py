@@ -55,9 +55,10 @@ class Follower:
         self.parked: FetchLog | None = None
         # None: the fetch stands until there are new records.
         self.parked_until: float | None = None
-        # The watermark and log start that the follower was last told.
+        # The watermark, log start and remote end that the follower was last told.
         self.high_watermark: int = -1
         self.log_start: int = -1
+        self.remote_end: int = -1
         self.mark_end: int = -1
         self.mark_at: float = NEVER
         # The last round, and when it ended.
@@ -77,7 +78,7 @@ class Follower:
             self.end = self.partition_epoch = -1
         self.lane = lane
         self.broker_epoch, self.incarnation = fetch.broker_epoch, fetch.incarnation
-        self.offset = -1
+        self.offset = self.remote_end = -1
         self.parked = None
         self.mark_end, self.mark_at = leader_end, now
 

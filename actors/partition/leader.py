@@ -674,6 +674,10 @@ class LeaderService:
     def _trimmed(self, start: int) -> None:
         """The log or its local tier may begin later now: gateways that read its files must know."""
         offsets, local_start = self.machine.offsets, _local_start(self.log)
+        if (remote := self._remote()) is not None and remote.remote_end != offsets.remote_end:
+            offsets.remote_end = remote.remote_end
+            self.machine.trimmed(offsets.log_start, self._time(), offsets.local_start)
+            self._run([])
         if start <= offsets.log_start and local_start == offsets.local_start:
             return
         self.machine.trimmed(start, self._time(), local_start)

@@ -65,6 +65,8 @@ class Offsets:
         self.end = end
         # See ``Advanced``.
         self.local_start: int = -1
+        # How far a tiered log is uploaded. Followers read the manifest only when this has moved.
+        self.remote_end: int = -1
 
 
 class Progress:
@@ -175,7 +177,7 @@ class Progress:
             self._send(effects, follower, fetch)
         else:
             self._park(follower, fetch, now)
-            if follower.high_watermark < self._offsets.high_watermark or follower.log_start < self._offsets.log_start:
+            if self._has_news(follower):
                 self.watermark_moved(now)
 
     def _cut(self, lane: Hashable, fetch: FetchLog, end: int, answer: LogFetched) -> Effect:
@@ -225,11 +227,13 @@ class Progress:
             diverging_epoch=diverging_epoch,
             diverging_end=diverging_end,
             code=code,
+            remote_end=self._offsets.remote_end,
         )
 
     def _send(self, effects: list[Effect], follower: Follower, fetch: FetchLog) -> None:
         follower.parked = None
         follower.high_watermark, follower.log_start = self._offsets.high_watermark, self._offsets.log_start
+        follower.remote_end = self._offsets.remote_end
         effects.append(SendLog(follower.lane, fetch.offset, fetch.max_bytes, self._nothing()))
 
     def _park(self, follower: Follower, fetch: FetchLog, now: float) -> None:
@@ -493,11 +497,17 @@ class Progress:
                 self._tell_watermark(effects, follower)
         self.look_again(now)
 
+    def _has_news(self, follower: Follower) -> bool:
+        offsets = self._offsets
+        is_behind = follower.high_watermark < offsets.high_watermark or follower.log_start < offsets.log_start
+        return is_behind or follower.remote_end < offsets.remote_end
+
     def _tell_watermark(self, effects: list[Effect], follower: Follower) -> None:
-        watermark, start = self._offsets.high_watermark, self._offsets.log_start
-        if follower.high_watermark < watermark or follower.log_start < start:
-            follower.high_watermark, follower.log_start = watermark, start
-            effects.append(Tell(follower.lane, Watermark(epoch=self.epoch, high_watermark=watermark, log_start=start)))
+        watermark, start, remote_end = self._offsets.high_watermark, self._offsets.log_start, self._offsets.remote_end
+        if self._has_news(follower):
+            follower.high_watermark, follower.log_start, follower.remote_end = watermark, start, remote_end
+            news = Watermark(epoch=self.epoch, high_watermark=watermark, log_start=start, remote_end=remote_end)
+            effects.append(Tell(follower.lane, news))
 
     def look_again(self, now: float) -> None:
         """Plan the next tick."""

@@ -244,12 +244,18 @@ class FollowerService:
             self._payload = frame.view
             self._run(self.machine.answered(dial, message, len(frame.view), now))
             self._payload = _NO_PAYLOAD
+            self._announce(message.remote_end)
         elif isinstance(message, Watermark):
+            self._announce(message.remote_end)
             self._run(self.machine.watermark(dial, message, now))
         elif isinstance(message, FetchStands):
             self.machine.stands(dial, message)
         else:
             lane.close(f"a leader does not say {type(message).__name__}")
+
+    def _announce(self, remote_end: int) -> None:
+        if remote_end >= 0 and self.upkeep.tiers is not None:
+            self.upkeep.tiers.announce(remote_end)
 
     def _on_closed(self, effect: Dial, lane: Lane, reason: str) -> None:
         if self._lane is lane:

@@ -36,6 +36,8 @@ class TieringSection(Section, frozen=True, kw_only=True):
     """CA certificates for ``endpoint``, in addition to those of the system."""
     timeout_ms: Annotated[int, Meta(ge=100, le=600_000)] = 30_000
     """The timeout of one request to the store."""
+    upload_bytes_per_s: Annotated[int, Meta(ge=0)] = 0
+    """The most bytes a second that this node uploads. Each is also read back once. 0: no limit."""
     cache_bytes: Annotated[int, Meta(ge=64 * 2**20)] = 2**30
     """The disk space in the data directory for remote records that are being read. Allow 8 MiB for each partition that
     is read from the store at the same time."""

@@ -14,9 +14,19 @@ from logeion.log.log import Log
 from ..lanes.calls import OnReply
 from ..lanes.errors import NotReached
 from ..lanes.kept_lane import KeptLane
-from ..lanes.lane import Lane, socket_path
+from ..lanes.lane import Lane, LaneError, socket_path
 from ..lanes.stream import Frame
-from ..messages import TIERING, AnyMessage, ClosedSegment, FindRemoteState, LocalTier, RemoteTier, Slice
+from ..messages import (
+    TIERING,
+    AnyMessage,
+    ClosedSegment,
+    FindRemoteState,
+    LocalTier,
+    RemoteStateFound,
+    RemoteTier,
+    Slice,
+    SnapshotPart,
+)
 from ..runtime.system import System
 
 # The longest pause between two dials.
@@ -41,6 +51,8 @@ class Tiers:
         self._leads = leads
         of.tier.follows = not leads
         self._changed = changed
+        self._announced = -1
+        self._snapshot = bytearray()
         self._told: LocalTier | None = None
         self._kept: KeptLane | None = KeptLane(
             system.loop,
@@ -80,7 +92,19 @@ class Tiers:
             self._system.loop.call_soon(on_reply, NotReached("this node's tiering process is not reached"))
         else:
             question = FindRemoteState(epoch=self.slice.leader_epoch, offset=offset)
-            self._lane.call(question, on_reply=on_reply, timeout_s=FIND_S)
+            self._lane.call(question, on_reply=partial(self._found, on_reply), timeout_s=FIND_S)
+
+    def _found(self, on_reply: OnReply, found: AnyMessage | LaneError) -> None:
+        if isinstance(found, RemoteStateFound) and found.position:
+            found = replace(found, snapshot=bytes(self._snapshot) + found.snapshot, position=0)
+            self._snapshot.clear()
+        on_reply(found)
+
+    def announce(self, remote_end: int) -> None:
+        """A follower's leader says that the store has the records up to this offset."""
+        if remote_end != self._announced:
+            self._announced = remote_end
+            self._changed()
 
     @property
     def _lane(self) -> Lane | None:
@@ -95,6 +119,8 @@ class Tiers:
             self.remote = message
             self._log.tier.permit(message.remote_end)
             self._changed()
+        elif isinstance(message, SnapshotPart):
+            self._snapshot[message.position :] = message.data
 
     def _local(self) -> LocalTier:
         of, slice = self._log, self.slice
@@ -111,6 +137,7 @@ class Tiers:
             last_stable=of.last_stable_offset,
             end=of.end_offset,
             size=of.size,
+            announced_end=self._announced,
         )
 
     def _with_wanted(self, local: LocalTier) -> LocalTier:

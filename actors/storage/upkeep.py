@@ -39,7 +39,8 @@ def _for_compaction(room: Room) -> int:
 class Upkeep:
     """The periodic work on one log.
 
-    ``moved`` gets the log's start when that or the local start may have moved, ``fatal`` the error that ends the actor.
+    ``moved`` gets the log's start when that, the local start or the remote end may have moved. ``fatal`` gets the error
+    that ends the actor.
     """
 
     def __init__(
@@ -123,7 +124,7 @@ class Upkeep:
                 return
             self._moved(self._log.start_offset)
         if slice.tier_id and self.tiers is None:
-            self.tiers = Tiers(self._log, self._system, run_dir, slice, leads=leads, changed=self._check_tiers_soon)
+            self.tiers = Tiers(self._log, self._system, run_dir, slice, leads=leads, changed=self._tiers_changed)
             self._check_tiers_soon()
 
     def unlink_tiers(self) -> None:
@@ -223,6 +224,10 @@ class Upkeep:
         self._failed_at = self._loop.time()
         if self.tiers is not None and (self._log.failed is not None or isinstance(error, DamageError)):
             self._fatal(error)
+
+    def _tiers_changed(self) -> None:
+        self._check_tiers_soon()
+        self._moved(self._log.start_offset)
 
     def _check_tiers_soon(self) -> None:
         if self.tiers is not None:

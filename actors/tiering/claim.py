@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import logging
+import sys
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -14,24 +16,42 @@ from logeion.tiering.stores import ConflictError, MissingObjectError, StoreError
 from ..messages import LocalTier
 from . import histories, machine
 from .context import Context
-from .uploads import Uploader
+from .uploads import Uploader, repeated
 
 log: logging.Logger = logging.getLogger(__name__)
 
 
 class Claim:
-    """``manifest`` is the last one that this leader is known to have written.
+    """``manifest`` has this leader's records. ``stored`` is the last one that the store is known to have had.
 
-    A write that fails may still take effect. So the claim is no longer ``held`` then, and a new one must replace it.
+    They differ until the first write. A claim that is not ``held`` still serves reads, so reads need no write.
+    A write that fails may still take effect. So the claim is no longer held then, and a new one must replace it.
     """
 
-    def __init__(self, context: Context, uploader: Uploader, manifest: Manifest, version: str | None) -> None:
+    def __init__(
+        self, context: Context, uploader: Uploader, stored: Manifest, manifest: Manifest, version: str | None
+    ) -> None:
         self.uploader = uploader
         self.remote: RemoteLog = uploader.remote
+        self.stored: Manifest = stored
         self.manifest: Manifest = manifest
         self.held: bool = False
+        # Where the stored segments begin that the first write will set aside.
+        self.cut_from: int = sys.maxsize
         self._context = context
         self._version = version
+
+    async def take(self, source: Source, local: LocalTier) -> None:
+        """Write a manifest that fits the log. Raises ``StoreError`` and ``StorageError``."""
+        context, found = self._context, self.stored
+        await context.proof.require()
+        await self.write(replace(await histories.fitted(context, self.uploader, found, local), source=source), local)
+        for aside in self.manifest.set_aside[len(found.set_aside) :]:
+            log.error(
+                "the leader's log differs from the store: remote offsets %d to %d are set aside partition=%s-%d "
+                "object=%s",
+                *(aside.start, aside.end - 1, source.topic, source.partition, source.prefix + aside.ref.name),
+            )
 
     async def check(self) -> None:
         """Raise ``StoreError`` unless the store still has this manifest."""
@@ -41,7 +61,7 @@ class Claim:
             raise ConflictError(f"{self.remote.prefix}{names.MANIFEST} has changed")
         self.held = True
 
-    async def write(self, manifest: Manifest, local: LocalTier) -> None:
+    async def write(self, manifest: Manifest, local: LocalTier, attempts: int = 1) -> None:
         """Replace the manifest. Raises ``StoreError``."""
         manifest = replace(
             manifest,
@@ -53,14 +73,15 @@ class Claim:
         )
         self.held = False
         key = self.remote.prefix + names.MANIFEST
-        self._version = await self.remote.store.put_if(key, objects.encode(manifest), self._version)
-        self.manifest, self.held = manifest, True
+        self._version = await repeated(
+            partial(self.remote.store.put_if, key, objects.encode(manifest), self._version), attempts
+        )
+        self.stored, self.manifest, self.held = manifest, manifest, True
+        self.cut_from = sys.maxsize
 
 
-async def take_claim(context: Context, source: Source, local: LocalTier) -> Claim:
-    """Claim the manifest, or create it. Raises ``StoreError`` and ``StorageError``."""
-    await context.proof.require()
-    uploader = Uploader(context, context.remote(source.prefix), local)
+async def read_claim(context: Context, uploader: Uploader, source: Source, local: LocalTier) -> Claim:
+    """A claim that is not yet held. This writes nothing. Raises ``StoreError`` and ``StorageError``."""
     try:
         found, version = await uploader.remote.manifest()
     except MissingObjectError:
@@ -76,11 +97,8 @@ async def take_claim(context: Context, source: Source, local: LocalTier) -> Clai
         if not await context.cluster.confirmation.catch_up() or context.source(local) is None:
             raise StoreError("the metadata quorum does not confirm that the topic is tiered")
         found = Manifest(source=source, generation=context.generation, epoch=local.epoch)
-    claim = Claim(context, uploader, found, version)
-    await claim.write(replace(await histories.fitted(context, uploader, found, local), source=source), local)
-    for aside in claim.manifest.set_aside[len(found.set_aside) :]:
-        log.error(
-            "the leader's log differs from the store: remote offsets %d to %d are set aside partition=%s-%d object=%s",
-            *(aside.start, aside.end - 1, source.topic, source.partition, source.prefix + aside.ref.name),
-        )
+    kept, cut = await histories.divided(context, uploader.remote, found, local)
+    claim = Claim(context, uploader, found, replace(kept, generation=context.generation, epoch=local.epoch), version)
+    if cut:
+        claim.cut_from = cut[0].start
     return claim

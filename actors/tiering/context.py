@@ -18,6 +18,7 @@ from ..gateway.core.cluster_view import ClusterView
 from ..lanes.kept_lane import raise_errors
 from ..messages import LocalTier, Message
 from ..runtime.system import System
+from .flow import Flow
 from .machine import Backoff
 from .proof import Proof
 
@@ -44,6 +45,9 @@ class Context:
         self.generation: int = cluster.config.cluster.generation
         self.uploads: asyncio.Semaphore = asyncio.Semaphore(UPLOADS_MAX)
         self.requests: asyncio.Semaphore = asyncio.Semaphore(REQUESTS_MAX)
+        # A claim that copies a part of a remote segment must not wait behind all uploads.
+        self.copies: asyncio.Semaphore = asyncio.Semaphore(UPLOADS_MAX)
+        self.flow: Flow = Flow(self.loop, cluster.config.tiering)
         self.proof: Proof = Proof(cluster, store)
         self.errors: int = 0
         self._decoded = Decoded()

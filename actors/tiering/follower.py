@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import math
 
+from msgspec.structs import replace
+
 from logeion.tiering.manifest import Manifest, Source
 from logeion.tiering.objects import DamagedObjectError
 from logeion.tiering.stores import MissingObjectError, StoreError
@@ -12,14 +14,16 @@ from logeion.wire.errors import KafkaStorageError
 
 from .. import messages as m
 from ..lanes.lane import Lane
-from . import fingerprints
+from . import fingerprints, machine
 from .context import Context
 from .machine import Backoff
 from .role import Role
 
+PART_BYTES = 4 << 20
+
 
 class Follower(Role):
-    """Reads the manifest while the follower's local retention waits, and when it needs the state at the remote end."""
+    """Reads the manifest when local retention waits for an announced upload, and for the state at the remote end."""
 
     def __init__(self, context: Context, lane: Lane, local: m.LocalTier) -> None:
         super().__init__(context, lane, local)
@@ -37,6 +41,8 @@ class Follower(Role):
     def report(self, local: m.LocalTier) -> None:
         if local.end != self.local.end:
             self._finds.reset()
+        if local.announced_end > self.local.announced_end and not self._polls.error:
+            self._polls.reset()
         super().report(local)
 
     def close(self) -> None:
@@ -46,7 +52,8 @@ class Follower(Role):
 
     async def work(self, source: Source) -> float:
         context, permitted = self.context, self.told.remote_end if self.told else -1
-        if (wanted := self.local.wanted_end) <= permitted:
+        wanted, announced = self.local.wanted_end, self.local.announced_end
+        if wanted <= permitted or 0 <= announced <= max(permitted, self.local.local_start):
             self._polls.reset()
             return math.inf
         if context.loop.time() >= self._polls.at:
@@ -59,7 +66,7 @@ class Follower(Role):
                     raise
                 if self._agreed > permitted:
                     self._polls.reset()
-                self._polls.delay(context.loop.time())
+                self._polls.delay(context.loop.time(), longest_s=machine.POLL_MAX_S)
             if (seen := self._seen) is not None:
                 # Later segments may be due only in days, and the store may lose them before.
                 self.tell(seen, seen.log_start, min(self._agreed, wanted))
@@ -82,11 +89,19 @@ class Follower(Role):
     async def _answer(self, request: int, message: m.FindRemoteState) -> None:
         if (source := self.context.source(self.local)) is not None:
             with self.context.attempt(self._finds, f"start the follower of {source.topic}-{source.partition}"):
-                self.lane.reply(request, await self._state(source, message))
+                self._send_state(request, await self._state(source, message))
                 self._finds.reset()
                 return
         reason = self._finds.error or "the metadata does not have the log's tier id"
         self.lane.reply(request, m.Refused(code=KafkaStorageError.code, reason=reason))
+
+    def _send_state(self, request: int, state: m.RemoteStateFound) -> None:
+        """A snapshot may be larger than any message. All parts leave in one step, so no other answer gets between."""
+        snapshot = state.snapshot
+        last = max(len(snapshot) - 1, 0) // PART_BYTES * PART_BYTES
+        for position in range(0, last, PART_BYTES):
+            self.lane.tell(m.SnapshotPart(position=position, data=snapshot[position : position + PART_BYTES]))
+        self.lane.reply(request, replace(state, snapshot=snapshot[last:], position=last))
 
     async def _state(self, source: Source, message: m.FindRemoteState) -> m.RemoteStateFound:
         manifest = await self._manifest(source)

@@ -22,17 +22,24 @@ async def fitted(context: Context, uploader: Uploader, found: Manifest, local: L
 
     Raises ``StoreError`` and ``StorageError``.
     """
+    manifest, cut = await divided(context, uploader.remote, found, local)
+    while manifest.remote_end < local.local_start:
+        manifest = await _extended(context, uploader, manifest, found, local)
+    if cut:
+        manifest = replace(manifest, set_aside=[*found.set_aside, await _set_aside(uploader, found, cut)])
+    return manifest
+
+
+async def divided(
+    context: Context, remote: RemoteLog, found: Manifest, local: LocalTier
+) -> tuple[Manifest, list[Span]]:
+    """The manifest with only the log's history, and the spans after that. This writes nothing."""
     agreed, log_start = machine.agreed_end(found, local), machine.adopted_start(found, local)
     if await fingerprints.agreed_spans(context, found, local) is None:
         agreed, log_start = local.local_start, max(local.log_start, min(log_start, local.local_start))
-    spans = await uploader.remote.unpacked(found.spans, agreed)
+    spans = await remote.unpacked(found.spans, agreed)
     kept = [span for span in spans if span.end <= agreed]
-    manifest = await trimmed(uploader.remote, replace(found, spans=kept), log_start)
-    while manifest.remote_end < local.local_start:
-        manifest = await _extended(context, uploader, manifest, found, local)
-    if cut := spans[len(kept) :]:
-        manifest = replace(manifest, set_aside=[*found.set_aside, await _set_aside(uploader, found, cut)])
-    return manifest
+    return await trimmed(remote, replace(found, spans=kept), log_start), spans[len(kept) :]
 
 
 async def trimmed(remote: RemoteLog, manifest: Manifest, log_start: int) -> Manifest:
@@ -63,8 +70,9 @@ async def _extended(
         return replace(manifest, spans=[], log_start=min(found.highest_start, local.local_start))
     raise MissingObjectError(
         f"offsets {start} to {local.local_start - 1} are no longer on disk, and {uploader.remote.store.url} has no "
-        f"record of them in {uploader.remote.prefix}{names.MANIFEST}. Check tiering.url, or restore the newest "
-        f"version of that object. To give these records up for good, delete those before offset {local.local_start}"
+        f"record of them in {uploader.remote.prefix}{names.MANIFEST}. Check tiering.url. Restore the newest "
+        "version of that object, or run `logeion tiering rebuild`. "
+        f"To give these records up for good, delete those before offset {local.local_start}"
     )
 
 

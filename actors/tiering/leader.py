@@ -1,11 +1,12 @@
 """The work for a leader: claim, total retention, uploads and sweeps.
 
-One task does all of it, so a sweep never meets an upload under way. Each kind of work has its own backoff, so one that
-keeps failing does not stop the others.
+One task does all of it, but for sending a segment's objects, which may take hours. Each kind of work has its own
+backoff, so one that keeps failing does not stop the others.
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import math
 from collections import defaultdict
@@ -17,18 +18,22 @@ from msgspec.structs import replace
 from logeion.log.config import LogConfig
 from logeion.log.formats import names
 from logeion.tiering.manifest import Source
+from logeion.tiering.names import Stem
 from logeion.tiering.objects import DamagedObjectError
-from logeion.tiering.stores import MissingObjectError, StoreError
+from logeion.tiering.stores import ConflictError, MissingObjectError, StoreError
 from logeion.wire.errors import StorageError
 
 from ..lanes.lane import Lane
-from ..messages import LocalTier, ReadFailed, TierStatus
-from . import histories, machine
-from .claim import Claim, take_claim
+from ..messages import ClosedSegment, LocalTier, ReadFailed, TierStatus
+from . import histories, machine, sweeps
+from .claim import Claim, read_claim
 from .context import Context
 from .machine import Backoff
 from .role import Role
 from .sweeps import Sweep
+from .uploads import ATTEMPTS, Upload, Uploader
+
+UPLOAD = "upload a segment"
 
 
 @lru_cache(maxsize=256)
@@ -54,6 +59,16 @@ class Leader(Role):
         # The first sweeps of a node's leaders are spread out.
         self._sweep_at = now + machine.GRACE_S * context.system.chance.random()
         self._release_at = now
+        self._uploader: Uploader | None = None
+        # The segment that is not yet in the manifest, and the task that sends it.
+        self._pending: Upload | None = None
+        self._sending: asyncio.Task[None] | None = None
+        # While the store takes no manifest: a log start and since when it holds, and the last one that has made room.
+        self._start_since, self._freed = (0, now), 0
+
+    def close(self) -> None:
+        super().close()
+        self._drop_upload()
 
     def report(self, local: LocalTier) -> None:
         if not self.local.lag_segments:
@@ -62,6 +77,7 @@ class Leader(Role):
 
     def status(self) -> TierStatus:
         local, manifest = self.local, self.claim.manifest if self.claim else None
+        backoffs = [*([self._pending.backoff] if self._pending else []), *self._backoffs.values()]
         return TierStatus(
             topic_id=local.topic_id,
             partition=local.partition,
@@ -73,7 +89,7 @@ class Leader(Role):
             lag_segments=local.lag_segments,
             lag_bytes=local.lag_bytes,
             waiting_ms=int((self.context.loop.time() - self._waits_since) * 1000) if local.lag_segments else 0,
-            error=next((backoff.error for backoff in self._backoffs.values() if backoff.error), ""),
+            error=next((backoff.error for backoff in backoffs if backoff.error), ""),
             set_aside=[manifest.source.prefix + aside.ref.name for aside in manifest.set_aside] if manifest else [],
         )
 
@@ -84,12 +100,14 @@ class Leader(Role):
             await self._try("apply the retention", source, partial(self._retain, claim))
             for doing, job in (
                 ("update the manifest", partial(self._update, claim, source)),
-                ("upload a segment", partial(self._upload, claim)),
-                ("check the set-aside segments", partial(self._release, claim)),
+                (UPLOAD, partial(self._upload, claim)),
                 ("delete old objects", partial(self._delete, claim)),
             ):
                 if claim.held:
                     await self._try(doing, source, job)
+            if not self._lost:
+                await self._try("check the set-aside segments", source, partial(self._release, claim))
+                await self._try("make room in the store", source, partial(self._make_room, claim))
         times = (self._expires_at, self._sweep_at, *(backoff.at for backoff in self._backoffs.values()))
         return min(at for at in (*times, began + machine.IDLE_S) if at > began)
 
@@ -104,7 +122,8 @@ class Leader(Role):
             self._sweep_at = min(self._sweep_at, now + machine.GRACE_S)
         if self.claim is not None:
             manifest = self.claim.manifest
-            remote_end = min(manifest.remote_end, self.local.local_start) if self._lost else manifest.remote_end
+            doubtful = self._lost or not self.context.proof.passed
+            remote_end = min(manifest.remote_end, self.local.local_start) if doubtful else manifest.remote_end
             self.tell(manifest, max(manifest.log_start, self._retained), remote_end)
 
     def _config(self, claim: Claim) -> LogConfig:
@@ -117,12 +136,27 @@ class Leader(Role):
     async def _take_claim(self, source: Source) -> None:
         claim, local = self.claim, self.local
         if claim is None or not claim.held or max(claim.manifest.remote_end, local.log_start) < local.local_start:
+            uploader = self._uploader = self._uploader or Uploader(
+                self.context, self.context.remote(source.prefix), local
+            )
             async with self.context.requests:
                 try:
-                    self.claim, self._lost = await take_claim(self.context, source, self.local), False
+                    claim = await read_claim(self.context, uploader, source, self.local)
+                    if claim.manifest.remote_end >= self.local.local_start:
+                        self._use(claim)
+                        self._lost = False
+                    elif self.claim is None and claim.stored.spans:
+                        self._use(claim)
+                    await claim.take(source, self.local)
                 except (MissingObjectError, DamagedObjectError):
                     self._lost = True
                     raise
+            self._use(claim)
+            self._lost = False
+
+    def _use(self, claim: Claim) -> None:
+        """Serve reads and retention from this manifest."""
+        self.claim = claim
 
     async def _retain(self, claim: Claim) -> None:
         spans, self._expires_at, confirmed = claim.manifest.spans, math.inf, False
@@ -156,25 +190,86 @@ class Leader(Role):
                 await claim.write(replace(manifest, source=source), local)
 
     async def _upload(self, claim: Claim) -> None:
-        local, manifest = self.local, claim.manifest
-        if segment := machine.next_upload(manifest, local, self._config(claim)):
-            # Nobody would delete what is uploaded after the topic's removal.
-            async with self.context.requests:
-                await claim.check()
+        local, manifest, upload = self.local, claim.manifest, self._pending
+        segment = machine.next_upload(manifest, local, self._config(claim))
+        if segment is None or upload is None or upload.stem[:2] != (manifest.remote_end, segment.end):
+            self._drop_upload()
+            if segment is None:
+                return
+            upload = self._pending = Upload(claim.uploader.stem(manifest.remote_end, segment.end), self._may_send)
+        if upload.span is None:
+            if (self._sending is None or self._sending.done()) and self.context.loop.time() >= upload.backoff.at:
+                self._sending = self.context.spawn(self._send(claim, upload, segment))
+            return
+        span, has_waited, upload.has_waited = upload.span, upload.has_waited, True
+        if has_waited:
+            await claim.uploader.confirm(upload)
+        await claim.write(replace(manifest, spans=await claim.uploader.paged([*manifest.spans, span])), local, ATTEMPTS)
+        self._pending, self._waits_since = None, self.context.loop.time()
+        self.wake()
+
+    async def _send(self, claim: Claim, upload: Upload, segment: ClosedSegment) -> None:
+        local, source, backoff = self.local, claim.manifest.source, upload.backoff
+        with self.context.attempt(backoff, f"{UPLOAD} of {source.topic}-{source.partition}"):
             try:
-                span = await claim.uploader.segment(segment, manifest.remote_end, local.epochs)
+                await claim.uploader.segment(upload, segment, local.epochs)
             except StorageError as error:
                 # Node scrubs the segment and repairs it. The search for a marker may have failed in a later one.
                 file = names.parse(error.path.name)
                 offset = segment.base if file is None else file.base
                 self.context.tell_node(ReadFailed(topic_id=local.topic_id, partition=local.partition, offset=offset))
                 raise
-            await claim.write(replace(manifest, spans=await claim.uploader.paged([*manifest.spans, span])), local)
-            self._waits_since = self.context.loop.time()
+            backoff.reset()
+        upload.has_waited |= upload.span is None or not claim.held
+        if upload.has_waited:
+            self._sweep_at = min(self._sweep_at, self.context.loop.time() + machine.GRACE_S)
+        if upload.span is None:
+            await asyncio.sleep(backoff.at - self.context.loop.time())
+            backoff.at = 0.0
+        self.context.loop.call_soon(self.wake)
+
+    async def _may_send(self) -> None:
+        """Nobody would delete what is uploaded after the topic's removal."""
+        claim = self.claim
+        assert claim is not None
+        try:
+            found, _ = await claim.remote.manifest()
+            if found.removed or found.writer != claim.uploader.writer:
+                raise ConflictError(f"the manifest in {claim.remote.prefix} has changed")
+        except (ConflictError, MissingObjectError, DamagedObjectError):
+            claim.held = False
+            self._drop_upload()
             self.wake()
+            raise
+
+    def _drop_upload(self) -> None:
+        """A sweep deletes what it has sent."""
+        if self._sending is not None:
+            self._sending.cancel()
+        if self._pending is not None:
+            self._sweep_at = min(self._sweep_at, self.context.loop.time() + machine.GRACE_S)
+        self._pending = self._sending = None
+
+    @property
+    def _uploading(self) -> Stem | None:
+        return None if self._pending is None else self._pending.stem
+
+    async def _make_room(self, claim: Claim) -> None:
+        """A full store takes no manifest before something is deleted. Each failed claim leads here."""
+        (log_start, since), now = self._start_since, self.context.loop.time()
+        if claim.held or self.local.log_start <= self._freed:
+            return
+        if log_start <= self._freed:
+            self._start_since = self.local.log_start, now
+        elif now >= since + machine.SETTLE_S:
+            # The followers of a node that is cut off have not heard of the log start.
+            await self._confirm_settings()
+            async with self.context.requests:
+                await sweeps.make_room(claim, log_start)
+            self._freed = log_start
 
     async def _release(self, claim: Claim) -> None:
-        """Forget the set-aside manifests that an operator has deleted. A sweep then deletes their segments."""
+        """Delete the segments of the set-aside manifests that an operator has deleted, and then forget those."""
         now, manifest, kept = self.context.loop.time(), claim.manifest, []
         if not manifest.set_aside or now < self._release_at:
             return
@@ -183,7 +278,10 @@ class Leader(Role):
                 with contextlib.suppress(MissingObjectError):
                     await claim.remote.read(aside.ref)
                     kept.append(aside)
-            if kept != manifest.set_aside:
+            for aside in manifest.set_aside:
+                if aside not in kept:
+                    await sweeps.release(claim, aside, kept, self._uploading)
+            if claim.held and kept != manifest.set_aside:
                 await claim.write(replace(manifest, set_aside=kept), self.local)
                 self._sweep_at = now
         self._release_at = now + machine.IDLE_S
@@ -198,7 +296,7 @@ class Leader(Role):
             if whole:
                 self._sweep_at = now + machine.SWEEP_S
         async with self.context.requests:
-            over = await self._sweep.step(claim, self.context.system.true_ms())
+            over = await self._sweep.step(claim, self.context.system.true_ms(), self._uploading)
         if self._sweep.found_young:
             self._sweep_at = min(self._sweep_at, now + machine.GRACE_S)
         if over:

@@ -14,11 +14,14 @@ from ..messages import ClosedSegment, LocalTier
 
 # The shortest and the longest pause before another attempt.
 RETRY_S, RETRY_MAX_S = 0.1, 5.0
+# The longest pause of a follower that waits for an upload, if its leader does not announce uploads.
+POLL_MAX_S = 900.0
 # How often a leader looks for work that no message announces.
 IDLE_S = 60.0
 # The age from which an object that no manifest names is deleted, and the time between two sweeps that find none.
 GRACE_S, SWEEP_S = 3_600.0, 86_400.0
-# A removal is finished when no further object has arrived for this long.
+# A removal is finished when no further object has arrived for this long. Followers get as long to hear of a log
+# start, before the chunks below it leave a store that takes no manifest.
 SETTLE_S = 3.0
 # How long retention waits for the metadata quorum. The uploads wait meanwhile.
 CONFIRM_S = 1.0
@@ -32,9 +35,9 @@ class Backoff:
     pause_s: float = 0.0
     error: str = ""
 
-    def delay(self, now: float, error: str = "") -> None:
+    def delay(self, now: float, error: str = "", *, longest_s: float = 0.0) -> None:
         """Wait twice as long as last time."""
-        self.pause_s = min(max(2 * self.pause_s, RETRY_S), RETRY_MAX_S)
+        self.pause_s = min(max(2 * self.pause_s, RETRY_S), longest_s or RETRY_MAX_S)
         self.at, self.error = now + self.pause_s, error
 
     def reset(self) -> None:

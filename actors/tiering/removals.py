@@ -10,6 +10,7 @@ from itertools import groupby
 from msgspec.structs import replace
 
 from logeion.tiering import names, objects, stores
+from logeion.tiering.manifest import Manifest
 from logeion.tiering.objects import DamagedObjectError
 from logeion.tiering.stores import MissingObjectError, StoreError
 from logeion.wire.errors import KafkaError
@@ -95,15 +96,27 @@ def _is_own(name: str, generation: int) -> bool:
 
 async def _fence(context: Context, prefix: str) -> None:
     """Empty a partition's manifest, so that no leader extends it and no restore reads half of it."""
+    if (found := await _own_manifest(context, prefix)) is None or found[0].removed:
+        return
+    (manifest, version), key = found, prefix + names.MANIFEST
+    empty = replace(manifest, revision=manifest.revision + 1, spans=[], set_aside=[], removed=True)
+    try:
+        await context.store.put_if(key, objects.encode(empty), version)
+    except StoreError:
+        # A full store takes no write. A missing manifest fences as well, but it cannot be deleted under a condition.
+        if await _own_manifest(context, prefix) != found:
+            raise
+        await context.store.delete([key])
+
+
+async def _own_manifest(context: Context, prefix: str) -> tuple[Manifest, str] | None:
     try:
         manifest, version = await context.remote(prefix).manifest()
     except MissingObjectError:
-        return
+        return None
     except DamagedObjectError as error:
         # It may be that of a newer generation.
         raise StoreError(f"{error}, or delete it") from None
     if manifest.generation > context.generation:
         raise StoreError(f"generation {manifest.generation} of this cluster uses them: see `logeion recover rejoin`")
-    if not manifest.removed:
-        empty = replace(manifest, revision=manifest.revision + 1, spans=[], set_aside=[], removed=True)
-        await context.store.put_if(prefix + names.MANIFEST, objects.encode(empty), version)
+    return manifest, version

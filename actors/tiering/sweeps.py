@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+
 from logeion.tiering import names, stores
+from logeion.tiering.manifest import SetAside
+from logeion.tiering.names import Stem
+from logeion.tiering.stores import ConflictError
 
 from . import machine
 from .claim import Claim
@@ -17,14 +22,14 @@ class Sweep:
         self.found_young: bool = False
         self._after = ""
 
-    async def step(self, claim: Claim, now_ms: int) -> bool:
+    async def step(self, claim: Claim, now_ms: int, uploading: Stem | None) -> bool:
         """Deal with one page of the listing; returns whether the pass is over. Raises ``StoreError``."""
         remote, manifest = claim.remote, claim.manifest
         page = await remote.store.list(remote.prefix, after=self._after, limit=stores.PAGE_MAX)
         keys, over = [], len(page) < stores.PAGE_MAX
         for key, _, modified_ms in page:
             stem = names.parse(key.removeprefix(remote.prefix))
-            if stem is None:
+            if stem is None or stem == uploading:
                 continue
             over |= not self.whole and stem.start >= manifest.log_start
             if not machine.may_delete(manifest, stem):
@@ -36,8 +41,54 @@ class Sweep:
                     keys.append(key)
                 else:
                     self.found_young = True
+        if self.whole:
+            # A manifest that was built again may name other objects. This also finds a lost one within a day.
+            await claim.check()
         if keys:
             await remote.store.delete(keys)
         if page:
             self._after = page[-1].key
         return over
+
+
+async def make_room(claim: Claim, log_start: int) -> None:
+    """Delete the chunks below the log start, although the store takes no manifest that says so.
+
+    Indexes and pages stay, so that the stored manifest can still be trimmed.
+    """
+    stored, end = claim.stored, min(log_start, claim.cut_from)
+
+    async def goes(name: str, stem: Stem) -> bool:
+        return (
+            name.endswith(names.CHUNK) and stem.end <= end and not any(aside.keeps(stem) for aside in stored.set_aside)
+        )
+
+    await _delete(claim, "", end, goes)
+
+
+async def release(claim: Claim, aside: SetAside, kept: list[SetAside], uploading: Stem | None) -> None:
+    """Delete the objects that only this set-aside manifest has kept, of any generation."""
+
+    async def goes(name: str, stem: Stem) -> bool:
+        if stem == uploading or not aside.keeps(stem) or any(other.keeps(stem) for other in kept):
+            return False
+        return not await claim.remote.has(claim.stored.spans, stem)
+
+    await _delete(claim, f"{claim.remote.prefix}{aside.start:020d}", aside.end, goes)
+
+
+async def _delete(claim: Claim, after: str, end: int, goes: Callable[[str, Stem], Awaitable[bool]]) -> None:
+    """Delete the chosen objects that begin below ``end``."""
+    store, prefix = claim.remote.store, claim.remote.prefix
+    while after < f"{prefix}{end:020d}" and (page := await store.list(prefix, after=after, limit=stores.PAGE_MAX)):
+        keys = []
+        for key, _, _ in page:
+            stem = names.parse(name := key.removeprefix(prefix))
+            if stem is not None and stem.writer <= claim.stored.writer and await goes(name, stem):
+                keys.append(key)
+        if keys:
+            # No write has fenced other leaders, and a newer one may need these objects.
+            if (await claim.remote.manifest())[0] != claim.stored:
+                raise ConflictError(f"{prefix}{names.MANIFEST} has changed")
+            await store.delete(keys)
+        after = page[-1].key

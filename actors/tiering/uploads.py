@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
 from functools import partial
+from typing import TypeVar
 
 from logeion.log.disk.store import Store
 from logeion.log.restart.tier import snapshot_at
@@ -12,19 +15,55 @@ from logeion.tiering import names, objects
 from logeion.tiering.chunks import Chunk, Index
 from logeion.tiering.manifest import Span, full_page, page_span
 from logeion.tiering.names import Stem
-from logeion.tiering.objects import Ref
+from logeion.tiering.objects import DamagedObjectError, Ref
 from logeion.tiering.remote_log import RemoteLog
-from logeion.tiering.stores import PAGE_MAX, StoreError
+from logeion.tiering.stores import PAGE_MAX, ConflictError, MissingObjectError, StoreError
 from logeion.wire.errors import StorageError
 
 from ..messages import ClosedSegment, LocalTier
 from .context import Context
+from .machine import Backoff
 from .segments import Batches, Outcomes, SegmentReader, between
 
 # The chunks of one segment that are sent at the same time.
 WINDOW = 4
-# A segment has hundreds of chunks, so one failed request must not end its upload.
-PUT_ATTEMPTS = 3
+# After so many failures in a row, about a minute of pauses, an upload gives its turn to other partitions.
+FAILURES_MAX = 16
+# The attempts, within about six seconds, for the small writes that record a segment.
+ATTEMPTS = 7
+
+T = TypeVar("T")
+
+
+async def repeated(write: Callable[[], Awaitable[T]], attempts: int) -> T:
+    """Try a write again after pauses. A throttled store may never take two writes in a row."""
+    backoff = Backoff()
+    for _ in range(attempts - 1):
+        try:
+            return await write()
+        except ConflictError:
+            raise
+        except StoreError:
+            backoff.delay(0.0)
+        await asyncio.sleep(backoff.pause_s)
+    return await write()
+
+
+@dataclass
+class Upload:
+    """The progress of one remote segment. It outlasts failures, so no object is sent twice without need."""
+
+    stem: Stem
+    # Raises ``StoreError`` if nothing more may be sent.
+    check: Callable[[], Awaitable[None]] | None = None
+    backoff: Backoff = field(default_factory=Backoff)
+    # What each name was first tried with; the names that the store has taken; those that were read back.
+    refs: dict[str, Ref] = field(default_factory=dict)
+    written: set[str] = field(default_factory=set)
+    verified: set[str] = field(default_factory=set)
+    has_waited: bool = False
+    # Set once all objects are in the store.
+    span: Span | None = None
 
 
 class Uploader:
@@ -42,53 +81,71 @@ class Uploader:
         return Stem(start, end, *self.writer, self._context.system.chance.getrandbits(64))
 
     async def put(self, name: str, data: bytes) -> Ref:
-        """Write an object, and check what the store has."""
-        for _ in range(PUT_ATTEMPTS - 1):
-            with contextlib.suppress(StoreError):
-                return await self._put(name, data)
-        return await self._put(name, data)
-
-    async def _put(self, name: str, data: bytes) -> Ref:
+        """Write a small object, and check what the store has."""
         ref = Ref.to(name, data)
-        await self.remote.store.put(self.remote.prefix + name, data)
-        await self.remote.read(ref)
+        await repeated(partial(self.remote.store.put, self.remote.prefix + name, data), ATTEMPTS)
+        await self._verify(ref)
         return ref
 
-    async def segment(self, segment: ClosedSegment, start: int, epochs: list[tuple[int, int]]) -> Span:
-        """Upload a local segment from offset ``start`` on."""
-        context, stem = self._context, self.stem(start, segment.end)
+    async def _verify(self, ref: Ref) -> None:
+        await self.remote.read(ref)
+
+    async def segment(self, upload: Upload, segment: ClosedSegment, epochs: list[tuple[int, int]]) -> None:
+        """Send what the store lacks of a local segment, and set ``upload.span``."""
+        context = self._context
         chunks: list[Chunk] = []
-        opened = partial(SegmentReader, self._directory, segment, start, epochs, context.system.true_ms())
+        opened = partial(SegmentReader, self._directory, segment, upload.stem.start, epochs, context.system.true_ms())
         async with context.uploads:
-            reader = await context.in_thread(opened)
+            if upload.check is not None:
+                await upload.check()
             try:
+                reader = await context.in_thread(opened)
                 while reader.offset < segment.end:
-                    chunks += await self._chunks(
-                        stem, len(chunks), await context.in_thread(lambda: reader.take(WINDOW))
-                    )
+                    contents = await context.in_thread(partial(reader.take, WINDOW))
+                    chunks += await self._chunks(upload, len(chunks), contents)
                 aborted, self._outcomes = await context.in_thread(partial(reader.aborted, self._outcomes))
-                return await self._index(
-                    stem, Index(chunks, aborted, reader.snapshot), reader.modified_ms, reader.last_crc
-                )
-            except (StoreError, StorageError):
-                if reader.offset > start:
-                    await self._discard(stem, len(chunks) + WINDOW)
+            except StorageError:
+                await self._discard(upload)
                 raise
+            index = Index(chunks, aborted, reader.snapshot)
+            upload.span = await self._index(upload, index, reader.modified_ms, reader.last_crc)
+
+    async def confirm(self, upload: Upload) -> None:
+        """Look whether the objects are still there. Somebody may have deleted them meanwhile, to make room."""
+        prefix, missing = self.remote.prefix, set(upload.refs)
+        after = first = f"{prefix}{upload.stem}"
+        while (
+            missing
+            and after.startswith(first)
+            and (page := await self.remote.store.list(prefix, after=after, limit=PAGE_MAX))
+        ):
+            missing -= {listed.key.removeprefix(prefix) for listed in page}
+            after = page[-1].key
+        if missing:
+            upload.written -= missing
+            upload.verified -= missing
+            upload.span = None
+            raise StoreError(f"{prefix}{min(missing)} was deleted during its upload")
 
     async def part(self, segment: Span, start: int, end: int) -> Span:
         """Copy a part of a remote segment. ``end`` is the segment's end, or the base of a local segment."""
-        context, stem, index = self._context, self.stem(start, end), await self.remote.index(segment)
+        context, upload, index = self._context, Upload(self.stem(start, end)), await self.remote.index(segment)
         snapshot, crc = index.snapshot, segment.last_crc if end == segment.end else None
         if end < segment.end:
             snapshot = await context.in_thread(partial(snapshot_at, self._directory, end, context.system.true_ms()))
         chunks: list[Chunk] = []
-        async with context.uploads:
-            for chunk in index.chunks_from(start):
-                if chunk.start < end:
-                    data = bytes(await self.remote.read(chunk.ref))
-                    batches = between(data, max(chunk.start, start), min(chunk.end, end))
-                    chunks += await self._chunks(stem, len(chunks), [batches])
-        return await self._index(stem, Index(chunks, index.aborted_in(start, end), snapshot), segment.youngest_ms, crc)
+        async with context.copies:
+            try:
+                for chunk in index.chunks_from(start):
+                    if chunk.start < end:
+                        data = bytes(await self.remote.read(chunk.ref))
+                        batches = between(data, max(chunk.start, start), min(chunk.end, end))
+                        chunks += await self._chunks(upload, len(chunks), [batches])
+                index = Index(chunks, index.aborted_in(start, end), snapshot)
+                return await self._index(upload, index, segment.youngest_ms, crc)
+            except StoreError:
+                await self._discard(upload)
+                raise
 
     async def paged(self, spans: list[Span]) -> list[Span]:
         """The same segments, after the last spans have moved into the pages that they fill."""
@@ -97,24 +154,63 @@ class Uploader:
             spans = [*spans[: -len(full)], page_span(full, ref)]
         return spans
 
-    async def _chunks(self, stem: Stem, first: int, contents: list[Batches]) -> list[Chunk]:
-        puts = [self.put(stem.chunk(number), batches.data) for number, batches in enumerate(contents, first)]
-        chunks = []
-        for batches, ref in zip(contents, await asyncio.gather(*puts, return_exceptions=True), strict=True):
-            if isinstance(ref, BaseException):
-                raise ref
-            chunks.append(Chunk(batches.start, batches.end, batches.max_timestamp, ref))
-        return chunks
+    async def _chunks(self, upload: Upload, first: int, contents: list[Batches]) -> list[Chunk]:
+        named = {upload.stem.chunk(number): batches.data for number, batches in enumerate(contents, first)}
+        await self._send(upload, named)
+        return [
+            Chunk(batches.start, batches.end, batches.max_timestamp, upload.refs[name])
+            for name, batches in zip(named, contents, strict=True)
+        ]
 
-    async def _index(self, stem: Stem, index: Index, modified_ms: int, last_crc: int | None) -> Span:
-        ref = await self.put(f"{stem}{names.INDEX}", objects.encode(index))
+    async def _index(self, upload: Upload, index: Index, modified_ms: int, last_crc: int | None) -> Span:
+        stem, name = upload.stem, f"{upload.stem}{names.INDEX}"
+        await self._send(upload, {name: objects.encode(index)})
         size = sum(chunk.ref.size for chunk in index.chunks)
         newest = max(chunk.max_timestamp for chunk in index.chunks)
-        return Span(stem.start, stem.end, size, newest, newest if newest >= 0 else modified_ms, ref, last_crc=last_crc)
+        youngest = newest if newest >= 0 else modified_ms
+        return Span(stem.start, stem.end, size, newest, youngest, upload.refs[name], last_crc=last_crc)
 
-    async def _discard(self, stem: Stem, count: int) -> None:
-        """Delete the chunks of a failed attempt. Otherwise a lasting failure would fill the store before a sweep."""
-        keys = [self.remote.prefix + stem.chunk(number) for number in range(count)]
+    async def _send(self, upload: Upload, named: dict[str, bytes]) -> None:
+        """Write these objects. After a failure it pauses, and goes on with those that the store lacks."""
+        for name, data in named.items():
+            if upload.refs.setdefault(name, ref := Ref.to(name, data)) != ref:
+                # A late write of the first content could replace the second.
+                await self._discard(upload)
+                raise StoreError(f"the content of {name} has changed during its upload")
+        failures = 0
+        while lacking := [name for name in named if name not in upload.verified]:
+            if failures >= FAILURES_MAX:
+                raise StoreError(upload.backoff.error.partition(": ")[2])
+            if failures:
+                upload.has_waited = True
+                await asyncio.sleep(upload.backoff.pause_s)
+            with self._context.attempt(upload.backoff, "upload a segment"):
+                if failures and upload.check is not None:
+                    await upload.check()
+                sends = [self._send_once(upload, name, named[name]) for name in lacking]
+                for error in await asyncio.gather(*sends, return_exceptions=True):
+                    if error is not None:
+                        raise error
+                upload.backoff.reset()
+            failures = failures + 1 if upload.verified.isdisjoint(lacking) else 1
+
+    async def _send_once(self, upload: Upload, name: str, data: bytes) -> None:
+        async with self._context.flow.turn(len(data)):
+            if name not in upload.written:
+                await self.remote.store.put(self.remote.prefix + name, data)
+                upload.written.add(name)
+            try:
+                await self._verify(upload.refs[name])
+            except (MissingObjectError, DamagedObjectError):
+                upload.written.remove(name)
+                raise
+            upload.verified.add(name)
+
+    async def _discard(self, upload: Upload) -> None:
+        """Delete the objects, and begin anew. Otherwise a lasting failure would fill the store before a sweep."""
+        keys = [self.remote.prefix + name for name in upload.refs]
+        upload.stem = self.stem(upload.stem.start, upload.stem.end)
+        upload.refs, upload.written, upload.verified = {}, set(), set()
         with contextlib.suppress(StoreError):
-            for first in range(0, count, PAGE_MAX):
+            for first in range(0, len(keys), PAGE_MAX):
                 await self.remote.store.delete(keys[first : first + PAGE_MAX])

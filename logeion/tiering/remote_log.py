@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Any, TypeVar, cast
+from weakref import WeakValueDictionary
 
 from . import manifest, names, objects
 from .chunks import Index
@@ -47,6 +49,8 @@ class RemoteLog:
         self.store = store
         self.prefix = prefix
         self._decoded = decoded or Decoded()
+        # A reader and its read-ahead often want the same index at the same time.
+        self._loading: WeakValueDictionary[Ref, asyncio.Lock] = WeakValueDictionary()
 
     async def manifest(self) -> tuple[Manifest, str]:
         """The manifest and its version tag. Raises ``MissingObjectError``."""
@@ -105,8 +109,9 @@ class RemoteLog:
         return False
 
     async def _value(self, ref: Ref, kind: type[T]) -> T:
-        value = self._decoded.get(self.prefix, ref)
-        if value is None:
-            value = objects.decode(await self.read(ref), kind, self.prefix + ref.name)
-            self._decoded.put(self.prefix, ref, value)
+        async with self._loading.setdefault(ref, asyncio.Lock()):
+            value = self._decoded.get(self.prefix, ref)
+            if value is None:
+                value = objects.decode(await self.read(ref), kind, self.prefix + ref.name)
+                self._decoded.put(self.prefix, ref, value)
         return cast(T, value)

@@ -42,6 +42,7 @@ SIGNS = {
     "TimedOut": "no answer in time",
     "BadSegment": "another program's object has a name that cannot be listed; give tiering.url a prefix of its own",
     "EmptySegment": "another program's object has a name that cannot be listed; give tiering.url a prefix of its own",
+    "MissingEtag": "the store's answer has no ETag, so it cannot do conditional writes; use another store",
     "HttpError": "the connection failed",
 }
 
@@ -164,6 +165,8 @@ def _explained(error: Exception, *, conflict: bool) -> StoreError:
     code = named[1] if named else ""
     if code in MEANINGS:
         return StoreError(f"{MEANINGS[code]} ({code})")
+    if code == "InvalidRequest" and re.search(r"(?i)content-md5|checksum", text):
+        return StoreError("the bucket demands a checksum; set AWS_CHECKSUM_ALGORITHM=sha256 (InvalidRequest)")
     if conflict:
         return ConflictError("the object has another version")
     # A bare 404 may come from a proxy, and says nothing about the object.

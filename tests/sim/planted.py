@@ -355,6 +355,7 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
         Plant(tiering.local_start_taken_for_log_start, "S4", TIERS),
         Plant(tiering.only_the_disk_is_searched, "S6", TIERS),
     ],
+    tiers.test_a_full_store_is_read_after_a_restart: [Plant(tiering.read_needs_a_claim, "S8: .* a reader", TIERS)],
     tiers.test_a_late_write_of_the_manifest_takes_nothing_back: [
         Plant(tiering.manifest_written_blindly, "S2: .* is missing|S3: .* drops", TIERS),
     ],

@@ -105,11 +105,17 @@ def test_old_segments_outlive_a_sweep_and_a_power_cut_and_are_found_by_time() ->
     assert {"page recorded", "remote search"} <= set(stage.gateway_judge.counts)
 
 
+def test_a_full_store_is_read_after_a_restart() -> None:
+    with tiered() as stage:
+        stage.offload(6)
+        stage.use_full_store()
+
+
 def test_a_late_write_of_the_manifest_takes_nothing_back() -> None:
     with tiered() as stage:
         stage.offload()
         stage.bucket.late_s = (3.0, 3.0)
-        with stage.store(LATE, "put_if") as late:
+        with stage.store(LATE, "put_if", "manifest") as late:
             stage.write(1)
             stage.wait(lambda: late)
         stage.offload(6)

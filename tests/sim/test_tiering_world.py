@@ -14,11 +14,19 @@ from tests.sim.world.bucket import WRITE_FAULTS
 from tests.sim.world.engine import Violated
 
 SEEDS = 56
-FAULTS = {*WRITE_FAULTS, "stop_store", "crash at a request", "kill_tiering", "replace_replica", "leave_behind"}
+FAULTS = {
+    *WRITE_FAULTS,
+    "stop_store",
+    "fill_store",
+    "crash at a request",
+    "kill_tiering",
+    "replace_replica",
+    "leave_behind",
+}
 REACHED = {
     *("page recorded", "object deleted", "retention by time", "retention by size", "start at the remote end"),
     *("remote read", "remote search", "aborted batch dropped", "KAFKA_STORAGE_ERROR"),
-    *("read at a follower", "sent back"),
+    *("read at a follower", "sent back", "throttled store", "read from a full store", "room made in a full store"),
 }
 
 

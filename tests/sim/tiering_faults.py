@@ -26,7 +26,7 @@ class TieringFaults(StepFaults):
     def __init__(self, world: TieringWorld, until: float) -> None:
         super().__init__(world, until)
         chance, plan = self.engine.random, world.plan
-        own: list[Callable[[], None]] = [self.kill_tiering, self.stall_tiering, self.stop_store]
+        own: list[Callable[[], None]] = [self.kill_tiering, self.stall_tiering, self.stop_store, self.fill_store]
         own += [self.replace_replica, self.replace_replica, self.hand_over] * (world.settings.replicas > 1)
         own += [self.delete_records] * 3 * plan.deletes + [self.switch_tiering] * 2 * plan.switches
         share = sum(self.weights) / len(own) * (0.4 if world.settings.unclean else 1.5)
@@ -64,6 +64,11 @@ class TieringFaults(StepFaults):
         for number in chance.sample(hosts, chance.randint(1, len(hosts))):
             self._stopped_until[number] = self.engine.time + chance.random()
             self.world.note(f"host {number} has no store until {self._stopped_until[number]:.2f}")
+
+    def fill_store(self) -> None:
+        bucket = self.world.bucket
+        bucket.full_until = max(bucket.full_until, self.engine.time + self.engine.random.uniform(0.0, 1.5))
+        self.world.note(f"the store is full until {bucket.full_until:.2f}")
 
     # Processes and replicas
 

@@ -1,4 +1,4 @@
-"""What must hold of tiered storage (S1 to S7). The judge knows the disks, the bucket, and what readers were told.
+"""What must hold of tiered storage (S1 to S8). The judge knows the disks, the bucket, and what readers were told.
 
 S1  A segment leaves a disk only after a manifest has named its batches, or after the log start has passed them.
 S2  A manifest names whole objects with the committed batches, without a hole. Its writer never gets older.
@@ -7,6 +7,7 @@ S4  The log start rises only as far as DeleteRecords, total retention or the end
 S5  A reader is out of range only below the log start, and only a leader says so. A cut-off follower sends it back.
 S6  A search by time finds the first such record of both tiers.
 S7  In the end all is uploaded, both retentions are applied, and the bucket has no object that nothing names.
+S8  A full store can be read, also by a new leader. A deletion of records makes room in it.
 
 The judge of the replicas sees both tiers of a log as one. So I1 to I8, and T1 to T5, hold across the tiers.
 """
@@ -107,6 +108,8 @@ class TieringJudge:
         self.ordered: dict[Key, int] = {}
         self.starts: dict[Key, int] = {}
         self.foreign: set[str] = set()
+        # The chunks below the log start that were deleted while their manifest still named them.
+        self._freed: dict[str, bytes] = {}
         self._remote_ends: dict[tuple[Key, str], int] = {}
         self._decoded: dict[Ref, Any] = {}
 
@@ -163,7 +166,11 @@ class TieringJudge:
         if key in self.foreign:
             raise Violated(f"S3: {key} is deleted, which this cluster has not written")
         if name in self.named.get(prefix, ()) and self._is_current(self.manifests[prefix]):
-            raise Violated(f"S3: {key} is deleted, while the manifest names it")
+            if not (
+                name.endswith(names.CHUNK) and self.may_start(_key(self.manifests[prefix]), self.named[prefix][name])
+            ):
+                raise Violated(f"S3: {key} is deleted, while the manifest names it")
+            self._freed[key] = self.world.bucket.objects[key]
         self.world.count("object deleted")
 
     def _recorded(self, prefix: str, new: Manifest) -> None:
@@ -225,13 +232,34 @@ class TieringJudge:
                 yield from (batch for batch in self._object(prefix, chunk.ref, None) if batch.base < span.end)
 
     def _object(self, prefix: str, ref: Ref, kind: Any) -> Any:
-        data = self.world.bucket.objects.get(prefix + ref.name)
+        data = self.world.bucket.objects.get(prefix + ref.name, self._freed.get(prefix + ref.name))
         if data is None or (len(data), objects.checksum(data)) != (ref.size, ref.checksum):
             raise Violated(f"S2: a manifest names {ref.name}, which is {'missing' if data is None else 'damaged'}")
         if ref not in self._decoded:
             self._decoded[ref] = objects.decode(data, kind, ref.name) if kind else parse(data)
             self.world.count(f"{ref.name.rpartition('.')[2]} recorded")
         return self._decoded[ref]
+
+    def chunks_below(self, truth: Truth, offset: int) -> list[str]:
+        """The keys of the chunks of the manifest's segments that end at this offset or before."""
+        manifest = self.manifest(truth)
+        assert manifest is not None
+        prefix, named = manifest.source.prefix, dict[str, int]()
+        list(self._batches(prefix, manifest.spans, named))
+        stems = ((name, names.parse(name)) for name in named if name.endswith(names.CHUNK))
+        return [
+            prefix + name
+            for name, stem in stems
+            if stem and stem.end <= offset and not any(aside.keeps(stem) for aside in manifest.set_aside)
+        ]
+
+    def has_freed(self, truth: Truth, offset: int) -> bool:
+        return self.world.bucket.objects.keys().isdisjoint(self.chunks_below(truth, offset))
+
+    def missed_deletion(self, truth: Truth) -> int:
+        """Where the deleted chunks end that the manifest still names; 0 if there are none."""
+        keys = self.chunks_below(truth, truth.end) if self._freed else []
+        return max((self.named[_split(key)[0]][_split(key)[1]] for key in keys if key in self._freed), default=0)
 
     # Readers
 

@@ -1,4 +1,5 @@
 """A tiered topic on a simulated cluster: short worlds of one to four nodes, with a slow, failing and damaging store.
+It is full at times, and in some worlds throttled throughout.
 
 Segments are uploaded and leave the disks, while transactions end, replicas are replaced, leaders change and the power
 goes. Readers fetch and search in both tiers, also at followers. ``tiering_judge`` says what must hold.
@@ -11,7 +12,8 @@ from __future__ import annotations
 import random
 import sys
 from collections.abc import Callable, Coroutine
-from functools import cached_property
+from functools import cached_property, partial
+from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
@@ -34,7 +36,7 @@ from tests.sim.transaction_world import drawn as cluster_of
 from tests.sim.world.bucket import Bucket
 from tests.sim.world.client_loop import ClientLoop
 from tests.sim.world.configs import DATA
-from tests.sim.world.engine import Stuck
+from tests.sim.world.engine import Stuck, Violated
 from tests.sim.world.replicas import ReplicaProcess
 from tests.sim.world.shells import spec_of
 from tests.sim.world.world import TOPIC, Settings
@@ -51,6 +53,8 @@ SHAPES = ((3, 3, 3), (1, 1, 1), (2, 2, 1), (1, 1, 1), (3, 2, 1), (1, 1, 1), (2, 
 # With this remainder, the replicas are on the nodes without a vote, and are elected uncleanly.
 UNCLEAN = 7
 FAULTY_S, UNCLEAN_S = 2.0, 4.5
+# How long a reader and a deletion may take while the store is full.
+FULL_S = 10.0
 # The ids of the idempotent producers, above those that coordinators give out.
 BUSY, QUIET = 500_000, 700_000
 
@@ -65,6 +69,10 @@ class Plan(NamedTuple):
     deletes: bool = False
     switches: bool = False
     drops_topic: bool = False
+    # The store is throttled, also after the faults.
+    throttled: bool = False
+    # After the faults comes a time with a full store.
+    fills: bool = False
 
     @property
     def configs(self) -> dict[str, str]:
@@ -93,7 +101,8 @@ def planned(seed: int) -> Plan:
             Plan(transactions=True),
             chance.choice(plans[1:5])._replace(transactions=True),
         ]
-    return chance.choice(plans)._replace(local_bytes=chance.choice((-1, 1, 1, 1500)))
+    plan = chance.choice(plans)._replace(local_bytes=chance.choice((-1, 1, 1, 1500)))
+    return plan._replace(throttled=chance.random() < 0.2, fills=chance.random() < 0.3)
 
 
 def drawn(seed: int) -> Settings:
@@ -241,6 +250,9 @@ class TieringWorld(TransactionWorld):
         chance, until = self.engine.random, self.engine.time + (UNCLEAN_S if self.settings.unclean else FAULTY_S)
         self.faults = faults = TieringFaults(self, until)
         faults.begin()
+        if self.plan.throttled:
+            self.count("throttled store")
+            self.bucket.throttle = chance.choice((600, 3000)), chance.choice((0.05, 0.15))
         for truth in self.partitions(TOPIC):
             self.clients.append(
                 Producer(self, BUSY + truth.key[1], truth.key, 0.3 if self.plan.transactions else 0.15, until)
@@ -256,6 +268,8 @@ class TieringWorld(TransactionWorld):
         self.run(until)
         self.run(max(faults.busy_until, faults.stops_until))
         faults.heal()
+        if self.plan.fills:
+            self.use_full_store()
         self.last_judgement()
 
     def drop_topic(self) -> None:
@@ -265,6 +279,42 @@ class TieringWorld(TransactionWorld):
             client.kill()
         while truths := self.partitions(TOPIC):
             self.faults.ask_controller(m.DeleteTopics(topic_ids=[truths[0].key[0]]))
+            self.run(self.engine.time + 0.2)
+
+    def use_full_store(self) -> None:
+        """The store takes no write, and new leaders or processes begin. All is readable, and a deletion makes room."""
+        assert self.faults is not None
+        self._settle()
+        self.note("the store is full")
+        self.bucket.full_until, chance = inf, self.engine.random
+        for truth in self.tiered():
+            assert truth.newest is not None
+            self.faults.prefer(truth, chance.choice(truth.newest.replicas))
+            self.hosts[truth.newest.leader].processes[f"tiering/{truth.newest.leader}"].kill()
+            self.run(self.engine.time + 0.3)
+            self._while_full(
+                "a reader does not get its records", partial(_is_done, self.visit(truth, Visitor.read_all))
+            )
+            self.count("read from a full store")
+            if chance.random() < 0.5 and self.tiers.chunks_below(truth, offset := chance.randint(0, truth.end)):
+                self._delete_before(truth, offset)
+                self._while_full("a deletion makes no room", partial(self.tiers.has_freed, truth, offset))
+                self.count("room made in a full store")
+        self.bucket.full_until = 0.0
+
+    def _while_full(self, failure: str, done: Callable[[], bool]) -> None:
+        limit = self.engine.time + FULL_S
+        while not done():
+            if self.engine.time > limit:
+                raise Violated(f"S8: after {FULL_S} s with a full store, {failure}")
+            self.run(self.engine.time + 0.05)
+
+    def _delete_before(self, truth: Truth, offset: int) -> None:
+        limit = self.engine.time + CALM_S
+        while (leader := self.leader_of(truth)) is None or leader.log is None or leader.log.start_offset < offset:
+            if self.engine.time > limit:
+                raise Stuck(f"S7: after {CALM_S} s without faults, the records before {offset} are not deleted")
+            self.visit(truth, lambda visitor: visitor.delete_before(offset))
             self.run(self.engine.time + 0.2)
 
     def last_judgement(self) -> None:
@@ -284,6 +334,16 @@ class TieringWorld(TransactionWorld):
             if self.engine.time > limit:
                 raise Stuck(f"S7: after {CALM_S} s without faults, {waiting}")
             self.run(self.engine.time + 0.05)
+        for truth in self.tiered():
+            if offset := self.tiers.missed_deletion(truth):
+                # As the manual says: the leader was away while a full store was emptied.
+                self.count("deletion repeated")
+                self._delete_before(truth, offset)
+                self._settle()
+
+
+def _is_done(visitor: Visitor) -> bool:
+    return visitor.done
 
 
 if __name__ == "__main__":

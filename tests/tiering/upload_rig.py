@@ -64,7 +64,7 @@ class Bucket:
     def __init__(self, now_ms: Callable[[], int]) -> None:
         self.objects: dict[str, bytes] = {}
         self.fault: Callable[[str, str], object] = lambda kind, key: None
-        self.requests = 0
+        self.requests = self.replaced = 0
         # The conditions that it ignores: "If-Match", "If-None-Match".
         self.ignored: set[str] = set()
         self._times: dict[str, int] = {}
@@ -94,6 +94,7 @@ class Bucket:
     async def put_if(self, key: str, data: bytes, version: str | None) -> str:
         if version != self._version(key) and ("If-Match" if version else "If-None-Match") not in self.ignored:
             raise ConflictError("the object has changed")
+        self.replaced += version is not None
         await self.put(key, data)
         return self._version(key)
 
@@ -192,6 +193,7 @@ class Host:
         self.context = Context(self.cluster, rig.bucket, self.to_node.append)
         self.partitions = Partitions(self.context)
         self.role, self.epoch, self.wanted_end = "", 0, -1
+        self.announced_end = -1
         self.told: m.RemoteTier | None = None
         self.answer: m.Message | None = None
         rig.hosts.append(self)
@@ -257,6 +259,7 @@ class Host:
             pending_bytes=sum(segment.size for segment in closed) + log.active.size,
             lag_segments=len(closed),
             wanted_end=self.wanted_end,
+            announced_end=self.announced_end,
         )
         if self.role:
             self.partitions.report(self, local)

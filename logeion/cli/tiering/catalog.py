@@ -12,6 +12,7 @@ from logeion.tiering.manifest import Manifest, Source
 from logeion.tiering.objects import DamagedObjectError
 from logeion.tiering.remote_log import RemoteLog
 from logeion.tiering.stores import PAGE_MAX, Listed, MissingObjectError, ObjectStore, walk
+from logeion.wire.copies import MARK, RESTORE
 
 # The errors of one object, as opposed to those of the store.
 UNREADABLE = (MissingObjectError, DamagedObjectError)
@@ -41,6 +42,11 @@ class StoredTopic:
         return [] if self.set_aside else sorted(set(range(self.source.partitions)) - self.manifests.keys())
 
     @property
+    def unfinished(self) -> bool:
+        """Whether a restore is still filling the topic."""
+        return self.source.settings.get(MARK) == RESTORE
+
+    @property
     def removed(self) -> bool:
         return any(manifest.removed for manifest in self.manifests.values())
 
@@ -67,11 +73,11 @@ async def stored_topics(store: ObjectStore, name: str = "") -> tuple[list[Stored
         except UNREADABLE as error:
             errors.append(str(error))
 
-    await for_each(await _partitions(store, name), read)
+    await for_each(await partition_prefixes(store, name), read)
     return [topics[key] for key in sorted(topics)], sorted(errors)
 
 
-async def _partitions(store: ObjectStore, name: str) -> set[str]:
+async def partition_prefixes(store: ObjectStore, name: str) -> set[str]:
     """The prefixes of the partitions. A large partition costs one page, because the listing leaps to its end."""
     prefixes: set[str] = set()
     after = ""

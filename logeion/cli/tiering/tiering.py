@@ -50,7 +50,7 @@ def _store_options(command: F) -> F:
 def tiering() -> None:
     """List the topics in an object store, and restore them from it.
 
-    These commands read the store themselves, and change nothing in it. The keys of a bucket come from
+    These commands use the store themselves. Only `rebuild` writes to it. The keys of a bucket come from
     tiering.keys_file, or from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     """
 
@@ -134,6 +134,33 @@ def restore(
     say(f"restored {new} at the same offsets, up to these ends; group offsets are not in the store")
 
 
+@tiering.command()
+@click.argument("topic", metavar="TOPIC[:PARTITION]")
+@click.option("--id", "chosen", metavar="ID", help="One of several stored topics of this name.")
+@click.option("--start", type=click.IntRange(0, 2**63 - 1), default=0, metavar="OFFSET", help="Give up older records.")
+@_store_options
+def rebuild(topic: str, chosen: str | None, start: int, **where: Any) -> None:
+    """Build missing or damaged manifests again from the chunks and indexes.
+
+    This needs no broker. A running cluster goes on by itself.
+    """
+    from logeion.cli.tiering.rebuild import rebuild_topic
+
+    name, colon, number = topic.partition(":")
+    if not name or (colon and not number.isdecimal()):
+        raise click.UsageError("write TOPIC, or TOPIC:PARTITION with a number")
+    if start and not colon:
+        raise click.UsageError("--start needs TOPIC:PARTITION")
+    built = _reading(rebuild_topic(_store(**where), name, int(number) if colon else None, chosen, start))
+    rows = [(found.source.partition, found.log_start, found.remote_end, size_text(found.size)) for found in built]
+    print_table(["partition", "start", "end", "size"], rows)
+    note(
+        "note: it is not known whether a trim had passed the first records, nor whether objects are missing at either "
+        "end. Only a few chunks were read. A running cluster compares the manifest with its log"
+    )
+    say(f"rebuilt these manifests of {name}")
+
+
 def _store(node_config: Path | None, url: str | None, endpoint: str | None) -> ObjectStore:
     from logeion.actors.runtime.object_store import open_store
     from logeion.actors.settings.config import load
@@ -175,6 +202,8 @@ def _choose(topics: list[StoredTopic], name: str, chosen: str | None) -> StoredT
     hint = "`logeion tiering list` shows the ids and states; choose with --id"
     if not found:
         raise CliError(f"the store has no such topic {name}, or it is being deleted", hint, NOT_FOUND)
+    # An interrupted restore has uploaded a copy under the same name.
+    found = [topic for topic in found if not topic.unfinished] or found
     if len(found) > 1:
         raise CliError(f"the store has {len(found)} topics named {name}", hint)
     return found[0]
@@ -183,6 +212,7 @@ def _choose(topics: list[StoredTopic], name: str, chosen: str | None) -> StoredT
 def _topic_row(stored: StoredTopic) -> list[Any]:
     source, newest = stored.source, max(manifest.youngest_ms for manifest in stored.manifests.values())
     states = {"being deleted": stored.removed, "set aside": stored.set_aside, "lacks manifests": bool(stored.missing)}
+    states["unfinished restore"] = stored.unfinished
     state = next((name for name, holds in states.items() if holds), "stored")
     return [source.topic, stored.id, source.cluster_id, source.partitions, stored.size, _time(newest), state]
 

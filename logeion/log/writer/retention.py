@@ -77,7 +77,7 @@ class Retention:
     def local_due(self, config: LogConfig, now_ms: int) -> int:
         """Where the local start would be after ``apply``, if the store had all. A log at rest stays at rest."""
         segments, (retention_ms, retention_bytes) = self._segments, config.local_retention()
-        number = max(self._too_many(retention_bytes), self._too_old(retention_ms, now_ms))
+        number = max(self._too_many(retention_bytes), self._too_old(retention_ms, now_ms, local=True))
         stable = segments.by_base.bisect_right(self._watermark.last_stable) - 1
         return max(int(segments.by_base.peekitem(max(min(number, stable), 0))[0]), segments.local_start)
 
@@ -155,7 +155,7 @@ class Retention:
         since_ms = self._filling[1]
         if now_ms - since_ms >= config.remote_copy_max_lag_ms:
             return True
-        return 0 <= retention_ms < now_ms - since_ms and retention_ms < now_ms - active.youngest_ms()
+        return 0 <= retention_ms < now_ms - since_ms and retention_ms < now_ms - _local_time(active, now_ms)
 
     def _move_start(self, offset: int) -> None:
         self._segments.set_range(offset, self._segments.end)
@@ -204,13 +204,22 @@ class Retention:
             number += 1
         return number
 
-    def _too_old(self, retention_ms: int, now_ms: int) -> int:
+    def _too_old(self, retention_ms: int, now_ms: int, *, local: bool = False) -> int:
         if retention_ms < 0:
             return 0
         number = 0
         for segment in self._removable():
             # An empty segment has no age, and must not protect the segments after it.
-            if segment.size and now_ms - segment.youngest_ms() <= retention_ms:
+            if (
+                segment.size
+                and now_ms - (_local_time(segment, now_ms) if local else segment.youngest_ms()) <= retention_ms
+            ):
                 break
             number += 1
         return number
+
+
+def _local_time(segment: Segment, now_ms: int) -> int:
+    """Where local retention counts from. A record from the future must not keep all later segments on the disk."""
+    youngest = segment.youngest_ms()
+    return youngest if youngest <= now_ms else segment.modified_ms()

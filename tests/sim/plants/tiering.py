@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
@@ -12,6 +13,7 @@ from logeion.actors.replica import readers
 from logeion.actors.storage.remote_view import RemoteReadError
 from logeion.actors.tiering import fingerprints, machine
 from logeion.actors.tiering.follower import Follower
+from logeion.actors.tiering.leader import Leader
 from logeion.actors.tiering.role import Role
 from logeion.actors.tiering.segments import SegmentReader
 from logeion.actors.tiering.time_search import TimeSearch
@@ -30,11 +32,12 @@ from tests.sim.world.bucket import Bucket
 def upload_not_read_back(patch: pytest.MonkeyPatch) -> None:
     """An object counts as soon as the store has answered."""
 
-    async def put(self: Uploader, name: str, data: bytes) -> Ref:
-        await self.remote.store.put(self.remote.prefix + name, data)
-        return Ref.to(name, data)
+    patch.setattr(Uploader, "_verify", AsyncMock())
 
-    patch.setattr(Uploader, "_put", put)
+
+def read_needs_a_claim(patch: pytest.MonkeyPatch) -> None:
+    """A leader serves no remote record before it has written the manifest."""
+    patch.setattr(Leader, "_use", lambda self, claim: claim.held and setattr(self, "claim", claim))
 
 
 def later_aborts_unlisted(patch: pytest.MonkeyPatch) -> None:

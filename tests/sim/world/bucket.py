@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 # What can happen to one request.
 REFUSED, SLOW, ANSWER_LOST, LATE = "store refuses", "store is slow", "store's answer is lost", "late write"
 REPEATED, DAMAGED = "repeated write", "store damages"
+FULL, THROTTLED = "store is full", "store is throttled"
 READ_FAULTS = (REFUSED, SLOW, DAMAGED)
 WRITE_FAULTS = (*READ_FAULTS, ANSWER_LOST, LATE, REPEATED)
 
@@ -49,6 +50,11 @@ class Bucket:
         # The shortest and the longest delay of a late write, and when the last one arrives.
         self.late_s = (0.05, 1.2)
         self.busy_until = 0.0
+        # Until then it takes no write, because it is full. It still reads, lists and deletes.
+        self.full_until = 0.0
+        # After so many bytes it takes no write for so many seconds.
+        self.throttle: tuple[int, float] | None = None
+        self._taken, self._throttled_until = 0, 0.0
         self._watcher = watcher
         self._modified_ms: dict[str, int] = {}
 
@@ -56,6 +62,19 @@ class Bucket:
         if key not in self.objects:
             raise MissingObjectError(f"there is no object {key}")
         return Stored(self.objects[key], hashlib.sha256(self.objects[key]).hexdigest())
+
+    def refuses(self, size: int) -> str:
+        """Why it does not take a write of so many bytes now; "" if it does."""
+        now = self.engine.time
+        if now < self.full_until:
+            return FULL
+        if self.throttle is not None:
+            if now < self._throttled_until:
+                return THROTTLED
+            self._taken += size
+            if self._taken >= self.throttle[0]:
+                self._taken, self._throttled_until = 0, now + self.throttle[1]
+        return ""
 
     def put(self, key: str, data: bytes) -> None:
         self._watcher.writing(key, data)
@@ -94,13 +113,13 @@ class SimStore:
         return Stored(self._damaged(data) if fate == DAMAGED and data else data, version)
 
     async def put(self, key: str, data: bytes) -> None:
-        fate = self._fate("put", check_key(key))
+        fate = self._bucket.refuses(len(data)) or self._fate("put", check_key(key))
         data = self._damaged(data) if fate == DAMAGED else bytes(data)
         await self._request(fate, partial(self._bucket.put, key, data))
 
     async def put_if(self, key: str, data: bytes, version: str | None) -> str:
         work = partial(self._bucket.put_if, check_key(key), data, version)
-        return str(await self._request(self._fate("put_if", key), work))
+        return str(await self._request(self._bucket.refuses(len(data)) or self._fate("put_if", key), work))
 
     async def delete(self, keys: Sequence[str]) -> None:
         assert len(keys) <= PAGE_MAX
@@ -142,12 +161,13 @@ class SimStore:
                 result = error
             process.later(back_s, answer, StoreError(fate) if fate == ANSWER_LOST else result)
 
-        if fate in (REFUSED, LATE):
+        is_refused = fate in (REFUSED, FULL, THROTTLED)
+        if is_refused or fate == LATE:
             process.later(back_s, answer, StoreError(fate))
         if fate == LATE:
             there_s = self._chance.uniform(*bucket.late_s)
             bucket.busy_until = max(bucket.busy_until, bucket.engine.time + there_s)
-        if fate != REFUSED:
+        if not is_refused:
             bucket.engine.after(there_s, arrive)
         if isinstance(result := await answered, StoreError):
             raise result
