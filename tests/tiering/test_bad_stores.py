@@ -6,6 +6,7 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 
 from logeion.actors import messages as m
 from logeion.actors.settings.tiering import TieringSection
@@ -13,7 +14,7 @@ from logeion.actors.storage.tiers import Tiers
 from logeion.actors.tiering.flow import Flow
 from logeion.log.transactions.producers import ProducerStates
 from logeion.tiering import names
-from tests.log.world import TOPIC_ID, append
+from tests.log.world import NOW, TOPIC_ID, append
 from tests.tiering import requests
 from tests.tiering.test_uploads import leader, part, remover, rig
 from tests.tiering.upload_rig import MANIFEST, PREFIX, Host, Rig
@@ -111,3 +112,12 @@ def test_a_large_producer_snapshot_reaches_a_new_follower_in_parts(
 
 def test_the_manual_has_the_requests_of_a_day() -> None:
     assert requests.table() in (Path(__file__).parents[2] / "docs/operate/tiering.md").read_text()
+
+
+def test_a_record_from_the_future_keeps_no_uploaded_segment_on_the_disk(rig: Rig, leader: Host) -> None:
+    leader.write(1, timestamp=NOW + 3_000_000)
+    leader.write(1)
+    rig.run()
+    leader.log.configure(replace(leader.log.config, local_retention_bytes=-1, local_retention_ms=1000))
+    leader.log.apply_retention(NOW + 2000)
+    assert (leader.log.start_offset, leader.log.local_start) == (0, 8)

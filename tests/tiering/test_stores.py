@@ -398,3 +398,30 @@ def test_a_node_names_a_refusal_but_shows_its_keys_nowhere(
         assert b"s3://bucket" in bundle.read("node-1/settings.json") and b"ExpiredToken" in bundle.read("doctor.json")
         shown = b"".join(map(bundle.read, bundle.namelist())) + broker.log.read_bytes()
     assert b"dummy-" not in shown and "dummy-" in str(mock.requests[0].headers)
+
+
+@pytest.mark.asyncio
+async def test_a_demand_for_a_checksum_and_a_missing_etag_are_named(mock: Mock, keys: str) -> None:
+    class Untagged(Handler):
+        def do_PUT(self) -> None:
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.wfile.write(b"HTTP/1.0 200 X\r\nContent-Length: 0\r\n\r\n")
+
+    mock.answer = lambda request: (400, "<Error><Code>InvalidRequest</Code>Content-MD5 is required</Error>")
+    with pytest.raises(StoreError, match="AWS_CHECKSUM_ALGORITHM"):
+        await mock.store(keys_file=keys).put("a", b"x")
+    mock.RequestHandlerClass = Untagged
+    with pytest.raises(StoreError, match="has no ETag"):
+        await mock.store(keys_file=keys).put("a", b"x")
+
+
+@pytest.mark.asyncio
+async def test_a_store_that_hides_missing_objects_fails_the_probe(tmp_path: Path) -> None:
+    class Hiding(DirectoryStore):
+        def _get(self, key: str, bytes_max: int) -> Any:
+            if not (tmp_path / key).exists():
+                raise StoreError("access is denied")
+            return super()._get(key, bytes_max)
+
+    with pytest.raises(StoreError, match="must answer NoSuchKey"):
+        await probe(Hiding(tmp_path))
