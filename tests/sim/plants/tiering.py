@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from logeion.actors.gateway.records import follower_reads
 from logeion.actors.replica import readers
 from logeion.actors.storage.remote_view import RemoteReadError
+from logeion.actors.storage.tiers import Tiers
 from logeion.actors.tiering import fingerprints, machine
 from logeion.actors.tiering.follower import Follower
 from logeion.actors.tiering.leader import Leader
@@ -79,6 +80,7 @@ def sweep_skips_pages(patch: pytest.MonkeyPatch) -> None:
 
 def follower_deletes_unrecorded(patch: pytest.MonkeyPatch) -> None:
     """A follower is permitted whatever its local retention wants."""
+    patch.setattr(Tiers, "announce", lambda *_: None)
     patch.setattr(Follower, "tell", lambda self, manifest, start, _: Role.tell(self, manifest, start, self.local.end))
 
 
