@@ -28,7 +28,7 @@ class ConsumerMember(Member):
         await self._join()
         change = member.change(self._names())
         await self._give_up(change.revoked)
-        member.taken(change.added)
+        member.taken(member.change(self._names()).added)  # the target may have changed meanwhile
         if missing := self._missing():
             await self._take_up(missing)
         self.life.controls.settled(self._consumer.assignment)

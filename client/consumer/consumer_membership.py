@@ -102,9 +102,12 @@ class ConsumerMembership:
         self.generation = answer.member_epoch
         self.heartbeat_s = answer.heartbeat_interval_ms / 1000
         if answer.assignment is not None:
-            self._target = {
-                partition.topic_id: frozenset(partition.partitions) for partition in answer.assignment.topic_partitions
-            }
+            target = {topic.topic_id: frozenset(topic.partitions) for topic in answer.assignment.topic_partitions}
+            owned = {(self._ids.get(tp.topic), tp.partition) for tp in self.owned}
+            gone = {(key, n) for key, had in (self._target or {}).items() for n in had.difference(target.get(key, ()))}
+            if gone - owned:  # they came and went during a callback, and the coordinator waits for their release
+                self._reported = None
+            self._target = target
 
     def unknown_ids(self, names: Mapping[str, str]) -> bool:
         """Whether the target assignment has a topic id that is not in ``names`` (topic id -> name)."""

@@ -17,6 +17,10 @@ def test_no_seed_skips_or_repeats_a_record():
         run_seed(seed)
 
 
+def test_a_partition_that_came_and_went_during_a_callback_reaches_its_next_owner():
+    run_seed(1064)
+
+
 async def commit_only_if_stable(member):
     if member._membership.stable:
         await member.commit()
