@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import math
 import select
 import sys
-from collections.abc import Sequence
+import time
+from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import TYPE_CHECKING, Literal
 
 import click
+from click.core import ParameterSource
 
 from logeion.cli.kit.common import CliError, connection_options, milliseconds, run_client
 from logeion.cli.kit.progress import Progress
@@ -108,7 +111,8 @@ def consume(
 ) -> None:
     """Print the records of topics: each value on a line; with -o json an object for each record; or as CSV.
 
-    Keys and values that name a schema of the registry are printed as JSON.
+    Keys and values that name a schema of the registry are printed as JSON. The command fails if no record comes
+    within --timeout. With --follow or --group it waits without a limit, unless you give --timeout.
     """
     start = parse_start(begin if begin is not None else "end" if follow and group is None else "start")
     if group is not None and (partitions or start.kind not in ("start", "end")):
@@ -123,6 +127,8 @@ def consume(
     else:
         printer = _printer(form, output)
     isolation: Isolation = "read_committed" if committed else "read_uncommitted"
+    by_default = click.get_current_context().get_parameter_source("timeout_s") is ParameterSource.DEFAULT
+    limit_s = math.inf if by_default and (follow or group is not None) else timeout_s
 
     async def work(cluster: Cluster) -> None:
         from logeion.cli.kit.names import existing_topic
@@ -132,7 +138,7 @@ def consume(
         for topic in topics:
             await existing_topic(cluster, topic)
         if group is not None:
-            await _print_as_member(cluster, topics, group, start, isolation, rack, lines, count or sys.maxsize)
+            await _print_as_member(cluster, topics, group, start, isolation, rack, lines, count or sys.maxsize, limit_s)
             return
         async with Consumer(
             cluster, auto_offset_reset="earliest", isolation_level=isolation, client_rack=rack
@@ -140,7 +146,7 @@ def consume(
             for topic in dict.fromkeys(topics):
                 await consumer.assign(topic, start, partitions=partitions or None, to_end=not follow)
             _check_offset(consumer, ", ".join(topics), start)
-            printed = await _print(consumer, follow, lines, count or sys.maxsize, timeout_s)
+            printed = await _print(consumer, follow, lines, count or sys.maxsize, limit_s)
             if not printed and begin and start.kind == "time":
                 note(f"note: {', '.join(topics)!r} has no record from {begin.removeprefix('@')} or later")
 
@@ -190,11 +196,7 @@ async def _print(consumer: Consumer, follow: bool, lines: _Lines, most: int, lim
     total = _to_read(consumer) if not follow and not on_terminal() else 0
     done = 0
     with Progress(min(total, most)) as progress:
-        while (
-            some := await (consumer.getmany(timeout_s=LOOK_AGAIN_S) if follow else _next(consumer, limit_s))
-        ) or follow:
-            if follow and reader_gone():
-                raise BrokenPipeError
+        while some := await (_next_new if follow else _next)(consumer, limit_s):
             for tp, records in some.items():
                 shown = records[: most - done]
                 _write(await lines.of(tp, shown))
@@ -203,6 +205,27 @@ async def _print(consumer: Consumer, follow: bool, lines: _Lines, most: int, lim
                     return done
             progress.at(done if most < total else total - _to_read(consumer), f"{done:,} records")
     return done
+
+
+async def _next_new(consumer: Consumer, limit_s: float) -> dict[TopicPartition, list[Record]]:
+    """The next records, also if they are not published yet. Raises as ``_waits`` does."""
+    waits = _waits(limit_s)
+    while not (some := await consumer.getmany(timeout_s=next(waits))):
+        pass
+    return some
+
+
+def _waits(limit_s: float) -> Iterator[float]:
+    """The seconds of each short wait for a new record. Raises DeadlineError after ``limit_s``, and BrokenPipeError."""
+    from logeion.client.errors import DeadlineError
+
+    until = time.monotonic() + limit_s
+    while not reader_gone():
+        if (left_s := until - time.monotonic()) <= 0:
+            hint = "leave out --timeout to wait longer; if records are due, `logeion cluster health` may name the cause"
+            raise DeadlineError(f"no record has come within {limit_s:g} s", hint)
+        yield min(left_s, LOOK_AGAIN_S)
+    raise BrokenPipeError
 
 
 async def _next(consumer: Consumer, limit_s: float) -> dict[TopicPartition, list[Record]]:
@@ -236,6 +259,7 @@ async def _print_as_member(
     rack: str,
     lines: _Lines,
     left: int,
+    limit_s: float,
 ) -> None:
     """Only records that were printed are committed. ``start`` applies where the group has no offset."""
     from logeion.client.aio.subscriber import Subscriber, typed
@@ -251,16 +275,14 @@ async def _print_as_member(
         client_rack=rack,
     ) as member:
         while left:
-            if reader_gone():
-                raise BrokenPipeError
-            batch = member.ready_batch(min(left, member.max_records))
+            waits = _waits(limit_s)
+            while not (batch := member.ready_batch(min(left, member.max_records))):
+                await member.fill(next(waits))
             for tp, some in groupby(batch, lambda record: TopicPartition(record.topic, record.partition)):
                 records = [Record(each.offset, each.timestamp_ms, each.key, each.value, each.headers) for each in some]
                 _write(await lines.of(tp, records))
             member.finish()
             left -= len(batch)
-            if not batch:
-                await member.fill(LOOK_AGAIN_S)
 
 
 def _to_read(consumer: Consumer) -> int:
