@@ -793,6 +793,8 @@ def typed(topics: Sequence[Any]) -> list[Topic[Any, Any]]:
         given if isinstance(given, Iterable) and not isinstance(given, str | bytes) else [given] for given in topics
     )
     found = [checked_argument("each of topics", topic, TopicName) for some in lists for topic in some]
+    if not found:
+        raise ArgumentError("topics is empty: name at least one topic to read")
     return [raw_topic(topic) if isinstance(topic, str) else topic for topic in found]
 
 

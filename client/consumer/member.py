@@ -28,12 +28,11 @@ from logeion.wire.errors import (
     UnknownTopicOrPartitionError,
     UnreleasedInstanceIdError,
     UnstableOffsetCommitError,
-    for_code,
 )
 from logeion.wire.fields import ZERO_UUID, Struct
 
 from .. import clock
-from ..errors import ClientError
+from ..errors import ClientError, refusal
 from ..instance import REPORT_S, Progress, Seat
 from ..net.cluster import Cluster
 from ..net.retries import advise, backoff_s
@@ -354,7 +353,7 @@ class Member(abc.ABC):
             for partition in topic.partitions:
                 if partition.error_code:
                     name = topic.name or names.get(topic.topic_id, topic.topic_id)
-                    error = for_code(partition.error_code)(f"commit of {name}[{partition.partition_index}]")
+                    error = refusal(partition.error_code, f"commit of {name}[{partition.partition_index}]")
                     if self._membership_moved(error):
                         self._coordinator = None
                     raise error

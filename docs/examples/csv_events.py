@@ -71,8 +71,8 @@ def rows(file: Path, encoding: str | None = None, decimal: Literal[".", ","] | N
 def published(client: logeion.Client) -> set[int]:
     """The orders that earlier runs have published. All: a run that died may have left a gap in one partition."""
     readable = logeion.Topic("orders", key=str, value=Order, on_decode_error="skip")
-    with client.consume(readable, auto_offset_reset="earliest") as events:
-        return {event.value.order for event in iter(lambda: events.poll(1.0), None)}
+    with client.consume(readable, until="end") as events:
+        return {event.value.order for event in events}
 
 
 def export(client: logeion.Client, orders: list[Order]) -> int:
@@ -87,9 +87,8 @@ def export(client: logeion.Client, orders: list[Order]) -> int:
 
 def read(client: logeion.Client, group: str) -> Iterator[logeion.Record[str, Order]]:
     """What this reader has not seen yet; it counts as seen once the loop comes back for the next."""
-    with client.consume(ORDERS, group=group, auto_offset_reset="earliest") as events:
-        while (event := events.poll(2.0)) is not None:
-            yield event
+    with client.consume(ORDERS, group=group, until="end") as events:
+        yield from events
 
 
 def main() -> None:
