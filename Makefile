@@ -32,23 +32,36 @@ endif
 help: ## list the commands
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 19
 
-# The stamp is newer than what names the dependencies, so a second `make install` does nothing.
+# .venv grows in three steps, and each has a stamp: what a node needs, what `make test` needs, and everything.
+# A stamp is newer than what names the dependencies, so a second run does nothing.
+# The arguments: what to say, the extra, and the stamps that then hold.
+define install
+@test -n "$(PYTHON)" || { echo "no Python >= 3.11 with venv found; try: make PYTHON=/path/to/python3.11" >&2; exit 1; }
+@echo "installing $(1) into $(VENV)"
+@test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV)
+@$(PY) -m pip install -q --disable-pip-version-check 'setuptools>=77'
+@LOGEION_BUILD=plain $(PY) -m pip install -q --disable-pip-version-check --no-build-isolation --editable '.$(2)'
+@cd $(VENV) && rm -f $(3) && touch $(3)
+endef
+
+$(VENV)/.for-nodes: setup.cfg pyproject.toml
+	$(call install,Logeion and its dependencies,,.for-nodes)
+
+$(VENV)/.for-tests: setup.cfg pyproject.toml
+	$(call install,Logeion and the libraries of the first tier of tests,[test],.for-nodes .for-tests)
+
 $(VENV)/.installed: setup.cfg pyproject.toml
-	@test -n "$(PYTHON)" || { echo "no Python >= 3.11 with venv found; try: make PYTHON=/path/to/python3.11" >&2; exit 1; }
-	@test -x $(PY) || $(PYTHON) -m venv $(VENV)
-	$(PY) -m pip install -qq --disable-pip-version-check --upgrade pip 'setuptools>=77' wheel
-	$(PY) -m pip install -qq --disable-pip-version-check --no-build-isolation --editable '.[dev]'
-	@touch $@
+	$(call install,Logeion and all libraries for development,[dev],.for-nodes .for-tests .installed)
 
 .PHONY: install
 install: $(VENV)/.installed ## make .venv with everything in it (does nothing when up to date)
 
 .PHONY: compile
 compile: install ## compile the hot path, if a C compiler is there (does nothing when up to date)
-	$(PY) -m logeion.builds --keep
+	$(PY) -m logeion.builds
 
 .PHONY: test
-test: install ## the first tier of tests: every part, without root or further tools (TESTS=tests/wire for one part)
+test: $(VENV)/.for-tests ## the first tier of tests: every part, without root or further tools (TESTS=tests/wire for one part)
 	$(PYTEST) -m 'not second_tier and not release' $(TESTS)
 
 .PHONY: test-compiled
@@ -120,7 +133,8 @@ format: install ## write what `make check` asks of the layout
 	$(BIN)/ruff format .
 
 .PHONY: demo
-demo: compile ## three nodes: publish the standard library's source, kill a leader half way, lose nothing
+demo: $(VENV)/.for-nodes ## three nodes: publish the standard library's source, kill a leader half way, lose nothing
+	@$(PY) -m logeion.builds --fetch
 	$(BIN)/logeion demo
 
 .PHONY: mac

@@ -1,4 +1,4 @@
-"""Adds the compiled hot path to the wheel, where it can be built. All else is in setup.cfg."""
+"""Adds the compiled hot path to the wheel if LOGEION_BUILD is `compiled`. All else is in setup.cfg."""
 
 import shutil
 import sys
@@ -10,7 +10,7 @@ from setuptools.command.bdist_wheel import bdist_wheel
 sys.path.insert(0, str(Path(__file__).absolute().parent))
 
 from logeion import builds
-from logeion.builds import compiler
+from logeion.builds import compiler, tools
 
 
 class Wheel(bdist_wheel):
@@ -25,20 +25,18 @@ class Wheel(bdist_wheel):
         package = Path(self.get_finalized_command("build").build_lib, "logeion").absolute()
         # setuptools would keep the files of an earlier build.
         shutil.rmtree(package, ignore_errors=True)
-        self.run_command("build")
-        if not builds.flaw():  # the result of `make compile` is up to date
-            shutil.copytree(builds.PACKAGE / builds.FOLDER, package / builds.FOLDER)
-        build = compiler.build(package)
-        print("build:", build)
-        if build.name == "compiled":
+        if compiled:
+            self.run_command("build")
+            compiler.build(package)
             self.root_is_pure = False
             self.distribution.has_ext_modules = lambda: True
-        else:
-            compiler.mark_plain(package, build.reason)
         super().run()
 
 
 try:
-    setup(cmdclass={"bdist_wheel": Wheel}, setup_requires=[] if compiler.obstacle() else list(compiler.TOOLS))
+    compiled = builds.wanted() == "compiled"
+    if compiled and (reason := compiler.obstacle()):
+        raise builds.BuildError(reason)
+    setup(cmdclass={"bdist_wheel": Wheel}, setup_requires=list(tools.TOOLS) if compiled else [])
 except builds.BuildError as error:
-    sys.exit(f"error: {error}")
+    sys.exit(f"error: {error}. Without {builds.VARIABLE}, the build is plain and needs no compiler.")

@@ -8,13 +8,17 @@ import subprocess
 import sys
 import tarfile
 import zipfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from subprocess import PIPE
 
 import pytest
+from click.testing import CliRunner
 
 from logeion import builds
-from logeion.builds import compiler
+from logeion.builds import cache, compiler, tools
 from logeion.cli.node import doctor
+from logeion.cli.node.compile import compile as compile_command
 from logeion.launcher import Launcher
 from tests.harness import type_errors
 from tests.harness.broker import running_broker
@@ -30,14 +34,20 @@ FILES = {
 }
 LOAD = "from logeion import builds; print(builds.load())"
 CALL = "from logeion.actors.hot import size; print(type(size).__name__, size())"
+CACHED = "taking the compiled code from the cache\nbuild: compiled\n"
 COMPILED = "compiled\nbuiltin_function_or_method 1\n"
 
 
 def python(folder: Path, *arguments: str, **variables: str) -> str:
-    environment = os.environ | {builds.VARIABLE: "", "CFLAGS": "-O0"} | variables
+    """Each folder has a cache of its own."""
+    environment = os.environ | {builds.VARIABLE: "", "CFLAGS": "-O0", "XDG_CACHE_HOME": f"{folder}/cache"} | variables
     command = [sys.executable, "-B", *arguments]
     done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True)
-    return done.stdout + done.stderr + ("FAILED" if done.returncode else "")
+    return done.stderr + done.stdout + ("FAILED" if done.returncode else "")
+
+
+def compiled(folder: Path, **variables: str) -> str:
+    return python(folder, "-m", "logeion.builds", **variables)
 
 
 def loaded(folder: Path, **variables: str) -> str:
@@ -74,7 +84,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     with tarfile.open(next(folder.glob("dist/*.tar.gz"))) as archive:
         archive.extractall(folder / "sdist")
     (source,) = folder.glob("sdist/*")
-    assert "build: compiled" in (said := make("wheel", source)), said
+    assert "FAILED" not in (said := make("wheel", source, LOGEION_BUILD="compiled")), said
     return next(source.glob("dist/*.whl"))
 
 
@@ -105,18 +115,31 @@ class TestACompiledWheel:
         assert reason in (said := loaded(tmp_path, LOGEION_BUILD="compiled")) and said.endswith("FAILED")
 
     def test_is_compiled_again_only_if_something_is_wrong(self, wheel, tmp_path):
-        assert python(unpacked(wheel, tmp_path), "-m", "logeion.builds") == "build: compiled\n"
-        assert "no C compiler" in python(tmp_path, "-m", "logeion.builds", CFLAGS="", CC="no-such-cc")
+        assert compiled(unpacked(wheel, tmp_path)) == "build: compiled\n"
+        assert "no C compiler" in compiled(tmp_path, CFLAGS="", CC="no-such-cc")
         builds.file_of("logeion.actors.hot", tmp_path / "logeion").unlink()
         assert "is missing" in loaded(tmp_path)
-        assert "compiling" in python(tmp_path, "-m", "logeion.builds")
+        assert "from the cache" in compiled(tmp_path, XDG_CACHE_HOME=str(wheel.parent.parent / "cache"))
         assert loaded(tmp_path) == COMPILED
 
-    def test_takes_the_compiled_code_of_its_checkout_unless_plain_is_asked_for(self, wheel, tmp_path):
-        assert "build: compiled" in make("wheel", unpacked(wheel, project(tmp_path)), CC="false")
-        make("wheel", tmp_path, LOGEION_BUILD="plain")
-        (plain,) = tmp_path.glob("dist/*-py3-none-any.whl")
-        assert not list(unpacked(plain, tmp_path / "site").rglob("*.so"))
+    def test_is_compiled_from_c_again_only_if_the_c_files_or_the_flags_differ(self, wheel, tmp_path):
+        shutil.copytree(wheel.parent.parent / "cache", unpacked(wheel, tmp_path) / "cache")
+        cold = tmp_path / "logeion/actors/cold.py"
+        cold.write_text(cold.read_text() + "# a comment\n")
+        assert compiled(tmp_path) == f"translating 1 modules to C\n{CACHED}"
+        assert "C files" in compiled(tmp_path, CFLAGS="-O0 -g")
+        assert compiled(tmp_path) == CACHED
+
+    def test_is_replaced_by_two_builds_at_once_beside_a_process_that_runs_it(self, wheel, tmp_path):
+        script = f"{LOAD}; {CALL}; input(); {CALL}"
+        command, cold = [sys.executable, "-BSuc", script], unpacked(wheel, tmp_path) / "logeion/actors/cold.py"
+        with subprocess.Popen(command, cwd=tmp_path, stdin=PIPE, stdout=PIPE, text=True, env={}) as running:
+            assert running.stdout.readline() + running.stdout.readline() == COMPILED
+            cold.write_text(cold.read_text().replace("= 1", "= 3"))
+            with ThreadPoolExecutor() as pool:
+                assert all(said.endswith("build: compiled\n") for said in pool.map(compiled, [tmp_path] * 2))
+            assert running.communicate("\n")[0] == "builtin_function_or_method 1\n"
+        assert loaded(tmp_path) == COMPILED.replace("1", "3")
 
     def test_is_accepted_by_pip_for_another_python_and_processor(self, wheel, tmp_path):
         other = ("--python-version=3.99", "--platform=linux_s390x", "--target=site", "--no-compile")
@@ -124,26 +147,87 @@ class TestACompiledWheel:
 
 
 @pytest.mark.second_tier
-@pytest.mark.parametrize(("cc", "reason"), [("no-such-cc", "no C compiler"), ("false", "the C compiler has failed")])
-def test_without_a_working_compiler_the_wheel_is_plain_and_says_why(tmp_path, cc, reason):
-    assert make("wheel", project(tmp_path), CC="no-such-cc", LOGEION_BUILD="compiled").endswith("C compiler\nFAILED")
-    make("wheel", tmp_path, CC=cc)
+def test_a_wheel_is_plain_unless_the_compiled_build_is_asked_for(wheel, tmp_path):
+    unpacked(wheel, project(tmp_path))
+    for cc, reason in (("no-such-cc", "no C compiler"), ("false", "the C compiler has failed")):
+        assert reason in (said := make("wheel", tmp_path, CC=cc, LOGEION_BUILD="compiled")) and said.endswith("FAILED")
+    make("wheel", tmp_path)
     (plain,) = tmp_path.glob("dist/*-py3-none-any.whl")
-    assert loaded(unpacked(plain, tmp_path / "site")).endswith(f"{reason})\nfunction 1\n")
+    assert not list(unpacked(plain, tmp_path / "site").rglob("*.so"))
+    assert loaded(tmp_path / "site") == "plain (nothing has been compiled)\nfunction 1\n"
 
 
-def test_a_later_attempt_to_compile_replaces_the_reason_of_a_plain_wheel(tmp_path):
-    compiler.mark_plain(project(tmp_path) / "logeion", "LOGEION_BUILD=plain")
-    said = python(tmp_path, "-m", "logeion.builds", "--fetch", CC="no-such-cc")
-    assert said.startswith("build: plain (there is no ")
-    assert said.removeprefix("build: plain (") in loaded(tmp_path)
+def test_scripts_get_the_plain_build_without_a_compiler(tmp_path):
+    said = python(project(tmp_path), "-m", "logeion.builds", "--fetch", CC="no-such-cc")
+    assert said.startswith("build: plain (there is no ") and "FAILED" not in said
+
+
+class TestTheCommand:
+    @pytest.fixture(autouse=True)
+    def package(self, tmp_path, monkeypatch):
+        monkeypatch.setattr(builds, "PACKAGE", project(tmp_path) / "logeion")
+        monkeypatch.setattr(os, "nice", lambda increment: 0)
+        monkeypatch.setenv("CFLAGS", "-O0")
+        monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+
+    def test_names_a_missing_compiler(self, monkeypatch):
+        monkeypatch.setenv("CC", "no-such-cc")
+        result = CliRunner().invoke(compile_command)
+        assert result.exit_code == 1 and "cannot compile: there is no " in result.output
+
+    def test_names_a_folder_that_it_cannot_write_before_it_begins(self, monkeypatch):
+        monkeypatch.setattr(compiler, "obstacle", str)
+        monkeypatch.setattr(os, "access", lambda path, mode: False)
+        assert f"{builds.PACKAGE} cannot be written" in CliRunner().invoke(compile_command).output
+
+    @pytest.mark.second_tier
+    def test_compiles_once_whatever_the_variable_says(self, tmp_path, monkeypatch):
+        require_tool("cc", "apt-get install gcc")
+        monkeypatch.setenv(builds.VARIABLE, "plain")
+        said = CliRunner().invoke(compile_command).output
+        assert "restart running nodes" in said and "while LOGEION_BUILD=plain is set" in said
+        assert loaded(tmp_path) == COMPILED
+        assert "compiled already" in CliRunner().invoke(compile_command).output
+
+
+class TestTheCache:
+    @pytest.fixture(autouse=True)
+    def folder(self, tmp_path, monkeypatch):
+        monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+        return tmp_path / "logeion/builds"
+
+    def test_keeps_only_the_newest_entries(self, folder):
+        for number in range(cache.ENTRIES_MAX + 2):
+            cache.put(str(number), {"a.so": b"%d" % number})
+            os.utime(folder / f"{number}.zip", (number, number))
+        assert len(list(folder.iterdir())) == cache.ENTRIES_MAX
+        assert [cache.get(name) for name in "12"] == [{}, {"a.so": b"2"}]
+
+    def test_gives_nothing_of_a_damaged_entry(self, folder):
+        cache.put("key", files := {"a.so": b"first" * 9, "b.so": b"second" * 9})
+        whole = (folder / "key.zip").read_bytes()
+        for at in range(len(whole)):
+            for damaged in (whole[:at], whole[:at] + bytes([whole[at] ^ 255]) + whole[at + 1 :]):
+                (folder / "key.zip").write_bytes(damaged)
+                assert cache.get("key") in ({}, files)
+
+    def test_is_not_used_if_another_user_can_write_to_it(self, folder, monkeypatch):
+        cache.put("key", {"a.so": b""})
+        folder.chmod(0o777)
+        assert not cache.get("key")
+        folder.chmod(0o700)
+        assert cache.get("key")
+        monkeypatch.setattr(os, "geteuid", lambda: folder.stat().st_uid + 1)
+        cache.put("other", {"a.so": b""})
+        assert not cache.get("key") and len(list(folder.iterdir())) == 1
 
 
 @pytest.mark.second_tier
 def test_a_struct_in_a_compiled_module_is_refused(tmp_path):
     (project(tmp_path) / "actors/cold.py").write_text("import msgspec\nclass Base(msgspec.Struct): ...\n")
     (tmp_path / "actors/hot.py").write_text("from .cold import Base\nclass Child(Base): ...\n")
-    said = python(tmp_path, "-m", "logeion.builds", CC="false", LOGEION_BUILD="compiled")
+    require_tool("cc", "apt-get install gcc")
+    said = compiled(tmp_path, LOGEION_BUILD="compiled")
     assert "the Struct Child must" in said and "Struct Base" not in said and said.endswith("mypyc has failed\nFAILED")
 
 
@@ -163,7 +247,7 @@ def test_what_a_host_lacks_is_named(monkeypatch, name, value, reason):
 
 
 def test_developers_have_the_mypyc_that_builds():
-    assert f"    mypy=={compiler.MYPY}\n" in (ROOT / "setup.cfg").read_text()
+    assert f"    mypy=={tools.MYPY}\n" in (ROOT / "setup.cfg").read_text()
 
 
 def test_the_log_and_the_doctor_name_the_build_that_runs(tmp_path):
@@ -173,6 +257,14 @@ def test_the_log_and_the_doctor_name_the_build_that_runs(tmp_path):
         mapped = Path(f"/proc/{broker.pids('gateway')[0]}/maps").read_text()
     assert found["node 1", "build"].found == str(build) and f"build: {build}" in broker.log.read_text()
     assert ("/_compiled/logeion." in mapped) == (build.name == "compiled")
+    is_advised = build.name == "plain" and builds.wanted() != "plain"
+    assert ("`logeion compile`" in found["node 1", "build"].advice) == is_advised
+    assert broker.log.read_text().count("`logeion compile`") == is_advised
+
+
+def test_only_a_build_that_is_plain_unasked_gets_advice():
+    assert "`logeion compile`" in builds.advice("plain (nothing has been compiled)")
+    assert builds.advice("compiled") == builds.advice(str(builds.available("plain"))) == ""
 
 
 def test_an_unknown_build_is_refused(tmp_path, monkeypatch):

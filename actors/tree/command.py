@@ -224,7 +224,8 @@ class Command:
         # The node starts all the same: its other ports serve, and it reads a replaced certificate without a restart.
         for warning in (*flaws(self.config), *doubts(self.config)):
             log.warning("%s", warning)
-        log.info("build: %s", builds.describe())
+        build = builds.describe()
+        log.info("build: %s", "; ".join(filter(None, (build, builds.advice(build)))))
         preload(self.config)
         trees = Restarts(TREES)
         served = False

@@ -21,7 +21,6 @@ VARIABLE = "LOGEION_BUILD"
 PACKAGE: Path = Path(__file__).parent.parent
 FOLDER = "_compiled"
 RECORD = "build.json"
-NOT_COMPILED = "not compiled at the installation"
 LIBRARY = "logeion._compiled.hot__mypyc"
 SUFFIX: str = EXTENSION_SUFFIXES[0]
 # The folders that mypyc sees. It copies constants and types also out of modules that it does not compile.
@@ -86,8 +85,6 @@ def flaw(package: Path = PACKAGE) -> str:
         record: dict[str, str] = json.loads((package / FOLDER / RECORD).read_bytes())
     except (OSError, ValueError):
         return "nothing has been compiled"
-    if "reason" in record:
-        return f"{NOT_COMPILED}: {record['reason']}"
     if record.get("suffix") != SUFFIX:
         return "the compiled code is for another Python or processor"
     if record.get("sources") != fingerprint(package):
@@ -102,11 +99,11 @@ def available(name: str = "") -> Build:
     if name == "plain":
         return Build("plain", f"{VARIABLE}=plain")
     if reason := flaw():
-        return _plain(name, reason)
+        return plain(name, reason)
     try:
         importlib.import_module(LIBRARY)
     except ImportError as error:
-        return _plain(name, f"the compiled code cannot be loaded: {error}")
+        return plain(name, f"the compiled code cannot be loaded: {error}")
     return Build("compiled")
 
 
@@ -118,7 +115,7 @@ def load(name: str = "") -> Build:
         if build.name == "compiled":
             # Compiled modules reach each other directly, so a process must have all of them or none.
             if early := sys.modules.keys() & modules():
-                build = _plain(name or wanted(), f"{min(early)} was imported before the build was chosen")
+                build = plain(name or wanted(), f"{min(early)} was imported before the build was chosen")
             else:
                 sys.meta_path.insert(0, _Finder())
         _loaded = build
@@ -133,7 +130,15 @@ def describe() -> str:
         return f"none ({error})"
 
 
-def _plain(asked: str, reason: str) -> Build:
+def advice(build: str) -> str:
+    """What to do about a build that ``describe`` has named. Empty if it is compiled, or plain on request."""
+    if build.startswith("plain") and f"{VARIABLE}=plain" not in build:
+        return "to save CPU, run `logeion compile` and restart the node"
+    return ""
+
+
+def plain(asked: str, reason: str) -> Build:
+    """Falls back to the plain build. Raises BuildError if the compiled build was asked for."""
     if asked == "compiled":
         raise BuildError(f"{VARIABLE}=compiled cannot be met: {reason}")
     return Build("plain", reason)

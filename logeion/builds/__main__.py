@@ -1,44 +1,41 @@
-"""Compiles the hot path of this installation or checkout, unless its compiled code is up to date."""
+"""Compiles this installation or checkout if it can, for scripts that also accept the plain build.
+
+Unlike `logeion compile`, it obeys LOGEION_BUILD, and fails only if that is `compiled`.
+"""
 
 from __future__ import annotations
 
 import argparse
-import contextlib
-import os
-import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 from logeion import builds
-from logeion.builds import compiler
+from logeion.builds import VARIABLE, Build, BuildError, compiler
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m logeion.builds", description=__doc__)
-    parser.add_argument("--fetch", action="store_true", help="have pip fetch mypyc into a temporary folder, if needed")
-    parser.add_argument("--keep", action="store_true", help="keep the C files and mypyc's ops.txt in build/mypyc/c")
+    parser.add_argument("--fetch", action="store_true", help="fetch mypyc into a temporary folder, if needed")
+    parser.add_argument("--keep", action="store_true", help="write the C files and mypyc's ops.txt to build/mypyc/c")
     options = parser.parse_args()
     try:
-        with tempfile.TemporaryDirectory(prefix="logeion-tools-") as folder:
-            if options.fetch and builds.describe() != "compiled" and not compiler.obstacle():
-                _fetch(folder)
-            build = compiler.build(builds.PACKAGE, Path("build/mypyc") if options.keep else None)
-        # The installer builds a plain wheel first. Its reason is outdated now.
-        if builds.flaw().startswith(builds.NOT_COMPILED):
-            with contextlib.suppress(OSError):  # the installation may be read-only
-                compiler.mark_plain(builds.PACKAGE, build.reason)
-        print("build:", build)
-    except builds.BuildError as error:
+        print("build:", _build(options.fetch, Path("build/mypyc") if options.keep else None))
+    except BuildError as error:
         sys.exit(f"error: {error}")
+    except KeyboardInterrupt:
+        sys.exit(130)
 
 
-def _fetch(folder: str) -> None:
-    """If pip fails, the build says that its tools are missing."""
-    options = ("--quiet", "--disable-pip-version-check", "--no-compile", "--only-binary=:all:", f"--target={folder}")
-    subprocess.call([sys.executable, "-m", "pip", "install", *options, *compiler.TOOLS])
-    sys.path.insert(0, folder)
-    os.environ["PYTHONPATH"] = folder
+def _build(fetch: bool, keep: Path | None) -> Build:
+    wanted = builds.wanted()
+    if wanted == "plain":
+        return Build("plain", f"{VARIABLE}=plain")
+    try:
+        if keep or not compiler.is_up_to_date(builds.PACKAGE):
+            compiler.build(builds.PACKAGE, fetch=fetch, keep=keep)
+    except BuildError as error:
+        return builds.plain(wanted, str(error))
+    return Build("compiled")
 
 
 if __name__ == "__main__":

@@ -1,150 +1,145 @@
-"""Compiles the modules of ``compiled.txt`` into ``_compiled/``: for setup.py, `make compile` and the installer."""
+"""Compiles the modules of ``compiled.txt`` into ``_compiled/``: for setup.py, `logeion compile` and `make compile`."""
 
 from __future__ import annotations
 
-import importlib.metadata
-import importlib.util
+import hashlib
 import json
 import os
 import platform
-import shlex
 import shutil
 import subprocess
 import sys
 import sysconfig
 import tempfile
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from logeion import builds
-from logeion.builds import FOLDER, LIBRARY, RECORD, VARIABLE, Build, BuildError
+from logeion.builds import FOLDER, LIBRARY, RECORD, BuildError, c_compiler, cache, progress, tools
+from logeion.builds.cache import Files
+from logeion.builds.commands import COMMAND_S, run
 
-MYPY = "2.5.0"
-# Of msgspec the build reads only the types. A node may run with another release.
-TOOLS: tuple[str, ...] = (f"mypy=={MYPY}", "msgspec==0.23.0", "setuptools>=77")
-# Where these tools have wheels. Elsewhere pip would try to build them, and its failure would end the installation.
+# Where mypy and its dependencies have wheels.
 _MACHINES = {"linux": ("x86_64", "aarch64"), "darwin": ("x86_64", "arm64")}
 _NEWEST_PYTHON = (3, 14)
-# Hidden symbols are called directly, and perf still names them. Without a PLT, a call of libpython saves a jump.
-_FLAGS = ("-O2", "-w", "-fPIC", "-fwrapv", "-DNDEBUG", "-fvisibility=hidden", "-fno-plt")
-_LINK = ("-bundle", "-undefined", "dynamic_lookup") if platform.system() == "Darwin" else ("-shared",)
-# Bounds the memory, also in a small container on a large host.
-_JOBS_MAX = 8
-_COMMAND_S = 1800
 
 
 def obstacle() -> str:
-    """Why nothing is to be compiled here. Empty if the compilation can begin."""
-    if builds.wanted() == "plain":
-        return f"{VARIABLE}=plain"
+    """Why this host cannot compile. Empty if it can."""
     if platform.machine() not in _MACHINES.get(sys.platform, ()):
         return f"there is no compiled build for {sys.platform} on {platform.machine()}"
     unusual = sys.implementation.name != "cpython" or sysconfig.get_config_var("Py_GIL_DISABLED")
     if unusual or sys.version_info[:2] > _NEWEST_PYTHON:
         return "there is no compiled build for this Python"
-    if not shutil.which(_cc()[0]):
-        return "there is no C compiler"
+    if not shutil.which(c_compiler.command()[0]):
+        return "there is no C compiler (Debian: apt-get install gcc python3-dev)"
     if not Path(sysconfig.get_path("include"), "Python.h").exists():
-        return "Python's headers are missing"
+        return "Python's headers are missing (Debian: apt-get install python3-dev)"
     return ""
 
 
-def build(package: Path, work: Path | None = None) -> Build:
-    """Compiles, unless the compiled code is up to date. The C files and mypyc's ops.txt stay in ``work``, if given.
-
-    A failure gives the plain build. It raises BuildError only if the environment asks for the compiled build.
-    """
-    wanted = builds.wanted()
-    if wanted != "plain" and _up_to_date(package):
-        return Build("compiled")
-    if not (reason := obstacle()):
-        print(f"compiling {len(builds.modules(package))} modules; {VARIABLE}=plain skips this", flush=True)
-        try:
-            with tempfile.TemporaryDirectory(prefix="logeion-build-") as scratch:
-                _compile(package, (work or Path(scratch)).absolute())
-            return Build("compiled")
-        except (BuildError, OSError, subprocess.TimeoutExpired) as error:
-            reason = str(error)
-    if wanted == "compiled":
-        raise BuildError(f"{VARIABLE}=compiled cannot be met: {reason}")
-    return Build("plain", reason)
-
-
-def mark_plain(package: Path, reason: str) -> None:
-    """Keeps the reason for `logeion doctor`, because pip hides the output of a build."""
-    shutil.rmtree(package / FOLDER, ignore_errors=True)
-    (package / FOLDER).mkdir()
-    (package / FOLDER / RECORD).write_text(json.dumps({"reason": reason}))
-
-
-def _up_to_date(package: Path) -> bool:
-    """The flags count too: a quick build with -O0 must not get into a wheel or a benchmark."""
+def is_up_to_date(package: Path) -> bool:
+    """The flags count too: a quick build with -O0 must not get into a benchmark."""
     if builds.flaw(package):
         return False
-    return json.loads((package / FOLDER / RECORD).read_bytes())["flags"] == _words("CFLAGS") and _loads(package)
+    return json.loads((package / FOLDER / RECORD).read_bytes())["flags"] == c_compiler.user_flags() and _loads(package)
 
 
-def _compile(package: Path, work: Path) -> None:
-    copy = _stage(package, work)
-    _run("mypyc", work, sys.executable, "-m", "logeion.builds.translation")
-    translated = json.loads((work / "extensions.json").read_text())
-    extensions: dict[str, list[str]] = translated["sources"]
-    includes = [*translated["includes"], sysconfig.get_path("include"), sysconfig.get_path("platinclude")]
-    flags = [*_FLAGS, *(f"-I{folder}" for folder in includes), *_words("CFLAGS")]
+def build(package: Path, *, fetch: bool = False, keep: Path | None = None) -> None:
+    """Compiles, or takes the result from the cache. Raises BuildError.
 
-    def compile_file(file: str) -> None:
-        _run("the C compiler", work, *_cc(), *flags, "-c", file, "-o", f"{file}.o")
-
-    def link(module: str) -> None:
-        objects, target = [f"{file}.o" for file in extensions[module]], str(builds.file_of(module, copy))
-        _run("the linker", work, *_cc(), *_LINK, *objects, *_words("LDFLAGS"), "-o", target)
-
-    (copy / FOLDER).mkdir()
-    files = [file for some in extensions.values() for file in some]
-    with ThreadPoolExecutor(min(os.cpu_count() or 1, _JOBS_MAX)) as pool:
-        list(pool.map(compile_file, sorted(files, key=lambda file: -(work / file).stat().st_size)))
-        list(pool.map(link, extensions))
-    # Running nodes have the old files mapped, so those are never written to. The record comes last.
-    shutil.rmtree(package / FOLDER, ignore_errors=True)
-    shutil.copytree(copy / FOLDER, package / FOLDER)
-    if not _loads(package):
-        raise BuildError("the compiled code cannot be loaded")
-    record = {"suffix": builds.SUFFIX, "sources": builds.fingerprint(copy), "flags": _words("CFLAGS")}
-    (package / FOLDER / RECORD).write_text(json.dumps(record))
+    ``fetch`` allows the download of mypyc. The C files and mypyc's ops.txt stay in the folder ``keep``.
+    """
+    if reason := obstacle():
+        raise BuildError(reason)
+    if not os.access(folder := package / FOLDER if (package / FOLDER).exists() else package, os.W_OK):
+        raise BuildError(f"{folder} cannot be written; compile as the user who installed Logeion")
+    try:
+        with tempfile.TemporaryDirectory(prefix="logeion-build-") as scratch:
+            work = (keep or Path(scratch, "work")).absolute()
+            sources, toolchain = _stage(package, work), c_compiler.identity()
+            keys = [cache.key(sources, toolchain)]
+            if keep or not (files := _cached(keys[0])):
+                extensions, includes = _translate(package, work, Path(scratch, "tools") if fetch else None)
+                # Most edits of modules that are not compiled leave the C files as they were.
+                keys.append(cache.key(_hashes_of_c(work), tools.MYPY, toolchain))
+                files = _cached(keys[1]) or c_compiler.make(work, extensions, includes)
+        _install(package, files, sources)
+    except OSError as error:
+        raise BuildError(str(error)) from error
+    for key in keys:  # also after a hit, so that an entry in use stays
+        cache.put(key, files)
 
 
-def _stage(package: Path, work: Path) -> Path:
-    """Copies all that mypyc may read. So neither other packages nor an edit during the build change the result."""
-    msgspec = importlib.util.find_spec("msgspec")
-    mypy = next(iter(importlib.metadata.distributions(name="mypy")), None)
-    if msgspec is None or mypy is None or mypy.version != MYPY:
-        raise BuildError(f"the build needs {' '.join(TOOLS)}")
+def _stage(package: Path, work: Path) -> str:
+    """Copies the source, so that an edit during the build changes nothing. Returns the copy's fingerprint."""
+    shutil.rmtree(work, ignore_errors=True)
     copy = work / "logeion"
-    shutil.rmtree(copy, ignore_errors=True)
     for source in builds.sources(package):
         target = copy / source.relative_to(package)
         target.parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(source, target)
     (copy / "__init__.py").touch()
-    shutil.copytree(Path(str(msgspec.origin)).parent, work / "msgspec", dirs_exist_ok=True)
-    return copy
+    return builds.fingerprint(copy)
+
+
+def _cached(key: str) -> Files:
+    if files := cache.get(key):
+        print("taking the compiled code from the cache", file=sys.stderr, flush=True)
+    return files
+
+
+def _translate(package: Path, work: Path, downloads: Path | None) -> tuple[dict[str, list[str]], list[str]]:
+    """Returns the C files of each extension module, and the folders of their headers."""
+    # With a fixed seed, the same source gives the same C files.
+    variables = {"PYTHONHASHSEED": "0", "PYTHONSAFEPATH": ""}
+    if not tools.are_installed():
+        if downloads is None:
+            raise BuildError(f"the build needs {' '.join(tools.TOOLS)}")
+        with progress.step("fetching mypyc"):
+            tools.fetch(downloads)
+        variables["PYTHONPATH"] = str(downloads)
+    with progress.step(f"translating {len(builds.modules(package))} modules to C"):
+        run("mypyc", work, sys.executable, "-m", "logeion.builds.translation", **variables)
+    translated = json.loads((work / "extensions.json").read_text())
+    return translated["sources"], translated["includes"]
+
+
+def _hashes_of_c(work: Path) -> list[tuple[str, str]]:
+    paths = sorted(work.glob("c/**/*.[ch]"))
+    return [(str(path.relative_to(work)), hashlib.sha256(path.read_bytes()).hexdigest()) for path in paths]
+
+
+def _install(package: Path, files: Files, sources: str) -> None:
+    """Running nodes have the old files mapped, and may import more of them. So each file is replaced by a rename.
+
+    A node that starts meanwhile finds no record, and runs plain.
+    """
+    folder = package / FOLDER
+    folder.mkdir(exist_ok=True)
+    (folder / RECORD).unlink(missing_ok=True)
+    for name, content in files.items():
+        _replace(folder / Path(name).name, content)
+    for path in folder.glob("*.so"):
+        if path.name not in files:
+            path.unlink(missing_ok=True)
+    if not _loads(package):
+        raise BuildError("the compiled code cannot be loaded")
+    record = {"suffix": builds.SUFFIX, "sources": sources, "flags": c_compiler.user_flags()}
+    _replace(folder / RECORD, json.dumps(record).encode())
+
+
+def _replace(path: Path, content: bytes) -> None:
+    unfinished = path.with_name(f"{path.name}.{os.getpid()}")
+    try:
+        with unfinished.open("wb") as file:
+            file.write(content)
+            file.flush()
+            os.fsync(file.fileno())  # after a power cut, the record must not name half a library
+        unfinished.replace(path)
+    finally:
+        unfinished.unlink(missing_ok=True)
 
 
 def _loads(package: Path) -> bool:
     command = [sys.executable, "-BESc", f"import {LIBRARY}"]
-    return not subprocess.run(command, cwd=package.parent, capture_output=True, timeout=_COMMAND_S).returncode
-
-
-def _run(what: str, work: Path, *command: str) -> None:
-    # With a fixed seed, the same source gives the same library.
-    environment = os.environ | {"PYTHONHASHSEED": "0", "PYTHONSAFEPATH": ""}
-    if subprocess.call(command, cwd=work, env=environment, stdin=subprocess.DEVNULL, timeout=_COMMAND_S):
-        raise BuildError(f"{what} has failed")
-
-
-def _cc() -> list[str]:
-    return _words("CC") or [next(filter(shutil.which, ("cc", "gcc", "clang")), "cc")]
-
-
-def _words(variable: str) -> list[str]:
-    return shlex.split(os.environ.get(variable, ""))
+    return not subprocess.run(command, cwd=package.parent, capture_output=True, timeout=COMMAND_S).returncode

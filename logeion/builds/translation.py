@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import gc
+import importlib.util
 import json
+import shutil
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -42,8 +45,12 @@ def plugin(version: str) -> type:
 
 
 def main() -> None:
+    gc.disable()  # this process frees little before its end
     from mypyc.build import mypycify
 
+    # mypyc sees no installed package, so none can change the result.
+    msgspec = importlib.util.find_spec("msgspec")
+    shutil.copytree(Path(str(msgspec and msgspec.origin)).parent, "msgspec")
     modules = builds.modules()
     Path("mypy.ini").write_text(_CONFIG.format(modules=",".join(modules)))
     files = [module.replace(".", "/") + ".py" for module in modules]

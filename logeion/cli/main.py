@@ -44,6 +44,7 @@ COMMANDS = {
     "actors": ("logeion.cli.actors.actors", "Show the actors of every node."),
     "profile": ("logeion.cli.admin.profile", "Keep the addresses and credentials of clusters."),
     "doctor": ("logeion.cli.node.doctor", "Check this host and the cluster, and say what to do."),
+    "compile": ("logeion.cli.node.compile", "Compile this installation, so that its nodes need less CPU."),
     "debug": ("logeion.cli.node.debug", "Collect what a bug report needs."),
     "config": ("logeion.cli.node.config", "Show the settings of a node and where each comes from."),
     "log": ("logeion.cli.node.log", "Read, check or repair a partition's files, without a broker."),

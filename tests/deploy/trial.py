@@ -20,7 +20,7 @@ from typing import Any
 import psutil
 import pytest
 
-from logeion.builds import compiler
+from logeion.builds import tools
 from tests.harness.in_process import run
 from tests.harness.polling import until
 from tests.harness.tools import ROOT, require_root, require_tool
@@ -83,8 +83,8 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (folder / "clone").mkdir()
     call("cp", "-a", *re.findall(r"^!(.*)", (ROOT / ".dockerignore").read_text(), re.M), folder / "clone", cwd=ROOT)
     built = shutil.copytree(folder / "clone", folder / "built", symlinks=True)
-    wanted = (f"{built}[schemas]", "wheel", *compiler.TOOLS)
-    call(sys.executable, "-m", "pip", "wheel", "-q", "-w", folder / "wheels", *wanted)
+    wanted = (f"{built}[schemas]", "wheel", *tools.TOOLS)
+    call("env", "LOGEION_BUILD=compiled", sys.executable, "-m", "pip", "wheel", "-q", "-w", folder / "wheels", *wanted)
     return folder
 
 

@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-
-from playwright.sync_api import Browser, sync_playwright
+from typing import TYPE_CHECKING
 
 from logeion.console import tokens
 from logeion.testing.clusters import Cluster
 from logeion.testing.running import Running
 from tests.harness.tools import require_tool
+
+if TYPE_CHECKING:
+    from playwright.sync_api import Browser
 
 FLAGS = [
     "--disable-gpu",
@@ -29,6 +31,8 @@ PHONE = {"width": 375, "height": 740}
 @contextmanager
 def chromium(loopback_name: str = "") -> Iterator[Browser]:
     """``loopback_name`` is a further name of 127.0.0.1."""
+    from playwright.sync_api import sync_playwright  # `make test` does not install it
+
     flags = [flag.replace("=MAP", f"=MAP {loopback_name} 127.0.0.1, MAP") for flag in FLAGS] if loopback_name else FLAGS
     path = require_tool("chromium", "apt-get install chromium")
     with sync_playwright() as driver, closing(driver.chromium.launch(executable_path=path, args=flags)) as browser:

@@ -42,7 +42,6 @@ class Reader:
             "TMPDIR": str(home),
             "PATH": f"{home}/bin:{TRINO.parent}:/usr/bin:/bin",
             "LANG": "C.UTF-8",
-            "LOGEION_BUILD": "plain",
             "LOGEION_NODE__GATEWAYS": "1",  # the README's tree is that of a machine with few cores
             "PIP_NO_INDEX": "1",
             "PIP_FIND_LINKS": str(WHEELS),

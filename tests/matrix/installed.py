@@ -56,7 +56,7 @@ def test_every_module_imports_from_the_wheel() -> None:
 
 
 def test_the_node_runs_the_build_of_this_part(broker: Broker) -> None:
-    build = os.environ.get("LOGEION_BUILD", "plain (not compiled at the installation: there is no C compiler)")
+    build = os.environ.get("LOGEION_BUILD", "plain (nothing has been compiled)")
     assert f"build: {build}" in broker.log.read_text()
     mapped = Path(f"/proc/{broker.pids('gateway')[0]}/maps").read_text()
     assert ("/_compiled/logeion." in mapped) == (build == "compiled")

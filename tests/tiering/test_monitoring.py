@@ -8,7 +8,6 @@ import subprocess
 
 import httpx
 import pytest
-from playwright.sync_api import expect
 
 import logeion
 from logeion.actors import messages as m
@@ -17,7 +16,6 @@ from logeion.actors.storage.tier_report import WAITING_MAX_MS, report
 from logeion.cli.generate import prometheus
 from logeion.log.config import COPY_LAG, NO_COPIES, TIERED
 from tests.actors.controller.controller_world import World
-from tests.console.pages import watched
 from tests.harness.browser import chromium
 from tests.harness.cluster import PATIENT, running_cluster
 from tests.harness.command import run_logeion
@@ -69,6 +67,10 @@ def test_the_alerts_fire_for_a_failing_store_and_a_stuck_upload_but_not_for_one_
 
 @pytest.mark.second_tier
 def test_sizes_and_a_failing_store_are_shown_and_the_process_runs_only_while_it_is_needed(tmp_path):
+    from playwright.sync_api import expect
+
+    from tests.console.pages import watched
+
     store = tmp_path / "store"
     store.mkdir()
     environment = PATIENT | {"LOGEION_TIERING__URL": store.as_uri()}

@@ -77,7 +77,7 @@ def load_build() -> None:
     try:
         builds.load()
     except builds.BuildError as error:
-        raise CliError(str(error), f"unset {builds.VARIABLE}, or compile: python -m logeion.builds --fetch") from None
+        raise CliError(str(error), f"unset {builds.VARIABLE}, or run: logeion compile") from None
 
 
 def _addresses(context: click.Context, option: click.Parameter, text: str) -> str:

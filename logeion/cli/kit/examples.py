@@ -127,6 +127,7 @@ profile set prod --ask sasl.password
 profile use prod  # for all later commands
 doctor  # this host and the cluster
 doctor --host-only --config node.toml
+compile  # then restart the node
 debug bundle report.zip
 config show --origin --config node.toml
 log dump logeion-data/orders-0 --records

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 
+from logeion import builds
 from logeion.actors.metadata.features import ON_DEMAND
 from logeion.addresses import is_loopback
 from logeion.cli.kit.common import count, size_text
@@ -25,7 +26,7 @@ Verdict = Literal["ok", "warning", "problem"]
 
 
 class Finding(NamedTuple):
-    """The result of one check. ``advice`` is empty if the verdict is "ok"."""
+    """The result of one check. With the verdict "ok", only a plain build has ``advice``."""
 
     where: str
     check: str
@@ -53,8 +54,11 @@ def of_host(where: str, host: HostFacts, *, has_data: bool = True) -> Iterator[F
         found += f", of which Logeion may use {host.allowed_cores}"
     advice = "answers are late at this load: stop other work, or add cores"
     yield _judged(where, "load", found, advice, warning=host.load > LOAD_A_CORE * host.cores)
-    advice = "no node starts here: unset LOGEION_BUILD, or compile with `python -m logeion.builds --fetch`"
-    yield _judged(where, "build", host.build, advice, problem=host.build.startswith("none"))
+    if host.build.startswith("none"):
+        advice = "no node starts here: unset LOGEION_BUILD, or run `logeion compile`"
+        yield Finding(where, "build", "problem", host.build, advice)
+    else:
+        yield Finding(where, "build", "ok", host.build, builds.advice(host.build))
     for file, until in host.certificates.items():
         days = -1 if until is None else (until - host.now) / 86_400
         state = "cannot be read" if until is None else "has expired" if days < 0 else f"lasts {days:.0f} more days"

@@ -59,9 +59,9 @@ source=$source${extras:+[$extras]}
 if [ ! -e "$release/complete" ]; then
     "$python" -m venv --clear "$release"
     "$release/bin/pip" install --quiet "$source"
-    # Compiles if the wheel has no code for this host, and the host has a compiler. A plain wheel stays plain, and
-    # older releases cannot compile.
-    if [ "${2%-py3-none-any.whl}" = "$2" ] && "$release/bin/python" -I -c 'import logeion.builds' 2> /dev/null; then
+    # Compiles if the wheel has no code for this host, the host has a compiler, and LOGEION_BUILD is not plain.
+    # Older releases cannot compile.
+    if "$release/bin/python" -I -c 'import logeion.builds' 2> /dev/null; then
         nice "$release/bin/python" -I -m logeion.builds --fetch
     fi
     touch "$release/complete"

@@ -14,7 +14,7 @@ import shutil
 import sys
 from pathlib import Path
 
-from logeion.builds import compiler
+from logeion.builds import tools
 from tests.deploy.containers.podman import HOME, IMAGE, call, podman
 from tests.harness.tools import ROOT, TOOLS
 
@@ -35,7 +35,7 @@ def fetch() -> None:
     setup.read(ROOT / "setup.cfg")
     [names] = re.findall(r"/src\[(.*)\]", (ROOT / "Dockerfile").read_text())
     extras = [setup["options.extras_require"][name] for name in names.split(",")]
-    wanted = [setup["options"]["install_requires"], *extras, *compiler.TOOLS]
+    wanted = [setup["options"]["install_requires"], *extras, *tools.TOOLS]
     text, stamp = "\n".join(wanted), PACKAGES / "requirements.txt"
     if not stamp.exists() or stamp.read_text() != text:
         print("downloading wheels", flush=True)

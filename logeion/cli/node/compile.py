@@ -1,0 +1,34 @@
+"""``logeion compile``: turns a plain installation into the compiled build."""
+
+from __future__ import annotations
+
+import os
+
+import click
+
+from logeion.cli.kit.common import CliError, check_system
+from logeion.cli.kit.terminal import say
+
+
+@click.command()
+def compile() -> None:
+    """Compile this installation, so that its nodes need less CPU.
+
+    This takes a minute or two. It needs a C compiler and Python's headers, and fetches mypyc into a temporary folder.
+    Running nodes go on, and use the compiled code after their next restart. Run it again after an upgrade.
+    """
+    check_system()
+    from logeion import builds
+    from logeion.builds import compiler
+
+    if compiler.is_up_to_date(builds.PACKAGE):
+        say(f"{builds.PACKAGE} is compiled already")
+    else:
+        os.nice(10)  # running nodes come first
+        try:
+            compiler.build(builds.PACKAGE, fetch=True)
+        except builds.BuildError as error:
+            raise CliError(f"cannot compile: {error}") from None
+        say(f"compiled {builds.PACKAGE}; restart running nodes to use it")
+    if os.environ.get(builds.VARIABLE) == "plain":
+        say(f"nodes run plain while {builds.VARIABLE}=plain is set")
