@@ -46,6 +46,7 @@ from thespian.actors import Actor  # noqa: E402
 from logeion import host  # noqa: E402
 
 from ..messages.exit_codes import EXIT_ORPHAN  # noqa: E402
+from . import quiet_start  # noqa: E402
 from .actor_loop import current_actor  # noqa: E402
 from .stdio import Outlet, missing_lines  # noqa: E402
 
@@ -92,6 +93,7 @@ def own_logging(section: LogSection, actor: str) -> None:
     handler = _Handler(sys.stderr)
     form = formatter(section.format, actor)
     handler.setFormatter(form)
+    handler.addFilter(quiet_start.is_shown)
     _root.addHandler(handler)
     outlet = getattr(sys.stderr, "buffer", None)
     if isinstance(outlet, Outlet):

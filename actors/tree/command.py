@@ -175,6 +175,11 @@ def say_failure(cause: str, hint: str) -> int:
     return EXIT_FAILED
 
 
+def log_build() -> None:
+    build = builds.describe()
+    log.info("build: %s", "; ".join(filter(None, (build, builds.advice(build)))))
+
+
 class Command:
     """One node: its tree of processes, and the watch over that tree."""
 
@@ -224,8 +229,7 @@ class Command:
         # The node starts all the same: its other ports serve, and it reads a replaced certificate without a restart.
         for warning in (*flaws(self.config), *doubts(self.config)):
             log.warning("%s", warning)
-        build = builds.describe()
-        log.info("build: %s", "; ".join(filter(None, (build, builds.advice(build)))))
+        log_build()
         preload(self.config)
         trees = Restarts(TREES)
         served = False

@@ -28,7 +28,7 @@ from logeion.wire.errors import ConfigError
 
 from ..messages.exit_codes import EXIT_FAILED
 from ..metadata.safety import defaults_for
-from ..runtime import stdio
+from ..runtime import quiet_start, stdio
 from ..runtime.object_store import check_store_settings
 from ..runtime.processes import end_descendants, reap
 from ..runtime.thespian_traps import keep_open, own_logging
@@ -40,6 +40,7 @@ from .command import (
     Command,
     complain,
     forget_ready,
+    log_build,
     outlives_terminal,
     preload,
     write_ready,
@@ -266,6 +267,10 @@ class _Parent:
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.set_wakeup_fd(self._wake_out)
         preload(self._children[0].config)
+        # A person reads the overview. A program, which waits for the ready file, gets the whole log.
+        if self._ready_file is None and self._children[0].config.log.level == "info":
+            log_build()
+            quiet_start.begin()
         for child in self._children:
             self._start(child)
         cause = self._watch()
@@ -367,6 +372,7 @@ class _Parent:
         if not self._announced:
             self._announced = True
             self._announce(details, time.monotonic() - self.began, self.directory)
+            quiet_start.end()
 
     def _collect(self) -> StartError | None:
         """Collect the node commands that have ended, and plan their restarts. Returns the cause if no restart helps."""

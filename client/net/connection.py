@@ -19,7 +19,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import NamedTuple, cast
 
-from logeion.addresses import canonical
+from logeion.addresses import canonical, is_loopback
 from logeion.wire.apis import APIS, DESCRIBE_TIERS, OWN_KEYS_FROM, ApiVersionsRequest, ApiVersionsResponse
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.copies import MIRROR_VERSION
@@ -560,6 +560,10 @@ def _said(cause: OSError) -> str:
     return os.strerror(cause.errno)  # asyncio's own words repeat the address
 
 
+START_A_BROKER = "start a broker with `logeion up`, or name a running broker with -b HOST:PORT"
+CHECK_THE_BROKER = "check that the broker runs and can be reached; name several brokers, so that one may be down"
+
+
 def _hint(cause: OSError, address: Address, learned_from: str) -> str:
     if learned_from != "bootstrap":
         return (
@@ -568,7 +572,7 @@ def _hint(cause: OSError, address: Address, learned_from: str) -> str:
         )
     if isinstance(cause, socket.gaierror):
         return f"check the spelling of {address.host!r}, or add it to the hosts file"
-    return "start a broker with `logeion up`, or name a running broker with -b HOST:PORT"
+    return START_A_BROKER if is_loopback(address.host) else CHECK_THE_BROKER
 
 
 _LENGTH = struct.Struct(">i")

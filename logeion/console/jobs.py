@@ -233,5 +233,5 @@ def _problems(runner: RunnerStatus) -> list[str]:
     if runner.state == "lost":
         return ["the runner has stopped reporting"]
     down = [instance for instance in runner.instances if instance.state in ("failed", "waiting")]
-    errors = [f"instance {instance.number} {instance.last_error}" for instance in down if instance.last_error]
+    errors = [f"instance {instance.number}: {instance.last_error}" for instance in down if instance.last_error]
     return [text for text in (runner.problem, *errors, runner.restart_error) if text]

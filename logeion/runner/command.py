@@ -115,5 +115,5 @@ class Runner:
             return False
         for instance in status.instances:
             if instance.state == "failed":
-                raise StartError(f"instance {instance.number} {instance.last_error}", "see the program's output above")
+                raise StartError(f"instance {instance.number}: {instance.last_error}", "see the program's output above")
         return len(status.instances) >= status.wanted

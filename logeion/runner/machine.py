@@ -133,7 +133,8 @@ class RunnerMachine:
             if known.state in ("failed", "finished"):
                 instance.state = known.state
             elif known.pid and known.number not in living:
-                instance.restarts, instance.last_error = known.restarts + 1, "ended with the runner's actors"
+                instance.restarts = known.restarts + 1
+                instance.last_error = "the process ended with the runner's actors"
         for number, its_incarnation in living.items():
             instance = self._instance(number)
             instance.state, instance.incarnation, instance.since = "starting", its_incarnation, now
@@ -196,7 +197,7 @@ class RunnerMachine:
             cause = f"{cause}, and is given up: {why}"
         else:
             instance.restarts, instance.due = instance.restarts + 1, now + pause
-        instance.last_error = words(cause)
+        instance.last_error = words(f"the process {cause}")
         self._effects.append(
             Say(f"instance {number} {cause}" + (f"; next start in {pause:g} s" if pause else ""), True)
         )
@@ -355,4 +356,6 @@ def _cause(status: int | None) -> str:
         return "has lost its keeper"
     if status > 0:
         return f"exited with {status}"
-    return f"was ended by {next((known.name for known in signal.Signals if known == -status), f'signal {-status}')}"
+    if status == -signal.SIGKILL:
+        return "was killed by SIGKILL (kill -9, or the host ran out of memory)"
+    return f"was killed by {next((known.name for known in signal.Signals if known == -status), f'signal {-status}')}"

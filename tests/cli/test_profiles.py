@@ -74,6 +74,12 @@ def prod_in_use(capsys, monkeypatch):
     assert run("profile", "use", "prod", capsys=capsys) == (0, "using prod at 127.0.0.2:1\n", "")
 
 
+def test_a_profile_whose_node_is_down_does_not_advise_another_cluster(prod_in_use, capsys):
+    for flags in ((), ("--profile", "test")):
+        said = run("topic", "ls", *flags, capsys=capsys)[2]
+        assert "try: check that the broker runs" in said and "logeion up" not in said
+
+
 def test_the_profile_in_use_counts_only_if_nothing_else_names_a_cluster(prod_in_use, capsys, monkeypatch):
     said = run("topic", "ls", capsys=capsys)[2]
     assert "127.0.0.2:1" in said and "the profile in use, prod, names this address" in said

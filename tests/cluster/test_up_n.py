@@ -84,6 +84,17 @@ def test_three_nodes_are_one_cluster_from_the_first_screen_on(several: Several) 
     assert several.stop() == 0
 
 
+def test_without_a_ready_file_the_log_begins_after_the_overview(several: Several) -> None:
+    several.launch(
+        [word for word in several.up(*several.flags) if word not in ("--ready-file", str(several.ready_file))]
+    )
+    screen = until(lambda: several.said() if "topic describe" in several.said() else None, READY_S, "the screen")
+    [line] = [line for line in screen.partition("nodes ready")[0].splitlines() if " INFO " in line]
+    assert "build: " in line
+    assert run_logeion("topic", "create", "later", "-b", re.findall(r"Kafka +([\d.:]+)", screen)[0]).returncode == 0
+    until(lambda: "topic later is created" in several.said(), 30.0, "the log line")
+
+
 def test_ctrl_c_at_a_terminal_reaches_all_processes_and_ends_in_order(several: Several) -> None:
     terminal, theirs = pty.openpty()
     several.launch(several.up(*several.flags), stdin=theirs, stdout=theirs, preexec_fn=lambda: os.login_tty(theirs))

@@ -1,6 +1,7 @@
 """Follows pages as a new user would, in a sandbox: with an empty home folder, a fresh clone, and the default ports.
 
 The arguments are the pages; `A+B` continues page A with B. The README's installation comes first.
+With `--git` before them, it installs from a git URL. With `--wheel`, it installs a wheel that was built before.
 Prints all that the user would see.
 """
 
@@ -140,6 +141,19 @@ def clone(folder: Path) -> Path:
     return folder
 
 
+def installation(source: str, folder: Path) -> list[pages.Command]:
+    """The commands that replace `pip install .`. The last one runs outside the clone."""
+    lines = {
+        "--git": [
+            "git init -q -b main && git add . && git -c user.name=reader -c user.email=reader@localhost commit -qm all",
+            "cd ~/hello",
+            f"pip install git+{folder.as_uri()}",
+        ],
+        "--wheel": ["pip wheel --no-deps --wheel-dir ~ .", "cd ~/hello", "pip install ~/logeion-*.whl"],
+    }
+    return [pages.Command(line, "") for line in lines[source]]
+
+
 def main(*names: str) -> None:
     home = sandbox.prepare()
     sandbox.run("ip", "link", "set", "lo", "up")
@@ -147,8 +161,11 @@ def main(*names: str) -> None:
     reader = Reader(home)
     readme = list(pages.steps((ROOT / "README.md").read_text()))
     installed = readme.index(INSTALL) + 1
+    install = [INSTALL]
+    if names[0].startswith("--"):
+        install, names = installation(names[0], home / "logeion"), names[1:]
     try:
-        reader.follow(readme[:installed])
+        reader.follow([*readme[: installed - 1], *install])
         # From here on, only the wheel that pip has built can be imported.
         shutil.rmtree(home / "logeion")
         for name in names:

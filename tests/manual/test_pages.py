@@ -30,6 +30,13 @@ def test_the_readme_the_tutorial_and_the_web_recipes_run_as_written(tmp_path: Pa
 
 @pytest.mark.release
 @pytest.mark.timeout(900)
+@pytest.mark.parametrize("source", ["git", "wheel"])
+def test_the_readme_runs_outside_the_checkout(tmp_path: Path, source: str) -> None:
+    follow(tmp_path, f"--{source}", "README.md")
+
+
+@pytest.mark.release
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", ["fastapi", "django"])
 def test_a_web_recipe_runs_alone_and_survives_an_outage(tmp_path: Path, name: str) -> None:
     follow(tmp_path, f"docs/recipes/{name}.md+tests/manual/{name}_outage.md")

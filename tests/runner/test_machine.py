@@ -80,7 +80,7 @@ def test_a_crash_loop_backs_off_lets_the_group_go_on_and_fails_alone() -> None:
     assert returns == 7 * [True] + 4 * [False]
     assert host.step(1000) == [] and host.states() == ["failed", "running"] and not host.machine.over
     error = host.machine.status().instances[0].last_error
-    assert error == "was ended by SIGSEGV, and is given up: it ended 11 times within 60 s"
+    assert error == "the process was killed by SIGSEGV, and is given up: it ended 11 times within 60 s"
 
 
 def test_the_exit_codes_0_and_78_are_final_and_end_the_runner_with_the_last_instance() -> None:
@@ -183,8 +183,8 @@ def test_an_instance_that_hangs_or_takes_too_much_is_killed_and_the_cause_is_kep
     assert set(host.step(0.1)) == {Stop(0, 101, force=True), Stop(1, 102, force=True)}
     host.end(0, None), host.end(1, None)
     assert [instance.last_error for instance in host.machine.status().instances] == [
-        "has made no progress for 5 s (the loop)",
-        "took 2 MB, more than --max-memory",
+        "the process has made no progress for 5 s (the loop)",
+        "the process took 2 MB, more than --max-memory",
     ]
 
 

@@ -159,7 +159,7 @@ def test_a_runner_whose_instances_have_all_failed_fails(broker: Broker, tmp_path
     (tmp_path / "script").chmod(0o755)
     with running_job(tmp_path, broker.bootstrap, "loop", ["./script"], "--max-restarts=2") as runner:
         assert runner.wait() == 1
-    assert "error: instance 0 exited with 127, and is given up: it ended 3 times within 60 s" in runner.tail()
+    assert "instance 0: the process exited with 127, and is given up: it ended 3 times within 60 s" in runner.tail()
     assert "Exec format error" in runner.log.read_text()
 
 

@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 from prompt_toolkit.document import Document
 
 from logeion.actors import messages as m
@@ -192,6 +193,14 @@ def test_long_and_hostile_names_fit_a_narrow_terminal():
     actor = row("coordinator/\x1b[2J" + "x" * 200 + "-17", last_error="boom\n" * 40, last_error_ms=0)
     lines = tree_lines(Tree(chaos=False, faults=[], nodes=[NodeTree(node=1, state="running", actors=[actor])]), 80, 24)
     assert all(line.cell_len <= 80 and line.plain.isprintable() for line in lines) and "x-17" in lines[2].plain
+
+
+def test_the_tree_shows_each_actor_below_its_parent():
+    family = {"supervisor/1": None, "worker/1.1": "supervisor/1", "node/1": "supervisor/1", "replica/a-0": "worker/1.1"}
+    actors = [replace(row(name), kind=name.partition("/")[0], parent=parent) for name, parent in family.items()]
+    lines = tree_lines(Tree(chaos=False, faults=[], nodes=[NodeTree(node=1, state="running", actors=actors)]), 80, 24)
+    names = [line.plain.partition("running")[0].rstrip() for line in lines[1:]]
+    assert names == ["node 1", "└ supervisor/1", "  ├ node/1", "  └ worker/1.1", "    └ replica/a-0"]
 
 
 def test_a_report_finds_what_is_lost_doubled_or_swapped_and_gives_each_gap_to_its_step():

@@ -67,15 +67,14 @@ def tree_lines(tree: Tree, width: int, height: int, jobs: Sequence[Job] = ()) ->
 
 
 def _node_rows(node: NodeTree) -> Iterator[_Row]:
-    """The row of a node also stands for its supervisor."""
     name = cell(f"node {node.node}", "bold")
     yield [name, state_cell(node.state), Text(), Text(), Text(), cell(size_text(node.memory), "bold")], "", node.error
-    workers = {actor.id for actor in node.actors if actor.kind == "worker"}
+    shown = {actor.id for actor in node.actors}
     children: dict[str | None, list[ActorDetail]] = {}
     for actor in node.actors:
-        if actor.kind != "supervisor":
-            children.setdefault(actor.parent if actor.parent in workers else None, []).append(actor)
-    children.get(None, []).sort(key=lambda actor: (actor.kind == "worker", actor.id))
+        children.setdefault(actor.parent if actor.parent in shown else None, []).append(actor)
+    for parent in (None, f"supervisor/{node.node}"):
+        children.get(parent, []).sort(key=lambda actor: (actor.kind == "worker", actor.id))
     yield from _actor_rows(children, None, "")
 
 

@@ -155,6 +155,7 @@ async def _plan(definition: MirrorDefinition, secrets: Secrets, target: Cluster)
 
 def _source_hint(error: Exception, exit_code: int, source: Source) -> str:
     """The usual hints name commands and options for this cluster."""
+    from logeion.client.net.connection import CHECK_THE_BROKER, START_A_BROKER
     from logeion.errors import SaslAuthenticationFailedError, SecurityDisabledError
 
     user = f"the user {source.sasl_plain_username}" if source.sasl_plain_username else "the mirror's user"
@@ -167,7 +168,8 @@ def _source_hint(error: Exception, exit_code: int, source: Source) -> str:
     if exit_code == NOT_FOUND:
         return "check the name; a pattern also covers topics that come later"
     hint: str = getattr(error, "hint", "")
-    return "check the address in --from, and that the source runs" if "`logeion up`" in hint else hint
+    is_down = START_A_BROKER in hint or CHECK_THE_BROKER in hint
+    return "check the address in --from, and that the source runs" if is_down else hint
 
 
 def _print_plan(name: str, plan: Plan, *, dry_run: bool) -> None:

@@ -21,6 +21,7 @@ from logeion.cli.kit.terminal import say
 
 SECRET, CONTAINER_SECRET = "/etc/logeion/cluster.secret", "/run/logeion/cluster.secret"
 CONTAINERS = ("node-1", "node-2", "node-3")
+BUILD_WHEEL = "LOGEION_BUILD=compiled pip wheel --no-deps"
 
 
 def _checked(context: click.Context, parameter: click.Parameter, hosts: tuple[str, ...]) -> tuple[str, ...]:
@@ -59,7 +60,7 @@ def systemd(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry
         nodes = _add(out, hosts, "install.sh", secure, registry_port)
     else:
         nodes = _create(out, hosts, secure, _for_systemd(out, hosts, secure, registry_port))
-    say(f"Put a wheel into the folder: pip wheel --no-deps --wheel-dir {_quoted(out)} CLONE_OF_LOGEION. Then:")
+    say(f"Put a wheel into the folder:\n  {BUILD_WHEEL} --wheel-dir {_quoted(out)} CLONE_OF_LOGEION\nThen:")
     for node, host in nodes.items():
         say(f"  {_quoted(out.absolute() / 'push.sh')} {node} root@{host}")
     _say_next(out, nodes, secure, add)
@@ -79,7 +80,7 @@ def ansible(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry
         rows = [layout.inventory_row(node, host) for node, host in enumerate(hosts, 1)]
         more = {"inventory.ini": "".join(["[logeion]\n", *rows]), "playbook.yml": template("playbook.yml")}
         nodes = _create(out, hosts, secure, _for_systemd(out, hosts, secure, registry_port) | more)
-    say("In that folder:\n  pip wheel --no-deps CLONE_OF_LOGEION\n  ansible-playbook -i inventory.ini playbook.yml")
+    say(f"In that folder:\n  {BUILD_WHEEL} CLONE_OF_LOGEION\n  ansible-playbook -i inventory.ini playbook.yml")
     _say_next(out, nodes, secure, add)
 
 

@@ -60,7 +60,12 @@ def again(command: str) -> str:
 
 def hint_for_no_connection(otherwise: str) -> str:
     """The hint ``otherwise``, which also says where an address comes from that the user has not typed."""
+    from logeion.client.net.connection import CHECK_THE_BROKER, START_A_BROKER
+
     profile, used = profiles.current(), profiles.in_use()
+    if profile.bootstrap:
+        # A profile names an existing cluster. `logeion up` would start another one.
+        otherwise = otherwise.replace(START_A_BROKER, CHECK_THE_BROKER)
     if _bootstrap_from(ParameterSource.ENVIRONMENT) and not profile.bootstrap:
         return f"{otherwise}; LOGEION_BOOTSTRAP in the environment names this address"
     if used and _bootstrap_from(ParameterSource.COMMANDLINE) and not profile.source:

@@ -1,4 +1,4 @@
-# Put one wheel of Logeion beside this file: pip wheel --no-deps CLONE_OF_LOGEION
+# Put one wheel of Logeion beside this file: LOGEION_BUILD=compiled pip wheel --no-deps CLONE_OF_LOGEION
 # Run the playbook again after a change of the wheel or the settings. It restarts one node at a time.
 - name: Install Logeion
   hosts: logeion
@@ -13,7 +13,7 @@
     - name: Find the wheel
       ansible.builtin.assert:
         that: logeion_wheels | length == 1
-        fail_msg: "Put exactly one wheel beside the playbook: pip wheel --no-deps CLONE_OF_LOGEION"
+        fail_msg: "Put exactly one wheel beside the playbook: LOGEION_BUILD=compiled pip wheel --no-deps CLONE_OF_LOGEION"
         quiet: true
 
     - name: Copy the files

@@ -9,7 +9,8 @@ fail() { echo "error: $*" >&2; exit 1; }
 node=$1 target=$2 python=${3:-python3}
 cd "$(dirname "$0")"
 set -- logeion-*.whl
-[ $# = 1 ] && [ -f "$1" ] || fail "put exactly one wheel into $PWD: pip wheel --no-deps CLONE_OF_LOGEION"
+[ $# = 1 ] && [ -f "$1" ] ||
+    fail "put exactly one wheel into $PWD: LOGEION_BUILD=compiled pip wheel --no-deps CLONE_OF_LOGEION"
 set -- "$1" "node-$node.toml" install.sh logeion.service cluster.secret
 [ ! -e "node-$node.files" ] || set -- "$@" "node-$node.files" $(cat "node-$node.files")
 [ ! -e tiering.keys ] || set -- "$@" tiering.keys

@@ -1,0 +1,24 @@
+"""Hides the routine log lines of a cluster's start, in this process and in all that are forked from it later."""
+
+from __future__ import annotations
+
+import logging
+import mmap
+
+# One byte that the forks share: 1 while lines are hidden.
+_flag: mmap.mmap | None = None
+
+
+def begin() -> None:
+    global _flag
+    _flag = mmap.mmap(-1, 1)
+    _flag[0] = 1
+
+
+def end() -> None:
+    if _flag is not None:
+        _flag[0] = 0
+
+
+def is_shown(record: logging.LogRecord) -> bool:
+    return record.levelno >= logging.WARNING or _flag is None or not _flag[0]
