@@ -3,7 +3,6 @@
 from pathlib import Path
 
 import pytest
-from mypy import api
 
 PROGRAM = """
 from typing import Literal, assert_type
@@ -26,6 +25,8 @@ Topic("t", value=Order())  # type: ignore[call-overload]
 
 @pytest.mark.second_tier
 def test_a_union_is_a_topics_type(monkeypatch: pytest.MonkeyPatch) -> None:
+    from mypy import api  # `make test` does not install it
+
     monkeypatch.chdir(Path(__file__).parents[2])
     said, errors, status = api.run(["--strict", "--follow-imports=silent", "-c", PROGRAM])
     assert not status, said + errors
