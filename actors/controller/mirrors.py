@@ -123,7 +123,7 @@ def _check(image: MetadataImage, mirror: MirrorChanged) -> None:
 
 
 def stop(image: MetadataImage, request: StopCopies) -> list[MetadataRecord]:
-    """The records of the new stops. A partition that is no longer the mirror's is left out."""
+    """The records of new stops and of progress. A partition that is no longer the mirror's is left out."""
     copies = {topic.topic_id for topic in copies_of(image, request.name)}
     records: list[MetadataRecord] = []
     for asked in request.stops:

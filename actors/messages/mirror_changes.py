@@ -16,7 +16,7 @@ class ChangeMirror(Message, frozen=True, kw_only=True):
 
 
 class StopCopies(Message, frozen=True, kw_only=True):
-    """Mirror process to Controller: store that these partitions of the mirror have stopped."""
+    """Mirror process to Controller: store that these partitions of the mirror have stopped, or their progress."""
 
     name: str
     stops: list[MirrorStop]

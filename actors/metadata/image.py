@@ -13,9 +13,10 @@ from typing import TypeVar
 import msgspec
 
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
+from logeion.wire.copies import MARK
 
 from .entry import MetadataEntry
-from .mirrors import MirrorChanged, MirrorDeleted, MirrorStop
+from .mirrors import CopyProgress, MirrorChanged, MirrorDeleted, MirrorStop
 from .safety import SAFETY, SAFETY_VERSION, Adopted, adopted, by_node
 from .security import AclChanged, CredentialChanged, QuotaChanged, SecurityImage, SecurityRecord
 from .tiers import TierEnded, TierRecord, TierRemoved, TierStarted
@@ -249,6 +250,7 @@ class MetadataImage:
         self.security: SecurityImage = SecurityImage()
         self.mirrors: dict[str, MirrorChanged] = {}
         self.mirror_stops: dict[Key, MirrorStop] = {}
+        self.copy_progress: dict[Key, CopyProgress] = {}
         # Snapshots keep this, because a voter's log may still have that mirror's records.
         self.last_deleted_mirror: MirrorDeleted | None = None
         # The tier ids by the ids of the tiered topics, and the pending removals by their tier ids.
@@ -319,6 +321,7 @@ class MetadataImage:
                     self.partition_count -= len(gone.partitions)
                     for partition in gone.partitions if self.mirror_stops else ():
                         self.mirror_stops.pop((gone.topic_id, partition), None)
+                    self._forget_progress(gone)
                     for state in gone.partitions.values() if self._indexed else ():
                         self._index(state, state.replicas, [])
                 if gone is not None and self._ids.get(gone.name) == gone.topic_id:
@@ -337,6 +340,10 @@ class MetadataImage:
             case MirrorDeleted():
                 self.mirrors.pop(record.name, None)
                 self.last_deleted_mirror = record
+            case MirrorStop(progress=CopyProgress() as progress):
+                self.copy_progress[record.topic_id, record.partition] = progress
+                if progress == CopyProgress():
+                    del self.copy_progress[record.topic_id, record.partition]
             case MirrorStop(state=""):
                 self.mirror_stops.pop((record.topic_id, record.partition), None)
             case MirrorStop():
@@ -419,6 +426,12 @@ class MetadataImage:
         topic = self.topic(record.name) if record.resource == "topic" else None
         if topic is not None:
             topic.changed = self.version
+            if record.key == MARK and not record.value:
+                self._forget_progress(topic)
+
+    def _forget_progress(self, topic: Topic) -> None:
+        for partition in topic.partitions if self.copy_progress else ():
+            self.copy_progress.pop((topic.topic_id, partition), None)
 
     def apply_all(self, records: Iterable[MetadataRecord]) -> None:
         """``apply`` in order."""
@@ -596,6 +609,8 @@ class MetadataImage:
         if self.last_deleted_mirror is not None:
             found.append(self.last_deleted_mirror)
         found += self.mirrors.values()
+        for (topic_id, partition), progress in self.copy_progress.items():
+            found.append(MirrorStop(topic_id=topic_id, partition=partition, progress=progress))
         found += self.mirror_stops.values()
         if self.last_removed_tier is not None:
             found.append(self.last_removed_tier)

@@ -32,13 +32,28 @@ class MirrorDeleted(MetadataEntry, frozen=True, kw_only=True):
     name: str
 
 
+class CopyProgress(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a partition's log cannot tell of its copy. The defaults are the careful guess, and are not stored."""
+
+    # The copy has not caught up with the source yet.
+    first: bool = False
+    # At this time the source's compaction had not touched what the copy still needs.
+    current_ms: int = 0
+    # The last range of offsets that the source deleted before its copy: the first one, and the one behind the last.
+    skipped: tuple[int, int] = (0, 0)
+
+
 class MirrorStop(MetadataEntry, frozen=True, kw_only=True):
     """Why a partition of this cluster is not copied further; without a ``state``, it may be copied again.
 
     This is stored because the source's evidence ages away. It outlives the deletion of the mirror.
+
+    A record with ``progress`` stores only that. It is written only for a partition that has not stopped, so a release
+    that does not know the field reads it as a change of nothing.
     """
 
     topic_id: str
     partition: int
     state: str = ""
     reason: str = ""
+    progress: CopyProgress | None = None

@@ -1,25 +1,30 @@
 """Copies the partitions of one mirror that this node leads. ``machine`` decides; this file sends the requests.
 
 One task reads the logs here, one follows the source's metadata, and one fetches from each broker of the source. That
-one appends an answer while it fetches the next, so it holds at most two answers.
+one appends an answer while it fetches the next, so it holds at most two answers. A task without work waits for
+``_wake``, or for the time of its next retry.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterable, Iterator
+import logging
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from itertools import groupby
 from typing import NamedTuple, cast
 
 from logeion.client.admin.copies import copy_records, error_of
-from logeion.client.errors import refusal
+from logeion.client.errors import ConnectError, refusal, said
 from logeion.client.net.cluster import METADATA, Cluster
 from logeion.wire import apis, errors
 from logeion.wire.fields import ZERO_UUID
 from logeion.wire.mirrors import PartitionStatus
 
+from ..metadata.mirrors import MirrorStop
 from .machine import Assigned, Copy, Step
+
+log: logging.Logger = logging.getLogger(__name__)
 
 FETCH, LIST_OFFSETS = 1, 2
 EARLIEST, LATEST = -2, -1
@@ -28,7 +33,9 @@ FETCH_BYTES, ALL_FETCHES_BYTES = 4 << 20, 32 << 20
 FETCH_WAIT_MS = 500
 # After an answer of fewer bytes the next fetch waits, so that single records do not cost two requests each.
 SMALL_BYTES, LINGER_S = 64 << 10, 0.01
-TICK_S, METADATA_S, APPEND_S = 0.1, 10.0, 10.0
+METADATA_S, APPEND_S = 10.0, 10.0
+# The pause after a request for ends or for metadata, so that the partitions that fail meanwhile share the next one.
+GATHER_S = 0.1
 # With a limit on bytes a second, one fetch takes the bytes of this time.
 BURST_S = 0.25
 
@@ -40,10 +47,21 @@ class Append(NamedTuple):
 
 
 class Copier:
-    """``assign`` and ``bytes_per_s`` (0 or None: no limit) may change while it runs."""
+    """``assign`` and ``bytes_per_s`` (0 or None: no limit) may change while it runs.
+
+    ``on_news`` is called when ``unstored`` has something.
+    """
 
     def __init__(
-        self, source: Cluster, target: Cluster, *, mirror: str, node: int, created_ms: int, now_ms: Callable[[], int]
+        self,
+        source: Cluster,
+        target: Cluster,
+        *,
+        mirror: str,
+        node: int,
+        created_ms: int,
+        now_ms: Callable[[], int],
+        on_news: Callable[[], None] = lambda: None,
     ) -> None:
         self.bytes_per_s: float | None = None
         self._source, self._target = source, target
@@ -53,6 +71,7 @@ class Copier:
         self._copies: dict[tuple[str, int], Copy] = {}
         self._fetchers: dict[int, asyncio.Task[None]] = {}
         self._debt_bytes = self._debt_at = 0.0
+        self._on_news, self._woken = on_news, asyncio.Event()
 
     def assign(self, partitions: Iterable[Assigned]) -> None:
         """Replaces the partitions to copy."""
@@ -63,6 +82,29 @@ class Copier:
                 self._copies[key].assigned = assigned
             else:
                 self._copies[key] = Copy(assigned, self._created_ms)
+        self._wake()
+
+    def unstored(self) -> list[MirrorStop]:
+        """The stops and the progress that the metadata log lacks."""
+        return [record for copy in self._copies.values() if (record := copy.unstored())]
+
+    def _wake(self) -> None:
+        """Lets each task look for work."""
+        self._woken.set()
+        self._woken = asyncio.Event()
+        if any(copy.unstored() for copy in self._copies.values()):
+            self._on_news()
+
+    async def _rest(self, times: Iterable[float] = ()) -> None:
+        """Waits for ``_wake``, at most until the first of these times."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout_at(min(times, default=None)):
+                await self._woken.wait()
+
+    def _start(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
+        task.add_done_callback(lambda _: self._wake())
+        return task
 
     def status(self) -> list[PartitionStatus]:
         """The progress of each assigned partition."""
@@ -70,7 +112,7 @@ class Copier:
 
     async def run(self) -> None:
         """Copies until it is cancelled. The errors of both clusters are retried, and shown in ``status``."""
-        tasks = [asyncio.create_task(self._read_logs()), asyncio.create_task(self._follow_metadata())]
+        tasks = [self._start(self._read_logs()), self._start(self._follow_metadata())]
         try:
             while True:
                 for task in (*tasks, *self._fetchers.values()):
@@ -79,18 +121,23 @@ class Copier:
                 self._fetchers = {broker: task for broker, task in self._fetchers.items() if not task.done()}
                 for copy in self._copies.values():
                     if copy.leader >= 0 and copy.leader not in self._fetchers and copy.step is not Step.STOPPED:
-                        self._fetchers[copy.leader] = asyncio.create_task(self._copy_from(copy.leader))
-                await asyncio.sleep(TICK_S)
+                        self._fetchers[copy.leader] = self._start(self._copy_from(copy.leader))
+                await self._rest()
         finally:
             await _cancel(*tasks, *self._fetchers.values())
 
-    def _due(self, step: Step, broker: int | None = None) -> list[Copy]:
-        now = self._now()
+    def _at(self, *steps: Step, broker: int | None = None) -> list[Copy]:
         copies = self._copies.values()
-        return [copy for copy in copies if copy.step is step and copy.due_at <= now and broker in (None, copy.leader)]
+        return [copy for copy in copies if copy.step in steps and broker in (None, copy.leader) and not copy.is_held]
+
+    def _due(self, *steps: Step, broker: int | None = None) -> list[Copy]:
+        now = self._now()
+        return [copy for copy in self._at(*steps, broker=broker) if copy.due_at <= now]
 
     async def _read_logs(self) -> None:
         while True:
+            while not self._due(Step.END, Step.TAIL):
+                await self._rest(copy.due_at for copy in self._at(Step.END, Step.TAIL))
             for step, read in ((Step.END, self._read_ends), (Step.TAIL, self._read_tails)):
                 if copies := self._due(step):
                     try:
@@ -98,17 +145,19 @@ class Copier:
                     except errors.LogeionError as error:
                         for copy in copies:
                             copy.target_failed(str(error), self._now())
-            await asyncio.sleep(LINGER_S if self._due(Step.TAIL) else TICK_S)
+            self._wake()
+            await asyncio.sleep(LINGER_S if self._due(Step.TAIL) else GATHER_S)
 
     async def _read_ends(self, copies: list[Copy]) -> None:
         if self._node not in self._target.metadata.brokers:
             await self._target.refresh(())
         asked = [apis.PartitionCopy(copy.assigned.topic_id, copy.assigned.partition) for copy in copies]
+        asked_ms = self._now_ms()
         for copy, result in zip(copies, await self._copy_records(asked, self._own_purpose), strict=True):
             if error := error_of(result):
                 copy.target_failed(str(error), self._now())
             elif copy.step is Step.END:
-                copy.found_end(result)
+                copy.found_end(result, asked_ms)
 
     async def _read_tails(self, copies: list[Copy]) -> None:
         def row(copy: Copy) -> apis.FetchPartition:
@@ -135,14 +184,17 @@ class Copier:
         all_at = 0.0
         while True:
             now = self._now()
-            copies = [copy for copy in self._copies.values() if copy.step is not Step.STOPPED and copy.due_at <= now]
+            copies = [copy for copy in self._copies.values() if copy.step is not Step.STOPPED]
             if now >= all_at:
                 all_at = now + METADATA_S
             else:
                 copies = [copy for copy in copies if copy.leader < 0]
-            if copies:
-                await self._locate(copies)
-            await asyncio.sleep(TICK_S)
+            if due := [copy for copy in copies if copy.due_at <= now]:
+                await self._locate(due)
+                self._wake()
+                await asyncio.sleep(GATHER_S)
+            else:
+                await self._rest([all_at, *(copy.due_at for copy in copies)])
 
     async def _locate(self, copies: list[Copy]) -> None:
         metadata, began = self._source.metadata, self._now()
@@ -151,7 +203,7 @@ class Copier:
         except errors.LogeionError as error:
             for copy in copies:
                 if copy.leader < 0:
-                    copy.source_failed(str(error), self._now(), began)
+                    copy.source_failed(source_error(error), self._now(), began)
             return
         for copy in copies:
             try:
@@ -167,15 +219,20 @@ class Copier:
         try:
             while any(copy.leader == broker and copy.step is not Step.STOPPED for copy in self._copies.values()):
                 await self._keep_rate()
-                if copies := self._due(Step.BOUNDS, broker):
-                    await self._read_bounds(broker, purpose, copies)
-                copies = self._due(Step.FETCH, broker)
-                appends = await self._read_batches(broker, purpose, copies) if copies else []
+                appends: list[Append] = []
+                if bounds := self._due(Step.BOUNDS, broker=broker):
+                    appends = await self._read_bounds(broker, purpose, bounds)
+                # A request must not name a partition twice, so a deletion goes alone.
+                if copies := [] if appends else self._due(Step.FETCH, broker=broker):
+                    appends = await self._read_batches(broker, purpose, copies)
                 if appends or appending.done():
                     await appending
+                if appends:
                     appending = asyncio.create_task(self._append(appends, purpose))
-                if sum(len(append.request.records) for append in appends) < SMALL_BYTES:
-                    await asyncio.sleep(LINGER_S if copies else TICK_S)
+                if not bounds and not copies:
+                    await self._rest(copy.due_at for copy in self._at(Step.BOUNDS, Step.FETCH, broker=broker))
+                elif sum(len(append.request.records) for append in appends) < SMALL_BYTES:
+                    await asyncio.sleep(LINGER_S)
             await appending
         finally:
             self._source.release(purpose)
@@ -214,9 +271,11 @@ class Copier:
         except errors.LogeionError as error:
             for copy in copies:
                 if copy.turn == turns[copy]:
-                    copy.source_failed(str(error), self._now(), began)
+                    copy.source_failed(source_error(error), self._now(), began)
+        if any(copy.turn != turn or copy.unstored() for copy, turn in turns.items()):
+            self._wake()
 
-    async def _read_bounds(self, broker: int, purpose: str, copies: list[Copy]) -> None:
+    async def _read_bounds(self, broker: int, purpose: str, copies: list[Copy]) -> list[Append]:
         async def offsets(timestamp: int) -> dict[Copy, int]:
             topics: dict[str, list[apis.ListOffsetsPartition]] = {}
             for (name, index), copy in by_name.items():
@@ -233,11 +292,18 @@ class Copier:
             }
 
         by_name = {(copy.assigned.topic, copy.assigned.partition): copy for copy in copies}
+        deletions = []
         with self._asking(copies) as counts:
             starts = await offsets(EARLIEST)
             for copy, end in (await offsets(LATEST)).items():
-                if copy in starts:
-                    copy.bounded(starts[copy], end)
+                if copy in starts and (request := copy.bounded(starts[copy], end)):
+                    deletions.append(Append(copy, copy.generation, request))
+                    where = f"mirror {self._mirror}: {copy.assigned.topic}-{copy.assigned.partition}"
+                    skipped = f"offsets {copy.position} to {starts[copy] - 1}"
+                    log.warning(
+                        "%s: the source deleted %s before their copy, which begins again behind them", where, skipped
+                    )
+        return deletions
 
     async def _read_batches(self, broker: int, purpose: str, copies: list[Copy]) -> list[Append]:
         def row(copy: Copy) -> apis.FetchPartition:
@@ -279,6 +345,15 @@ class Copier:
                 copy.appended(outcome)
             else:
                 copy.target_failed(outcome, self._now(), began)
+        if any(generation != copy.generation or copy.unstored() for copy, generation, _ in appends):
+            self._wake()
+
+
+def source_error(error: errors.LogeionError) -> str:
+    """The client's own advice for a broker that it cannot reach is about this cluster."""
+    if isinstance(error, ConnectError):
+        return f"{said(error)}; check that this broker runs, and that all nodes here reach this address"
+    return str(error)
 
 
 async def _fetch(

@@ -11,7 +11,7 @@ from logeion.client.net.cluster import Cluster
 from logeion.client.positions import by_topic
 from logeion.wire.errors import LogeionError
 
-LATEST = -1
+EARLIEST, LATEST = -2, -1
 
 Place = tuple[str, int]
 
@@ -38,13 +38,13 @@ async def ask_leaders(
 
 
 async def ends_of(
-    cluster: Cluster, places: Collection[Place], within_s: float, *, stable: bool = False
+    cluster: Cluster, places: Collection[Place], within_s: float, *, stable: bool = False, at: int = LATEST
 ) -> dict[Place, int]:
-    """The high watermarks that are told in time, or the last ``stable`` offsets."""
+    """The high watermarks that are told in time, or the last ``stable`` offsets. ``at`` may ask for the starts."""
     ends: dict[Place, int] = {}
 
     async def ask(node: int, led: list[Place]) -> None:
-        rows = await list_offsets(cluster, node, by_topic(led), LATEST, isolation=int(stable))
+        rows = await list_offsets(cluster, node, by_topic(led), at, isolation=int(stable))
         ends.update((place, row.offset) for place, row in rows.items() if not row.error_code and row.offset >= 0)
 
     await ask_leaders(cluster, places, ask, within_s)

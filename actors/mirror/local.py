@@ -14,16 +14,17 @@ from logeion.client.net.metadata import Metadata
 from logeion.wire.apis import MetadataResponse
 from logeion.wire.copies import CLIENT_ID
 from logeion.wire.errors import ConfigError, KafkaError, LogeionError
-from logeion.wire.mirrors import PAUSED, RUNNING, STOPS, MirrorDescription, PartitionStatus
+from logeion.wire.mirrors import PAUSED, RUNNING, MirrorDescription, PartitionStatus
 
 from .. import messages as m
 from ..gateway.core.cluster_view import ClusterView
 from ..gateway.core.requests import Deadline, ask_applied
-from ..metadata.mirrors import MirrorChanged, MirrorStop
+from ..metadata.features import MIRROR_OPTIONS, all_support
+from ..metadata.mirrors import CopyProgress, MirrorChanged, MirrorStop
 from ..node.admin.connections import UserCluster
 from ..node.monitor.peers import Peers
-from . import shares
-from .copier import Copier
+from . import shares, starts
+from .copier import Copier, source_error
 from .ends import Place, ends_of
 from .memory import Memory
 from .sync import Sync
@@ -31,8 +32,11 @@ from .sync import Sync
 log: logging.Logger = logging.getLogger(__name__)
 
 REQUEST_S = 15.0
-# The pauses between two looks: at the metadata, at the copier's stops, and at the ends of what is not being copied.
-FOLLOW_S, STOPS_S, ENDS_S = 0.05, 0.25, 2.0
+# The least time between two looks at the metadata, and between two requests to store stops and progress.
+FOLLOW_S, STORE_S = 0.05, 0.05
+# The pause between two looks at the ends of what is not being copied.
+ENDS_S = 2.0
+HOUR_S = 3600.0
 RESTART_S = 5.0
 STOPS_MAX = 1_000
 
@@ -72,6 +76,7 @@ class LocalMirror:
         self._source_ends: dict[Place, int] = {}
         self._failures: dict[str, str] = {}
         self._syncs = False
+        self._has_resting, self._has_news = asyncio.Event(), asyncio.Event()
 
     def fits(self, stored: MirrorChanged | None) -> bool:
         """Whether this object can go on with the mirror as it is stored now."""
@@ -119,7 +124,7 @@ class LocalMirror:
             state=self.stored.state,
             partitions=rows,
             problems=[*self._failures.values(), *(self.sync.problems if self._syncs else ())],
-            notes=self.sync.notes if self._syncs else [],
+            notes=[*starts.skipped(self._cluster.image, self.name), *self.sync.notes] if self._syncs else [],
         )
 
     async def run(self) -> None:
@@ -153,10 +158,17 @@ class LocalMirror:
                 recovered.cancel()
             await asyncio.sleep(RESTART_S)
 
+    async def _until(self, condition: Callable[[], bool]) -> None:
+        """The condition is checked after each change of the metadata."""
+        while not await self._cluster.wait_until(condition, HOUR_S):
+            pass
+
     async def _keep_following(self) -> None:
-        while True:
-            self._follow()
-            await asyncio.sleep(FOLLOW_S)
+        """One look. ``_keep`` repeats it."""
+        cluster, version = self._cluster, self._cluster.image.version
+        self._follow()
+        await asyncio.sleep(FOLLOW_S)
+        await self._until(lambda: cluster.image.version != version)
 
     def _follow(self) -> None:
         """Give the copier the partitions that this node leads, and their share of the limit."""
@@ -165,17 +177,22 @@ class LocalMirror:
             return
         self._followed, self._resting = image.version, []
         copied, in_all = [], 0
+        definition, stores = image.mirrors[self.name].definition, all_support(image, MIRROR_OPTIONS, 1)
         for leader, assigned in shares.partitions(image, self.name):
             rests = self.stored.state == PAUSED or (assigned.topic_id, assigned.partition) in image.mirror_stops
             in_all += not rests
             if leader == node and rests:
                 self._resting.append((assigned.topic, assigned.partition))
             elif leader == node:
-                copied.append(assigned)
+                stored = image.copy_progress.get((assigned.topic_id, assigned.partition), CopyProgress())
+                copied.append(
+                    assigned._replace(follow_start=definition.follow_start, stored=stored if stores else None)
+                )
+        if self._resting:
+            self._has_resting.set()
         if self._copier is not None:
-            limit = image.mirrors[self.name].definition.bytes_per_second
             self._copier.assign(copied)
-            self._copier.bytes_per_s = limit * len(copied) / max(in_all, 1)
+            self._copier.bytes_per_s = definition.bytes_per_second * len(copied) / max(in_all, 1)
 
     async def _copy(self) -> None:
         self._copier = copier = Copier(
@@ -185,8 +202,10 @@ class LocalMirror:
             node=self._cluster.node,
             created_ms=self.stored.created_ms,
             now_ms=self._cluster.system.true_ms,
+            on_news=self._has_news.set,
         )
         self._followed = -1
+        self._follow()
         try:
             await copier.run()
         finally:
@@ -194,53 +213,56 @@ class LocalMirror:
 
     def _new_stops(self) -> list[MirrorStop]:
         self._follow()
-        return [
-            MirrorStop(topic_id=topic.topic_id, partition=row.partition, state=row.state, reason=row.error)
-            for row in (self._copier.status() if self._copier else ())
-            if row.state in STOPS and (topic := self._cluster.image.topic(row.topic))
-        ]
+        return self._copier.unstored() if self._copier else []
 
     async def _store_stops(self) -> None:
         cluster = self._cluster
         while True:
-            await asyncio.sleep(STOPS_S)
+            while not self._new_stops():
+                self._has_news.clear()
+                await self._has_news.wait()
             # A node that was cut off judges by an old end of the log. So it first learns whether it still leads.
-            if self._new_stops() and await cluster.confirmation.confirm(REQUEST_S, began=cluster.loop.time()):
+            if await cluster.confirmation.confirm(REQUEST_S, began=cluster.loop.time()):
                 request = m.StopCopies(name=self.name, stops=self._new_stops()[:STOPS_MAX])
                 with contextlib.suppress(KafkaError):
                     await ask_applied(cluster, request, m.Recorded, Deadline(REQUEST_S))
                 self._follow()
+            await asyncio.sleep(STORE_S)
 
     async def _watch_ends(self) -> None:
         """The lag of a paused or stopped partition goes on growing."""
         while True:
+            await self._has_resting.wait()
             places = self._resting
             self._ends = await ends_of(self.target, places, REQUEST_S)
             self._source_ends = await ends_of(self.source, places, REQUEST_S) if places else {}
-            await asyncio.sleep(ENDS_S if places else STOPS_S)
+            if self._resting:
+                await asyncio.sleep(ENDS_S)
+            else:
+                self._has_resting.clear()
 
     async def _sync(self) -> None:
         """Wait until it is this node's turn, and return when the turn ends."""
         cluster = self._cluster
-        while shares.syncing_node(cluster.image) != cluster.node:
-            await asyncio.sleep(STOPS_S)
+        await self._until(lambda: shares.syncing_node(cluster.image) == cluster.node)
         sync = self.sync
         try:
             await self.source.start()
         except LogeionError as error:
             # The first round would tell this only after all its retries.
-            sync.problems = [f"at the source: {error}"]
+            sync.problems = [f"at the source: {source_error(error)}"]
         task = asyncio.create_task(sync.run())
+        turn = asyncio.create_task(self._until(lambda: shares.syncing_node(cluster.image) != cluster.node))
         self._syncs = True
         try:
-            while not task.done() and shares.syncing_node(cluster.image) == cluster.node:
-                await asyncio.wait([task], timeout=STOPS_S)
+            await asyncio.wait([task, turn], return_when=asyncio.FIRST_COMPLETED)
             if task.done():
                 task.result()
         finally:
             self._syncs = False
             task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
+            turn.cancel()
+            await asyncio.gather(task, turn, return_exceptions=True)
 
 
 def _fixed_part(stored: MirrorChanged) -> tuple[object, ...]:

@@ -4,8 +4,11 @@
      ▲                 │
      └─────────────────┘ an append has failed
 
-The log here is the only state that lasts. A copy begins by reading its own last batch, and fetches that batch from the
-source again. It repeats this comparison after each error and each change of the source's leader.
+A copy begins by reading its own last batch, and fetches that batch from the source again. It repeats this comparison
+after each error and each change of the source's leader. Beside the log, only its ``CopyProgress`` lasts.
+
+If the source deletes records before they are copied, the log here would get a hole. So the copy either stops, or
+deletes all that it has and begins again at the source's start: see ``_may_skip``.
 """
 
 from __future__ import annotations
@@ -22,19 +25,30 @@ from logeion.wire.copies import COPIED_PRODUCER
 from logeion.wire.errors import CorruptMessageError
 from logeion.wire.fields import ZERO_UUID
 
+from ..metadata.mirrors import CopyProgress, MirrorStop
+
 WAY_OUT = "delete the topic here to copy it again, or promote the mirror with --force"
 # Errors are shown once they have lasted this long. Each new topic and each change of a leader causes a few.
 SHOWN_AFTER_S = 1.0
+# Kafka Streams and Logeion's processors end the names of the topics that they purge with this.
+PURGED = "-repartition"
+# A compacted topic's progress is stored so often within its ``delete.retention.ms``, but not twice in the given time.
+STORES, STORE_MS = 16, 60_000
 
 
 class Assigned(NamedTuple):
-    """A partition that this node leads. ``delete_retention_ms`` is None unless its topic is compacted."""
+    """A partition that this node leads. ``delete_retention_ms`` is None unless its topic is compacted.
+
+    ``stored`` is None while the cluster has nodes that would not keep a progress.
+    """
 
     topic: str
     topic_id: str
     partition: int
     source_id: str
     delete_retention_ms: int | None = None
+    follow_start: bool = False
+    stored: CopyProgress | None = None
 
 
 class Step(Enum):
@@ -92,7 +106,7 @@ class Copy:
         self.position: int = -1  # the end after the appends that are under way
         self.tail_offset: int = -1
         self.source_end: int = -1
-        self._source_start = 0
+        self._source_start, self._told_start = 0, -1
         self._start = self._padded_to = self._trim_to = 0
         self._last: Fingerprint | None = None  # of the last batch with records
         self._empty = True  # the log here has no record
@@ -100,7 +114,10 @@ class Copy:
         self._inherited = True  # the log here is as an earlier run has left it
         self._compared = False
         # The source's compaction had not touched what the copy still needs at this time.
-        self._current_ms = created_ms
+        stored = assigned.stored or CopyProgress()
+        self._current_ms = max(created_ms, stored.current_ms)
+        self._first, self._skipped = stored.first, stored.skipped
+        self._level: int | None = None  # an end of the source that an answer has reached
         self._goal: tuple[int, int] | None = None  # an end of the source, and a time before it was told
         self._failures, self._failing_since = 0, 0.0
         self._error = self._stop = ""
@@ -108,7 +125,7 @@ class Copy:
     def status(self) -> mirrors.PartitionStatus:
         """The state is "copying" only while the source is known to continue the log here."""
         error = self._error if self._stop or self._failures else ""
-        working = mirrors.COPYING if self._compared else mirrors.STARTING
+        working = mirrors.COPYING if self._compared and self._first == self._stored_first else mirrors.STARTING
         return mirrors.PartitionStatus(
             topic=self.assigned.topic,
             partition=self.assigned.partition,
@@ -116,7 +133,39 @@ class Copy:
             end=self.end,
             source_end=self.source_end,
             error=error,
+            source_start=self._told_start,
         )
+
+    def unstored(self) -> MirrorStop | None:
+        """What the metadata log lacks: this copy's stop, or its progress."""
+        topic_id, partition, stored = self.assigned.topic_id, self.assigned.partition, self.assigned.stored
+        if self._stop:
+            return MirrorStop(topic_id=topic_id, partition=partition, state=self._stop, reason=self._error)
+        if stored is None:
+            return None
+        retention_ms = self.assigned.delete_retention_ms
+        is_old = retention_ms is not None and self._current_ms - stored.current_ms > max(
+            retention_ms // STORES, STORE_MS
+        )
+        if not is_old and (self._first, self._skipped) == (stored.first, stored.skipped):
+            return None
+        current_ms = 0 if retention_ms is None else self._current_ms
+        progress = CopyProgress(first=self._first, current_ms=current_ms, skipped=self._skipped)
+        return MirrorStop(topic_id=topic_id, partition=partition, progress=progress)
+
+    @property
+    def _stored_first(self) -> bool:
+        return self._first if self.assigned.stored is None else self.assigned.stored.first
+
+    @property
+    def is_held(self) -> bool:
+        """Whether a first copy waits until it is stored as one. Its successor could not tell that from the log."""
+        return self._first and self.position == 0 and not self._stored_first
+
+    @property
+    def _may_skip(self) -> bool:
+        """Whether the records here may go with the source's. Nobody relies on an unfinished or a purged copy."""
+        return self._first or self.assigned.follow_start or self.assigned.topic.endswith(PURGED)
 
     @property
     def fetch_offset(self) -> int:
@@ -129,8 +178,10 @@ class Copy:
         """Whether the log here has never had a record. Retention may also have left it empty."""
         return self._empty and (self._start == 0 or self.position == self._begun_at)
 
-    def found_end(self, log: PartitionCopied) -> None:
+    def found_end(self, log: PartitionCopied, asked_ms: int = 0) -> None:
         """The answer in the step END."""
+        if not log.end:
+            self._first, self._current_ms = True, max(self._current_ms, asked_ms)
         self.end = self.position = log.end
         self._start, self._padded_to = log.start, log.padded_to
         self._last, self._empty = None, log.padded_to >= log.end
@@ -168,15 +219,32 @@ class Copy:
         self._doubt()
         self.step = Step.BOUNDS
 
-    def bounded(self, start: int, end: int) -> None:
-        """The answer in the step BOUNDS."""
-        self.source_end = end
+    def bounded(self, start: int, end: int) -> PartitionCopy | None:
+        """The answer in the step BOUNDS. Returns the deletion that must come before a skip."""
+        self._told_start, self.source_end = start, end
         if end < self.position:
             self.stop(mirrors.TRUNCATED, f"the source's log ends at offset {end}, but the copy at {self.position}")
-        elif start > self.position and not self._is_new:
-            self.stop(mirrors.DELETED, f"the source deleted offsets {self.position} to {start - 1} before their copy")
+        elif start > self.position and not (self._is_new or self._may_skip):
+            self.stop(
+                mirrors.DELETED,
+                f"the source deleted offsets {self.position} to {start - 1} before their copy",
+                f"alter the mirror with --follow-start and resume it, or {WAY_OUT}",
+            )
         else:
             self._source_start, self.step = start, Step.FETCH
+            return self._skip(start) if start > self.position else None
+        return None
+
+    def _skip(self, start: int) -> PartitionCopy | None:
+        """The log is emptied first, and padded later. So no crash in between leaves a hole."""
+        if self.position or not self._first:
+            self._skipped = (self.position, start)
+        self._level = None
+        if self._empty:
+            return None
+        self._last, self._empty = None, True
+        self._start = self._padded_to = self.position
+        return PartitionCopy(self.assigned.topic_id, self.assigned.partition, self.position, trim_to=self.position)
 
     def fetched(self, records: memoryview, start: int, end: int, asked_ms: int, now_ms: int) -> PartitionCopy | None:
         """What to append of the source's answer, which has this log start and high watermark (-1: unknown)."""
@@ -198,10 +266,13 @@ class Copy:
         if self._empty:
             self._current_ms = max(self._current_ms, asked_ms)
         if end >= 0:
-            self.source_end = end
+            self._told_start, self.source_end = start, end
             self._goal = self._goal or (end, asked_ms)
-            self._check_goal()
-        return self._append(records, batches, start)
+        append = self._append(records, batches, start)
+        if self._level is None and 0 <= end <= self.position:
+            self._level = end
+        self._check_goal()
+        return append
 
     def _readable(self, records: memoryview) -> list[tuple[int, BatchHeader]]:
         """The whole batches before the first unreadable one. Stops the copy once it has come to that one."""
@@ -281,13 +352,15 @@ class Copy:
         return append
 
     def _beginning(self, source_start: int) -> int:
-        """Where the log here should start. Only padding and the deleted part of the first batch are trimmed.
+        """Where the log here should start. By default only padding and the deleted part of the first batch go.
 
         A crash may have come between the first append and its trim. The log then has only that one batch, behind
         its padding unless it begins at offset 0.
         """
-        if self._empty:
+        if self._empty or self.assigned.follow_start:
             return source_start
+        if self._start < self._skipped[1] <= source_start:
+            return self._skipped[1]  # the trim of a skip was lost with its leader
         last = self._last
         alone = last is not None and self._padded_to == last.header.base_offset
         untrimmed = alone and (self._start < self._padded_to or (self._inherited and self._start == 0))
@@ -299,6 +372,8 @@ class Copy:
         self._check_goal()
 
     def _check_goal(self) -> None:
+        if self._level is not None and self.end >= self._level:
+            self._first = False
         if self._goal is not None and self.end >= self._goal[0]:
             self._current_ms, self._goal = max(self._current_ms, self._goal[1]), None
 

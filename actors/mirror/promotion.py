@@ -22,7 +22,7 @@ from logeion.wire.mirrors import OpenTransaction, PartitionStatus, PromotionRepo
 
 from .. import messages as m
 from ..gateway.core.requests import Deadline, ask_applied
-from . import shares
+from . import shares, starts
 from .ends import Place, ask_leaders, ends_of
 from .service import Mirrors
 
@@ -106,6 +106,9 @@ class Orderly:
             PartitionStatus(topic=topic, partition=number, state=mirrors.PROMOTED, end=end, source_end=end)
             for (topic, number), end in sorted(ends.items())
         ]
+        notes += await starts.notes(
+            cluster.image, mirror.name, mirror.target, mirror.source, rows, self._deadline.left / 2
+        )
         checked = dict(Counter(row.topic for row in rows))
         report = PromotionReport(topics=list(checked), partitions=rows, notes=notes)
         return m.PromotionPrepared(report=report, mirror_id=mirror.stored.mirror_id, checked=checked)
@@ -203,6 +206,9 @@ async def forced(service: Mirrors, name: str, deadline: Deadline) -> m.Promotion
         "no leader here answered, so transactions may be aborted that are not listed": list(map(_name, unasked)),
     }
     problems[:0] = (f"{finding}: {_some(found)}" for finding, found in findings.items() if found)
+    known_rows = [last.get(_place(row), row) for row in rows]
+    found_notes = await starts.notes(service.cluster.image, name, mirror.target, source, known_rows, deadline.left / 2)
+    notes = list(dict.fromkeys([*notes, *found_notes]))
     # The report is not stored, and the answer with it may be lost.
     for finding in (*problems, *aborted):
         log.warning("forced promotion of mirror %s: %s", name, finding)

@@ -11,7 +11,9 @@ from logeion.log.batches.copies import adopted
 from logeion.log.disk.store import is_full
 from logeion.log.log import Log
 from logeion.wire import errors
+from logeion.wire.batch import read_header
 from logeion.wire.copies import COPIED_PRODUCER, MARK, RESTORE
+from logeion.wire.markers import build_marker
 
 from ..messages import AppendCopy, WriteMarker
 from .effects import Mail, Written
@@ -72,9 +74,30 @@ def _append(log: Log, writer: Writer, copy: Copy, now_ms: int) -> Written:
     if message.expected_end == end and (copy.records or message.pad_to > end):
         newest = log.active.newest()[0]
         timestamp = newest if newest >= 0 else now_ms
-        batches = adopted(copy.records, end=end, pad_to=message.pad_to, epoch=message.epoch, timestamp=timestamp)
+        markers = _last_markers(log, copy, timestamp)
+        records = memoryview(markers + bytes(copy.records)) if markers else copy.records
+        batches = adopted(records, end=end, pad_to=message.pad_to, epoch=message.epoch, timestamp=timestamp)
         writer.write_copy(batches, now_ms)
     return Written(log.end_offset, log.end_offset - 1, differs=message.expected_end != end)
+
+
+def _last_markers(log: Log, copy: Copy, timestamp: int) -> bytes:
+    """Aborts for the open transactions of a log whose records are all deleted, in the first offsets of a gap.
+
+    Their own markers may have been in that gap. No record is lost by this: a transaction that goes on at the source
+    begins anew with its next batch.
+    """
+    end = log.end_offset
+    if log.start_offset < end or log.producers.first_open() is None:
+        return b""
+    gap = range(end, read_header(copy.records).base_offset if copy.records else copy.message.pad_to)
+    opened = [(producer_id, state) for producer_id, state in log.producers.items() if state.transaction_start >= 0]
+    markers = []
+    for offset, (producer_id, state) in zip(gap, opened, strict=False):
+        epoch = max(state.coordinator_epoch, 0)
+        marker = build_marker(producer_id, state.epoch, commit=False, coordinator_epoch=epoch, timestamp=timestamp)
+        markers.append(offset.to_bytes(8, "big") + marker[8:])
+    return b"".join(markers)
 
 
 def _read_only(topic: str, mirror: str) -> errors.KafkaError:
@@ -111,7 +134,8 @@ def padded_to(log: Log) -> int:
     """An offset below which the log has only empty batches. Raises ``StorageError``."""
     if log.local_start > log.start_offset:
         return log.start_offset
-    batches = (header for segment in log.segments.values() for _, header in segment.walk(0))
+    firsts = ((segment, segment.locate(max(log.start_offset, segment.base))) for segment in log.segments.values())
+    batches = (header for segment, first in firsts if first is not None for _, header in segment.walk(first[0]))
     for number, header in enumerate(batches):
         if header.count or number == HEADERS:
             return max(header.base_offset, log.start_offset)

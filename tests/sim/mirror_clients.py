@@ -13,7 +13,7 @@ from logeion.client.net.cluster import Cluster
 from logeion.wire import apis, errors, mirrors
 from logeion.wire.records import Record, build_batch
 from tests.sim.mirror_judge import MIRROR, OWN_KEY, entry_of
-from tests.sim.mirror_source import BROKERS
+from tests.sim.mirror_source import BROKERS, IDEMPOTENT
 from tests.sim.transaction_clients import FETCH, INIT, PRODUCE
 from tests.sim.world.client_loop import ClientLoop
 from tests.sim.world.engine import Violated
@@ -63,7 +63,11 @@ class Operator(Person):
     async def create(self) -> None:
         source = mirrors.Source(",".join(f"host-{number}:9092" for number in BROKERS))
         definition = mirrors.MirrorDefinition(
-            name=MIRROR, source=source, source_cluster_id="source", bytes_per_second=self.world.plan.bytes_per_s
+            name=MIRROR,
+            source=source,
+            source_cluster_id="source",
+            bytes_per_second=self.world.plan.bytes_per_s,
+            follow_start=self.world.plan.follow_start,
         )
         # ``create_mirror`` would draw an id that the seed does not decide.
         await self.admin._command(mirrors.Create(self.world.fresh_id(), definition, mirrors.Secrets()))
@@ -82,6 +86,9 @@ class Operator(Person):
             # A recreated topic's new partitions do not follow.
             indexes = range(len(self.world.partitions(TOPIC) if stopped else self.source.logs))
             late = {index: why for index in indexes if index not in stopped and (why := self.judge.shortfall(index))}
+            late |= {
+                index: "is a first copy" for index in indexes if index not in stopped and self.judge.is_first(index)
+            }
             if late and self.now < until:
                 continue
             shown = await self.admin.describe_mirror(MIRROR)
@@ -138,6 +145,7 @@ class Application(Person):
         topic = apis.TopicProduceData(name=TOPIC, partition_data=[data])
         request = apis.ProduceRequest(acks=-1, timeout_ms=900, topic_data=[topic])
         await self._ask(index, PRODUCE, request, lambda answer: answer.responses[0].partition_responses[0])
+        self.judge.acknowledged(index, record)
 
     async def intrude(self, index: int) -> None:
         with contextlib.suppress(errors.PolicyViolationError):
@@ -145,14 +153,21 @@ class Application(Person):
         self.world.count("write refused")
 
     async def write(self) -> None:
-        """A new idempotent producer's first batches. The judge of the replicas checks what is acknowledged."""
+        """A new idempotent producer's first batches, and perhaps the next one of the source's producer."""
         granted = await self._ask(0, INIT, apis.InitProducerIdRequest(transactional_id=None), lambda answer: answer)
         producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
         for index in range(len(self.world.partitions(TOPIC))):
+            entries = self.source.logs[index].history.entries
+            sent = sum(len(entry.records) for entry in entries if entry.producer == IDEMPOTENT)
             try:
-                await self._produce(index, base_sequence=0, **producer)
+                # Under one id, the survivor's batch would pass for a repeat of the new producer's last one.
+                for sequence in range(sent + 1 if self.world.plan.survivor and sent < 8 else 1):
+                    await self._produce(index, base_sequence=sequence, **producer)
+                if self.world.plan.survivor:
+                    await self._produce(index, base_sequence=sent, producer_id=IDEMPOTENT, producer_epoch=0)
+                    self.world.count("producer outlives the failover")
             except errors.KafkaError as error:
-                raise Violated(f"M2: a new producer gets {error.name} after the promotion") from error
+                raise Violated(f"M2: a producer gets {error.name} after the promotion") from error
 
     async def read(self) -> None:
         """All partitions, as a read_committed consumer does."""

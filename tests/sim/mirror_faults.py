@@ -26,7 +26,7 @@ class SourceLoad:
     def begin(self) -> None:
         for _ in range(self.world.settings.partitions):
             log = self.source.grow(self.chance.choice((0, 0, 0, 40, 2**32)))
-            self.burst(log, self.chance.choice((0, 3, 10)))
+            self.burst(log, 30 if self.plan.trap == "retention" else self.chance.choice((0, 3, 10)))
             if self.chance.random() < 0.3:
                 log.trim(self.chance.randint(log.history.start, log.history.end))
         self._go_on()
@@ -111,10 +111,18 @@ class MirrorFaults(StepFaults):
         elif trap == "deletion":
             self.load.burst(log, 2)
             log.trim(log.history.end - chance.choice((0, 1)))
+        elif trap == "retention":
+            self._retain(log)
         else:
             self.source.stop()
             self.engine.after(chance.uniform(0.0, 1.0), self.source.start)
         self.load.burst(log, chance.choice((0, 2, 12)))
+
+    def _retain(self, log: SourceLog) -> None:
+        copied = self.world.mirror.ledgers[self.source.logs.index(log)].end
+        log.trim(min(max(copied, log.history.start) + self.chance.choice((0, 1, 5, 15)), log.history.end))
+        if not self.load.stopped:
+            self.engine.after(self.chance.uniform(0.1, 0.6), self._retain, log)
 
     # The mirror
 

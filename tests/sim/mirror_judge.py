@@ -1,11 +1,13 @@
 """What must hold of a mirror (M1 to M7). The judge knows committed bytes, and all that the source has ever held.
 
 M1  A copy is the beginning of one history of its source, with the same records at the same offsets. It lacks only a
-    deleted beginning, and what compaction has removed without harm. Nothing is deleted from it.
-M2  No client writes before the promotion. Afterwards each batch of a new producer is stored, and nothing is copied
-    behind it.
+    deleted beginning, and what compaction has removed without harm. Nothing is deleted from it, unless it follows
+    the source's start, or is a first copy that the source's start has passed.
+M2  No client writes before the promotion. Afterwards each batch of a new producer or of one of the source is stored,
+    and nothing is copied behind it.
 M3  No batch and no committed offset has a leader epoch of the source. No group's offset is beyond the copy.
-M4  A partition stops only for the reason that its state names. Any other one catches up once the faults end.
+M4  A partition stops only for the reason that its state names, and no first copy stops for deleted records. Any other
+    one catches up once the faults end.
 M5  Without force, a promotion finds a quiet source and no open transaction. All records and the group's offsets are
     here by then, and the deleted beginning is trimmed.
 M6  After a promotion no transaction stays open, and a read_committed reader gets exactly the committed records.
@@ -63,6 +65,10 @@ class Ledger:
     copied: list[Entry] = field(default_factory=list)
     own: list[Entry] = field(default_factory=list)
     position: int = -1
+    trimmed: int = 0
+    # Whether all its records are deleted, and the producers whose open transactions went with them.
+    is_emptied: bool = False
+    unended: set[int] = field(default_factory=set)
 
     @property
     def end(self) -> int:
@@ -116,6 +122,10 @@ class MirrorJudge:
         mirror = self.world.judge.image.mirrors.get(MIRROR)
         return mirror is not None and mirror.state == mirrors.PROMOTED
 
+    def is_first(self, index: int) -> bool:
+        """Whether the metadata log has this partition as a first copy."""
+        return any(progress.first for key, progress in self.world.judge.image.copy_progress.items() if key[1] == index)
+
     def shortfall(self, index: int) -> str:
         """Why this partition is no whole copy of the source as it is now; empty if it is one."""
         ledger, history = self.ledgers[index], self.source.logs[index].history
@@ -136,6 +146,10 @@ class MirrorJudge:
 
     def _enter(self, truth: Truth, entry: Entry) -> None:
         ledger, where = self.ledgers[truth.key[1]], f"offset {entry.base} of {truth.directory}"
+        if ledger.is_emptied and not ledger.own:
+            entry = self._after_emptying(ledger, entry, self.source.logs[truth.key[1]].history)
+        if entry.control:
+            ledger.unended.discard(entry.producer)
         found = [difference([*ledger.copied, entry], history) for history in self.source.logs[truth.key[1]].histories]
         key = entry.records[0].key if entry.records else None
         if key == OWN_KEY or (key == ABORT and self.is_promoted and (ledger.own or all(found))):
@@ -151,15 +165,40 @@ class MirrorJudge:
             ledger.copied.append(entry)
             self.world.count("padded" if not entry.records else "marker copied" if entry.control else "copied")
 
+    def _after_emptying(self, ledger: Ledger, entry: Entry, history: History) -> Entry:
+        """An emptied copy may begin again behind a gap. Aborts of its open transactions count as padding there."""
+        opened = ledger.unended | outcomes(ledger.copied)[1].keys()
+        is_gone = entry.base < history.start or entry.base in history.compacted
+        is_abort = entry.producer in opened and [record.key for record in entry.records] == [ABORT]
+        if entry.records and not (is_abort and is_gone and not self.is_promoted):
+            ledger.is_emptied = False
+            return entry
+        if opened and entry.producer < 0 and entry.base < history.start:
+            raise Violated(f"M6: the gap at {entry.base} leaves the transactions of {sorted(opened)} open")
+        ledger.copied, ledger.unended = [Entry(0, ledger.end, [])], opened - ({entry.producer} if is_abort else set())
+        self.world.count("aborted in a gap" if is_abort else "padded behind deleted records")
+        return Entry(entry.base, entry.next, [])
+
+    def acknowledged(self, index: int, record: Record) -> None:
+        """A client's record is acknowledged."""
+        if not any(own.value == record.value for entry in self.ledgers[index].own for own in entry.records):
+            raise Violated(f"M2: the acknowledged record {record.value!r} is not in partition {index}")
+
     def trimming(self, truth: Truth, offset: int) -> None:
-        """Only the first batch with records may lose some, which the source has deleted."""
-        copied = self.ledgers[truth.key[1]].copied
+        """By default only the first batch with records may lose some, which the source has deleted."""
+        ledger = self.ledgers[truth.key[1]]
+        copied, known, ledger.trimmed = ledger.copied, ledger.trimmed, max(ledger.trimmed, offset)
+        ledger.is_emptied |= offset == ledger.end
         if self.world.plan.compacted:
             # Compaction here may have removed all other batches.
             newest = table_of(outcomes(copied)[0]).values()
             copied = [entry for entry in copied if any(record in newest for record in entry.records)]
         first = next((entry for entry in copied if entry.records), None)
         deleted = max(history.start for history in self.source.logs[truth.key[1]].histories)
+        skips = offset == ledger.end < deleted and self.is_first(truth.key[1])
+        if offset <= known or skips or (offset <= deleted and self.world.plan.follow_start):
+            self.world.count("first copy begun again" if skips else "start followed" if offset > known else "trimmed")
+            return
         if offset > deleted or (first is not None and offset >= first.next):
             raise Violated(f"M1: {truth.directory} deletes copied records below {offset}")
         self.world.count("trimmed inside a batch" if first and offset > first.base else "trimmed")
@@ -189,7 +228,7 @@ class MirrorJudge:
             # A request that names the topic cannot tell a recreation from a truncation.
             mirrors.TRUNCATED: len(log.histories) > 1,
             mirrors.RECREATED: len(log.histories) > 1 and trap == "recreation",
-            mirrors.DELETED: log.history.start > ledger.end,
+            mirrors.DELETED: log.history.start > ledger.end >= log.level and not self.world.plan.follow_start,
             mirrors.COMPACTED: log.history.compacted and trap == "expiry",
         }
         self.world.note(f"partition {stop.partition} stops: {stop.reason}")
@@ -227,7 +266,9 @@ class MirrorJudge:
         if not self.report.topics or any("not listed" in problem for problem in self.report.problems):
             return
         for index, ledger in self.ledgers.items():
-            for first, *_ in outcomes(ledger.copied)[1].values():
+            for producer, (first, *_) in outcomes(ledger.copied)[1].items():
+                if producer in ledger.unended:
+                    continue
                 base = _by_offset(ledger.copied)[first.offset][0].base
                 if (index, base) not in listed:
                     raise Violated(f"M6: the transaction at {base} of partition {index} is not in {self.report}")

@@ -6,6 +6,7 @@ It shares only the wire codec with Logeion, and can do what a healthy Logeion ne
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Iterable, Sequence
 from itertools import count
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -104,6 +105,8 @@ class SourceLog:
         # The group's offset, and all that it has had.
         self.position = -1
         self.positions: set[int] = set()
+        # The lowest high watermark that an answer has reached. A copy below it has never caught up.
+        self.level: float = math.inf
 
     @property
     def history(self) -> History:
@@ -357,6 +360,8 @@ class Broker(AsyncProcess):
             return apis.PartitionData(asked.partition, code or errors.OffsetOutOfRangeError.code, -1)
         end, whole = log.high_watermark, chance.choice((1, 3, 20))
         found = [entry for entry in log.entries if asked.fetch_offset < entry.next <= end]
+        if len(found) <= whole:
+            log.level = min(log.level, end)
         data = [entry.encode() for entry in found[: whole + 1]]
         data[whole:] = [batch[: chance.randrange(len(batch))] for batch in data[whole:]]
         return apis.PartitionData(asked.partition, 0, end, log.stable, log.history.start, records=b"".join(data))

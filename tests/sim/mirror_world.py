@@ -53,6 +53,7 @@ class Plan(NamedTuple):
     """What a world's source is like, and what its operator does."""
 
     # "truncation", "recreation", "deletion" of unread records, "expiry" of unread tombstones and markers, or nothing.
+    # "retention" deletes unread records again and again during a slow first copy.
     trap: str = ""
     compacted: bool = False
     group: bool = False
@@ -62,6 +63,9 @@ class Plan(NamedTuple):
     bytes_per_s: int = 0
     # The promotion comes in the "calm", or among the faults: "hasty" without force, or "forced".
     ending: str = "calm"
+    # The source's idempotent producer goes on here after the promotion.
+    survivor: bool = False
+    follow_start: bool = False
 
     @property
     def delete_retention_ms(self) -> int:
@@ -70,7 +74,7 @@ class Plan(NamedTuple):
 
 def planned(seed: int) -> Plan:
     chance = random.Random(seed * 7919 + 5)
-    trap = chance.choice(("", "", "", "", "truncation", "truncation", "recreation", "deletion", "expiry"))
+    trap = chance.choice(("", "", "", "", "truncation", "truncation", "recreation", "deletion", "expiry", "retention"))
     return Plan(
         trap=trap,
         # Compaction can hide a truncation, which is a documented limit.
@@ -78,8 +82,10 @@ def planned(seed: int) -> Plan:
         group=chance.random() < 0.3,
         fetches_by_id=chance.random() < 0.5,
         adopts=chance.random() < 0.15,
-        bytes_per_s=chance.choice((0, 0, 0, 4000)),
+        bytes_per_s=chance.choice((2000, 4000) if trap == "retention" else (0, 0, 0, 4000)),
         ending=chance.choice(("calm", "calm", "hasty", "forced")),
+        survivor=chance.random() < 0.5,
+        follow_start=chance.random() < 0.2,
     )
 
 
@@ -236,7 +242,8 @@ class MirrorWorld(TransactionWorld):
             stopped = set(operator.do(operator.catch_up())) != {mirrors.COPYING}
             if operator.do(operator.promote()) is not None:
                 return
-            if stopped or any(log.open for log in self.source.logs):
+            unended = any(ledger.unended for ledger in self.mirror.ledgers.values())
+            if stopped or unended or any(log.open for log in self.source.logs):
                 operator.do(operator.promote(force=True))
                 return
         raise Violated("M5: all is copied, but the promotion is refused")

@@ -310,6 +310,15 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
         Plant(mirrors.deleted_beginning_kept, "M5: .* starts at 0", MIRRORS),
         Plant(mirrors.source_safety_followed, NOT_DURABLE, MIRRORS),
     ],
+    moves.test_a_producer_of_the_source_goes_on_beside_a_new_one: [
+        Plant(mirrors.producer_ids_from_zero, "(I2|M2): .*ack", MIRRORS),
+    ],
+    moves.test_a_first_copy_begins_again_behind_deleted_records_also_after_a_restart: [
+        Plant(mirrors.first_copy_stops_at_a_deletion, "M4: .* without cause: the source deleted", MIRRORS),
+        Plant(mirrors.first_copy_forgotten, "M4: .* without cause: the source deleted", MIRRORS),
+        Plant(mirrors.skip_leaves_a_hole, "M1: .* lacks the record", MIRRORS),
+        Plant(mirrors.skipped_markers_not_replaced, "M6: the gap", MIRRORS),
+    ],
     moves.test_a_source_that_was_truncated_and_has_grown_again_stops_the_copy: [
         Plant(mirrors.source_truncation_unseen, "M1: .* another record at 11", MIRRORS),
     ],
@@ -325,6 +334,7 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     ],
     moves.test_deleted_records_stay_in_the_copy_and_unread_ones_stop_it: [
         Plant(mirrors.source_deletions_followed, "M1: .* deletes copied records", MIRRORS),
+        Plant(mirrors.finished_copy_skips, "M1: .* deletes copied records", MIRRORS),
         Plant(mirrors.unread_records_skipped, "M1: .* lacks the record at 13", MIRRORS),
     ],
     moves.test_a_tombstone_that_has_expired_unread_stops_the_copy: [

@@ -12,12 +12,13 @@ from tests.sim.mirror_world import MirrorWorld
 SEEDS = 70
 FAULTS = {
     *("truncation", "recreation", "deletion", "expiry", "restart_source", "elect_at_source", "trim_source"),
-    *("kill_mirror", "stall_mirror", "pause_mirror", "actor_dies", "host_is_replaced"),
+    *("retention", "kill_mirror", "stall_mirror", "pause_mirror", "actor_dies", "host_is_replaced"),
 }
 REACHED = {
     *("marker copied", "padded", "trimmed", "trimmed inside a batch", "offset followed", "offset capped"),
     *("stopped: truncated", "stopped: records deleted", "write refused"),
     *("promotion refused", "promoted in order", "promoted by force", "aborted by the promotion"),
+    *("producer outlives the failover", "first copy begun again", "aborted in a gap", "start followed"),
     *("abort listed", "read", "read after compaction here"),
 }
 

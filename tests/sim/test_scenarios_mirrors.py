@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
+import re
+import sys
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any
+from unittest import mock
+
+import pytest
 
 from logeion.wire import mirrors
 from tests.sim.mirror_judge import MIRROR
 from tests.sim.mirror_source import ABORT, COMMIT, IDEMPOTENT, TRANSACTIONAL
 from tests.sim.mirror_world import MirrorWorld, Plan
 from tests.sim.test_scenarios_transactions import TransactionStage
+from tests.sim.world.world import TOPIC
 
 
 class MirrorStage(TransactionStage, MirrorWorld):
@@ -53,6 +61,59 @@ def test_a_copy_refuses_clients_until_its_promotion_and_then_takes_a_new_produce
     with mirrored() as stage:
         stage.application.do(stage.application.intrude(0))
     assert {"write refused", "promoted in order"} <= set(stage.gateway_judge.counts)
+
+
+def test_a_producer_of_the_source_goes_on_beside_a_new_one() -> None:
+    with mirrored(survivor=True) as stage:
+        stage.source.stop()
+        stage.promote(force=True)
+    assert "producer outlives the failover" in stage.gateway_judge.counts
+
+
+def test_a_first_copy_begins_again_behind_deleted_records_also_after_a_restart() -> None:
+    with mirrored() as stage:
+        operator, ledger = stage.operator, stage.mirror.ledgers[1]
+        operator.do(operator.admin.alter_mirror(MIRROR, bytes_per_second=200))
+        log = stage.source.grow()
+        for _ in range(60):
+            log.write(b"a", TRANSACTIONAL[0])
+        log.end_transaction(TRANSACTIONAL[0], COMMIT)
+        log.write(b"abc")
+        stage.wait(lambda: ledger.end > 0)
+        with stage.unwatched():
+            operator.do(operator.admin.alter_mirror(MIRROR, bytes_per_second=0))
+            log.trim(62)
+        assert operator.do(operator.catch_up()) == [mirrors.COPYING] * 2
+        (note,) = operator.do(operator.admin.describe_mirror(MIRROR)).notes
+        assert re.search(r"skipped .*-1 offsets \d+ to 61\)", note) and ledger.trimmed == 62
+        assert note in stage.promote().notes
+
+
+@pytest.mark.parametrize("force", [False, True])
+@pytest.mark.parametrize("follow_start", [False, True])
+def test_a_deletion_at_the_source_follows_or_the_promotion_names_its_topic(follow_start: bool, force: bool) -> None:
+    with mirrored(follow_start=follow_start) as stage:
+        stage.log.trim(11)
+        stage.pause(1.0)
+        if force:
+            stage.source.stop()
+        named = [note for note in stage.promote(force=force).notes if "begin earlier" in note and TOPIC in note]
+        assert (stage.mirror.ledgers[0].trimmed, len(named)) == ((11, 0) if follow_start else (10, 1))
+
+
+def test_an_idle_mirror_wakes_only_for_its_requests() -> None:
+    with mirrored() as stage:
+        stage.pause(1.0)
+        pauses, honest = Counter[str](), asyncio.sleep
+
+        def counted(seconds: float) -> Any:
+            pauses[sys._getframe(1).f_globals["__name__"].rpartition(".")[2]] += 1
+            return honest(seconds)
+
+        with mock.patch("asyncio.sleep", counted):
+            stage.pause(5.0)
+        # A fetch waits for half a second at the source, and the source's metadata is read every two seconds here.
+        assert pauses["local"] == 0 and 0 < pauses["copier"] <= 10 + 3, pauses
 
 
 def test_a_source_that_was_truncated_and_has_grown_again_stops_the_copy() -> None:

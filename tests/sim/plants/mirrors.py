@@ -94,6 +94,38 @@ def fetch_by_name_believed(patch: pytest.MonkeyPatch) -> None:
 def unread_records_skipped(patch: pytest.MonkeyPatch) -> None:
     """The copy goes on at the source's new start, as a consumer does that resets its offset."""
     patch.setattr(Copy, "_is_new", True)
+    skip_leaves_a_hole(patch)
+
+
+def first_copy_stops_at_a_deletion(patch: pytest.MonkeyPatch) -> None:
+    """The source's retention stops a copy that has not caught up yet."""
+    patch.setattr(Copy, "_may_skip", property(lambda self: self.assigned.follow_start))
+
+
+def first_copy_forgotten(patch: pytest.MonkeyPatch) -> None:
+    """A copier that starts again takes each copy for a finished one."""
+    honest = Copy.__init__
+
+    def begin(self: Copy, *arguments: Any) -> None:
+        honest(self, *arguments)
+        self._first = False
+
+    patch.setattr(Copy, "__init__", begin)
+
+
+def skip_leaves_a_hole(patch: pytest.MonkeyPatch) -> None:
+    """A copy that begins again keeps its older records."""
+    patch.setattr(Copy, "_skip", lambda self, start: None)
+
+
+def skipped_markers_not_replaced(patch: pytest.MonkeyPatch) -> None:
+    """A transaction whose marker is skipped stays open."""
+    patch.setattr(copies, "_last_markers", lambda *_: b"")
+
+
+def finished_copy_skips(patch: pytest.MonkeyPatch) -> None:
+    """A copy that had caught up deletes its records too, once the source's start has passed it."""
+    patch.setattr(Copy, "_may_skip", True)
 
 
 def source_deletions_followed(patch: pytest.MonkeyPatch) -> None:
