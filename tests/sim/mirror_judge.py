@@ -193,7 +193,7 @@ class MirrorJudge:
             # Compaction here may have removed all other batches.
             newest = table_of(outcomes(copied)[0]).values()
             copied = [entry for entry in copied if any(record in newest for record in entry.records)]
-        first = next((entry for entry in copied if entry.records), None)
+        first = next((entry for entry in copied if entry.records and entry.next > known), None)
         deleted = max(history.start for history in self.source.logs[truth.key[1]].histories)
         skips = offset == ledger.end < deleted and self.is_first(truth.key[1])
         if offset <= known or skips or (offset <= deleted and self.world.plan.follow_start):

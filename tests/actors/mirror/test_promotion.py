@@ -28,6 +28,7 @@ def prepare(monkeypatch):
 
     monkeypatch.setattr(promotion, "QUIET_S", 0.0)
     monkeypatch.setattr(promotion.shares, "left_out", lambda *_: [])
+    monkeypatch.setattr(promotion.starts, "notes", AsyncMock(return_value=[]))
     return run
 
 
