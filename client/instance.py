@@ -63,8 +63,14 @@ def belongs(given: str | None, instance: str) -> bool:
     return re.search(rf"(?:^|\.){re.escape(instance)}(?:$|-)", given or "") is not None
 
 
+class SharedId(str):
+    """A transactional id that gets no instance's id behind it, so that the instances fence each other."""
+
+
 def own_id(given: str) -> str:
     """``given`` with this instance's id behind it, so that the instances of one program do not fence each other."""
+    if isinstance(given, SharedId):
+        return str(given)
     instance = name()
     return given if instance is None or belongs(given, instance) else f"{given}.{instance}"
 

@@ -22,6 +22,7 @@ PAGES = {
     "logeion": ("client.md", "Blocking client"),
     "logeion.aio": ("aio.md", "Asyncio client"),
     "logeion.streams": ("streams.md", "Streams API"),
+    "logeion.database": ("database.md", "Database API"),
     "logeion.testing": ("testing.md", "Testing API"),
     "logeion.otel": ("otel.md", "OpenTelemetry API"),
     "logeion.csv": ("csv.md", "CSV API"),
