@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import re
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from typing import Any, Unpack
 
 from logeion.wire.errors import ConfigError, KafkaError, LogeionError, OffsetOutOfRangeError
@@ -29,7 +29,11 @@ Handler = Callable[[Record[Any, Any], Any], object]
 POLL_S = 0.2
 # How often an idle consumer compares its positions with the stored offsets, and the group's offsets are committed.
 CHECK_S = 5.0
-FIXED: ConsumerSettings = {"enable_auto_commit": False, "auto_offset_reset": "none", "isolation_level": "read_committed"}
+FIXED: ConsumerSettings = {
+    "enable_auto_commit": False,
+    "auto_offset_reset": "none",
+    "isolation_level": "read_committed",
+}
 ROW = "WHERE group_id = ? AND topic = ? AND partition_id = ?"
 EVENT = re.compile(rb"([0-9a-f]{32}):(\d{1,18}):(.*)")
 
@@ -77,18 +81,23 @@ class Member:
         self._most = settings.get("max_poll_records", 100)
         # By partition, the stored offset from which this member has read on without a gap.
         self._read_from: dict[TopicPartition, int] = {}
+        self._owned: frozenset[TopicPartition] = frozenset()  # unlike ``assignment``, only between the callbacks
         self._must_seek = threading.Event()
         self.consumer = client.consume(
-            *topics, group=group, on_assigned=self._moved, on_revoked=self._moved, on_lost=self._moved, **settings
+            *topics, group=group, on_assigned=self._gain, on_revoked=self._lose, on_lost=self._lose, **settings
         )
 
-    def _moved(self, partitions: list[TopicPartition]) -> None:
+    def _gain(self, partitions: list[TopicPartition]) -> None:
         if partitions:
-            with contextlib.suppress(KeyError):  # lost partitions are gone already
-                self.consumer.pause(*partitions)
+            self.consumer.pause(*partitions)
+            self._owned = self._owned.union(partitions)
             self._must_seek.set()
 
-    def steps(self, sql: Sql) -> Iterator[None]:
+    def _lose(self, partitions: list[TopicPartition]) -> None:
+        self._owned = self._owned.difference(partitions)
+        self._must_seek.set()
+
+    def steps(self, sql: Sql) -> Generator[bool, None, None]:
         """Applies records on this connection."""
         sql.set_autocommit(False)
         self._must_seek.set()
@@ -113,7 +122,7 @@ class Member:
                 check_at = clock.now() + CHECK_S
                 with contextlib.suppress(KafkaError):
                     self.consumer.commit()  # only for the tools that show a group's lag
-            yield
+            yield bool(records)
 
     def _poll(self) -> list[Record[Any, Any]]:
         records: list[Record[Any, Any]] = []
@@ -125,7 +134,9 @@ class Member:
                 self._must_seek.set()  # the error is about the group's offset, and not about the stored one
             elif not records:
                 hint = "set next_offset in logeion_offsets to where the group shall go on, or rebuild its tables"
-                raise StoredOffsetError(f"group {self._group!r} cannot go on from its stored offset: {error}", hint) from error
+                raise StoredOffsetError(
+                    f"group {self._group!r} cannot go on from its stored offset: {error}", hint
+                ) from error
         except LogeionError:
             if not records:  # else they are applied first, and the error comes again
                 raise
@@ -147,10 +158,9 @@ class Member:
         """Continues each assigned partition at its stored offset."""
         self._must_seek.clear()
         self._read_from = {}
-        partitions = self.consumer.assignment
+        partitions = sorted(self._owned)
         ids = self._topic_ids(partitions)
         try:
-            self.consumer.pause()
             # Read before the rows: a member commits to the group only after its row exists.
             committed = self.consumer.committed()
             with sql.transaction():

@@ -17,7 +17,7 @@ import re
 import threading
 import time
 import uuid
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from typing import Any, Literal, NamedTuple, TypeVar
 
 import msgspec
@@ -147,7 +147,7 @@ class Relay:
         self._seen: tuple[object, float] = None, 0.0  # another relay's lease, and since when it is unchanged
         self.progress: instance.Progress = instance.Progress("outbox relay")
 
-    def steps(self, sql: Sql) -> Iterator[None]:
+    def steps(self, sql: Sql) -> Generator[bool, None, None]:
         """Publishes on this connection. Each statement commits by itself, so a frozen relay holds no lock."""
         try:
             while not (self._to_end and not self._count_ready(sql)):
@@ -155,11 +155,11 @@ class Relay:
                     yield from self._lead(sql, outbox_id)
                 else:
                     time.sleep(POLL_S)
-                    yield
-        except (GeneratorExit, KeyboardInterrupt, SystemExit):
-            self._release(sql)
-            raise
-        self._release(sql)
+                    yield False
+        finally:
+            # The connection may be lost. That error must not replace the reason for the end; the lease expires anyway.
+            with contextlib.suppress(Exception):
+                sql.run("UPDATE logeion_outbox_relay SET relay = '' WHERE relay = ?", self._name)
 
     def _lease(self, sql: Sql) -> str | None:
         """Takes or renews the lease. Returns the outbox's id, or None while another relay has the lease."""
@@ -176,10 +176,7 @@ class Relay:
         sql.run(renew, self._name, heartbeat)
         return outbox_id if sql.run(select)[0][1] == self._name else None
 
-    def _release(self, sql: Sql) -> None:
-        sql.run("UPDATE logeion_outbox_relay SET relay = '' WHERE relay = ?", self._name)
-
-    def _lead(self, sql: Sql, outbox_id: str) -> Iterator[None]:
+    def _lead(self, sql: Sql, outbox_id: str) -> Iterator[bool]:
         """Publishes until the lease is lost."""
         shared = instance.SharedId(f"logeion-outbox.{outbox_id}")
         producer = self._client.producer(transactional_id=shared, max_block_ms=5_000, linger_ms=5)
@@ -194,7 +191,7 @@ class Relay:
                     return
                 else:
                     time.sleep(POLL_S)
-                yield
+                yield count > 0
                 if clock.now() - renewed > LEASE_S / 10:
                     renewed = clock.now()
                     if self._lease(sql) != outbox_id:
@@ -210,7 +207,9 @@ class Relay:
         now = _now_ms()
         ready = [Event(*row) for row in sql.run(f"SELECT {', '.join(Event._fields)} {READY}", now, now, count)]
         # An event that has failed before, or is too old, goes alone.
-        batch = list(itertools.takewhile(lambda event: not event.error and now <= event.deadline_ms, ready)) or ready[:1]
+        batch = (
+            list(itertools.takewhile(lambda event: not event.error and now <= event.deadline_ms, ready)) or ready[:1]
+        )
         if not batch:
             return
         first = batch[0]
@@ -227,7 +226,9 @@ class Relay:
                 for event in batch:
                     headers = msgspec.msgpack.decode(event.headers)
                     headers.append((HEADER, f"{event.event_id}:{event.deadline_ms}:{event.topic}".encode()))
-                    value, key = (None if part is None else bytes(part) for part in (event.event_value, event.event_key))
+                    value, key = (
+                        None if part is None else bytes(part) for part in (event.event_value, event.event_key)
+                    )
                     producer.send(event.topic, value, key, headers=headers, timestamp_ms=now)
         except (errors.KafkaError, TransactionFailedError) as error:
             cause = error if isinstance(error, errors.KafkaError) else error.__cause__

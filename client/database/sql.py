@@ -9,7 +9,7 @@ import itertools
 import logging
 import re
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from typing import Any
 
 from logeion.wire.errors import ConfigError, KafkaError
@@ -23,7 +23,7 @@ DIALECTS = {
     **dict.fromkeys(("postgresql", "psycopg", "psycopg2"), "postgresql"),
     **dict.fromkeys(("mysql", "mariadb", "pymysql", "MySQLdb"), "mysql"),
 }
-OUTAGE_S = 60.0
+OUTAGE_S, RECOVERED_S = 60.0, 5.0
 log: logging.Logger = logging.getLogger("logeion.database")
 
 
@@ -80,7 +80,7 @@ class Sql:
             return bool(driver.in_transaction or begins)
         if self.dialect == "postgresql":
             return bool(not driver.autocommit or driver.info.transaction_status)
-        return not driver.get_autocommit() or bool(driver.server_status & 1)
+        return not driver.get_autocommit() or bool(getattr(driver, "server_status", 0) & 1)
 
     def _driver(self) -> Any:
         return self.connection
@@ -128,12 +128,16 @@ class AlchemySql(Sql):
 
     def __init__(self, connection: Any) -> None:
         super().__init__(connection, [connection.dialect.name])
+        self._autocommit = False
 
     def run(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
         numbers = itertools.count()
         text = importlib.import_module("sqlalchemy").text(re.sub(r"\?", lambda _: f":p{next(numbers)}", statement))
         result = self.connection.execute(text, {f"p{number}": value for number, value in enumerate(values)})
-        return [tuple(row) for row in result] if result.returns_rows else []
+        rows = [tuple(row) for row in result] if result.returns_rows else []
+        if self._autocommit:
+            self.connection.commit()  # a listener may have sent BEGIN, as is usual for SQLite
+        return rows
 
     def _driver(self) -> Any:
         if not self.connection.in_transaction():
@@ -143,11 +147,16 @@ class AlchemySql(Sql):
     def set_autocommit(self, on: bool) -> None:
         level = "AUTOCOMMIT" if on else self.connection.default_isolation_level
         self.connection.execution_options(isolation_level=level)
+        self._autocommit = on
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[None]:
         with self.connection.begin():
             yield
+
+
+# Work on one connection. It yields after each step whether the step had anything to do.
+Steps = Callable[[Sql], Generator[bool, None, None]]
 
 
 def marks(values: Sequence[object] | Mapping[str, object]) -> str:
@@ -192,9 +201,7 @@ def _is_temporary(error: Exception) -> bool:
     return any(kind.__name__ in ("OperationalError", "InterfaceError") for kind in type(error).__mro__)
 
 
-def keep_running(
-    what: str, database: Any, table: str, steps: Callable[[Sql], Iterator[None]], stop: threading.Event | None
-) -> None:
+def keep_running(what: str, database: Any, table: str, steps: Steps, stop: threading.Event | None) -> None:
     """Runs ``steps`` to their end or until ``stop``. After a temporary error they begin again on a new connection.
 
     Raises the error once no step has succeeded for ``OUTAGE_S``.
@@ -206,9 +213,11 @@ def keep_running(
             with contextlib.closing((sql := _connect(database)).connection):
                 sql.set_autocommit(True)
                 _require(sql, table)
-                with contextlib.closing(steps(sql)) as running:  # type: ignore[type-var]
-                    for _ in running:
-                        failing_since = None
+                began = clock.now()
+                with contextlib.closing(steps(sql)) as running:
+                    for has_worked in running:
+                        if has_worked or clock.now() - began > RECOVERED_S:
+                            failing_since = None
                         if stop.is_set():
                             break
             return
