@@ -210,6 +210,12 @@ tiering-kills: KILLS = 100
 tiering-kills: tools compile ## KILLS=100 of actors, nodes and MinIO under a tiered topic, judged: SEED=0
 	$(PY) -m tests.soak.tiering_kills --kills $(KILLS) --seed $(SEED)
 
+.PHONY: database-kills
+database-kills: KILLS = 100
+database-kills: compile ## KILLS=100 of web process, relay, consumer and node under likes in PostgreSQL, then MariaDB, judged: SEED=0
+	$(PY) -m tests.soak.database_kills --server postgresql --kills $(KILLS) --seed $(SEED)
+	$(PY) -m tests.soak.database_kills --server mariadb --kills $(KILLS) --seed $(SEED)
+
 .PHONY: tools
 tools: install ## fetch foreign clients and brokers into .tools/ and compile the Java programs, for tests and benchmarks
 	$(PY) -m tests.harness.peers fetch

@@ -58,8 +58,9 @@ def run_consumer(
     back. A transaction has up to ``max_poll_records`` records (default: 100). An event that a relay has published twice
     is applied once. A new group starts at the beginning of the topics.
 
-    Runs until ``stop`` is set. An error of the database or the cluster is logged and retried, and raised after a minute
-    without success. Any other error of the handler rolls back, and is raised. Raises StoredOffsetError, ConfigError.
+    Runs until ``stop`` is set, or with ``until="end"`` to the topics' end. An error of the database or the cluster is
+    logged and retried, and raised after a minute without success. Any other error of the handler rolls back, and is
+    raised. Raises StoredOffsetError, ConfigError.
     """
     if not topics or not 0 < len(group) <= 255:
         raise ConfigError("run_consumer() needs at least one topic, and a group's name of 1 to 255 characters")
@@ -107,13 +108,13 @@ class Member:
                 self._seek(sql)
             records = self._poll()
             try:
-                ends = {tp: self.consumer.subscriber.position(tp) for tp in self._read_from}
+                ends = {tp: self.consumer.position(tp) for tp in self._read_from}
             except KeyError:
                 self._must_seek.set()
                 continue
             if self._must_seek.is_set():
                 continue
-            if not (due := clock.now() >= check_at):
+            if not (due := clock.now() >= check_at or self.consumer.at_end):
                 ends = {tp: end for tp, end in ends.items() if end != self._read_from[tp]}
             if ends and not self._apply(sql, records, ends):
                 self._must_seek.set()
@@ -122,6 +123,8 @@ class Member:
                 check_at = clock.now() + CHECK_S
                 with contextlib.suppress(KafkaError):
                     self.consumer.commit()  # only for the tools that show a group's lag
+            if self.consumer.at_end:
+                return
             yield bool(records)
 
     def _poll(self) -> list[Record[Any, Any]]:
@@ -183,10 +186,10 @@ class Member:
             raise StoredOffsetError(
                 f"group {self._group!r} has read {tp.topic}[{tp.partition}] up to offset {committed}, but the database "
                 "has no offset for it: the database is new or restored, or another kind of consumer has used the group",
-                f"to apply the topic from its beginning, run `logeion group delete {self._group}`; to go on, insert a row "
-                f"for each partition into logeion_offsets, with topic_id '{topic_id}'",
+                f"to apply the topic from its beginning, run `logeion group delete {self._group}`; to go on, insert a "
+                f"row for each partition into logeion_offsets, with topic_id '{topic_id}'",
             )
-        start = self.consumer.subscriber.position(tp)
+        start = self.consumer.position(tp)
         with sql.transaction():
             sql.insert(
                 "logeion_offsets", "group_id, topic, partition_id",
@@ -215,21 +218,21 @@ class Member:
                     log.warning("the stored offset of group %r in %s[%d] has changed", self._group, *tp)
                     return False
                 stored[tp] = row[1]
-            moved = {tp: end for tp, end in ends.items() if end > stored[tp]}
-            for tp, end in moved.items():
-                sql.run(f"UPDATE logeion_offsets SET next_offset = ? {ROW}", end, self._group, *tp)
             published_ms: dict[str, int] = {}
-            for record in records:
-                tp = TopicPartition(record.topic, record.partition)
-                reader = digest(self._group, *tp)
-                if record.offset >= stored[tp] and self._is_new(sql, record, reader, published_ms):
-                    self._handler(record, sql.connection)
+            with sql.kept_open():
+                for record in records:
+                    tp = TopicPartition(record.topic, record.partition)
+                    reader = digest(self._group, *tp)
+                    if record.offset >= stored[tp] and self._is_new(sql, record, reader, published_ms):
+                        self._handler(record, sql.connection)
+            # After the handler: if it commits by mistake, no offset is stored for a record that it has not applied.
+            for tp, end in ends.items():
+                if end > stored[tp]:
+                    sql.run(f"UPDATE logeion_offsets SET next_offset = ? {ROW}", end, self._group, *tp)
             for reader, now in published_ms.items():
                 # No relay publishes an event after its deadline, so no repeat of these follows in the partition.
                 past = "SELECT event_id FROM logeion_applied WHERE reader = ? AND deadline_ms < ? LIMIT ?"
                 sql.delete("logeion_applied", [row[0] for row in sql.run(past, reader, now, 2 * self._most + 300)])
-            if any(self._stored(sql, tp) != (ids[tp.topic], end) for tp, end in moved.items()):
-                raise ClientError("the handler has rolled the transaction back", "let the database's errors pass")
         self._read_from |= ends
         return True
 

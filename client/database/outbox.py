@@ -76,7 +76,7 @@ def save_event(
     errors.
     """
     typed: Topic[Any, Any] = topic if isinstance(topic, Topic) else raw_topic(topic)
-    if not isinstance(typed.name, str) or not re.fullmatch(r"[A-Za-z0-9._-]{1,249}", typed.name):
+    if not re.fullmatch(r"[A-Za-z0-9._-]{1,249}", typed.name):
         raise errors.ConfigError(f"{typed.name!r} is no topic's name: use up to 249 letters, digits, '.', '_' and '-'")
     if typed.schemas:
         raise errors.ConfigError(f"{typed!r} needs a schema registry, which the outbox cannot ask: use JSON or msgpack")
@@ -203,6 +203,12 @@ class Relay:
         sizes = [size for (size,) in sql.run(f"SELECT size {READY}", now, now, self._limit)]
         return sum(before < BATCH_BYTES for before in itertools.accumulate(sizes[:-1], initial=0)) if sizes else 0
 
+    def _partitions(self, topic: str) -> int:
+        try:
+            return len(self._client.admin.topic(topic).partitions)
+        except errors.UnknownTopicOrPartitionError:
+            return 1  # the first record may create the topic
+
     def _publish_next(self, sql: Sql, producer: Producer, count: int) -> None:
         now = _now_ms()
         ready = [Event(*row) for row in sql.run(f"SELECT {', '.join(Event._fields)} {READY}", now, now, count)]
@@ -222,6 +228,7 @@ class Relay:
         # After a failure the batches grow from one event again, which finds the refused one.
         limit, self._limit = self._limit, 1
         try:
+            keyless = {name: self._partitions(name) for name in {its.topic for its in batch if its.event_key is None}}
             with producer.transaction():
                 for event in batch:
                     headers = msgspec.msgpack.decode(event.headers)
@@ -229,7 +236,9 @@ class Relay:
                     value, key = (
                         None if part is None else bytes(part) for part in (event.event_value, event.event_key)
                     )
-                    producer.send(event.topic, value, key, headers=headers, timestamp_ms=now)
+                    # A repeat must follow the first copy in its partition: consumers forget events by partition.
+                    partition = int(event.event_id, 16) % keyless[event.topic] if key is None else None
+                    producer.send(event.topic, value, key, headers=headers, partition=partition, timestamp_ms=now)
         except (errors.KafkaError, TransactionFailedError) as error:
             cause = error if isinstance(error, errors.KafkaError) else error.__cause__
             if not isinstance(cause, TOPIC_REFUSALS + EVENT_REFUSALS):
@@ -248,6 +257,6 @@ def _hold(sql: Sql, event: Event, blocks: str, reason: str) -> None:
     hold = "UPDATE logeion_outbox SET error = ?, blocks = ?, retry_ms = ? WHERE event_id = ?"
     sql.run(hold, reason[:2000], blocks, now + wait_ms, event.event_id)
     log.error(
-        "row %d of logeion_outbox cannot be published to %r. Later events of its %s wait, and the next try is in %d s: %s",
+        "row %d of logeion_outbox cannot be published to %r. Later events of its %s wait. Next try in %d s: %s",
         event.id, event.topic, "topic" if blocks == event.topic else "key", wait_ms // 1000, reason,
     )  # fmt: skip

@@ -15,7 +15,7 @@ from typing import Any
 from logeion.wire.errors import ConfigError, KafkaError
 
 from .. import clock
-from ..errors import ArgumentError, ConnectError, ConnectionLostError, DeadlineError, TransactionError
+from ..errors import ArgumentError, ClientError, ConnectError, ConnectionLostError, DeadlineError, TransactionError
 
 # The dialect by the name of a driver's package, of Django's vendor, or of SQLAlchemy's dialect.
 DIALECTS = {
@@ -102,6 +102,19 @@ class Sql:
         """Commits at the end of the block. After an exception, closing the connection rolls back."""
         yield
         self.connection.commit()
+
+    @contextlib.contextmanager
+    def kept_open(self) -> Iterator[None]:
+        """A block of the application's code. Raises ClientError if that code has ended the transaction."""
+        self.run("SAVEPOINT logeion")
+        yield
+        try:
+            self.run("RELEASE SAVEPOINT logeion")
+        except Exception as error:
+            if re.search("no such savepoint|does not exist", str(error)):
+                hint = "do not commit in the handler, and let the database's errors pass"
+                raise ClientError("the handler has committed or rolled back the transaction", hint) from error
+            raise
 
 
 class DjangoSql(Sql):

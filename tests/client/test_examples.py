@@ -60,6 +60,12 @@ def test_votes_are_counted_exactly_through_a_crash() -> None:
     assert int(likes) + int(dislikes) == 5000
 
 
+@pytest.mark.release
+def test_votes_in_a_database_are_counted_exactly_through_crashes() -> None:
+    said = run("likes_database.py")
+    assert said.count("process ended with -9") == 3 and "like it" in said
+
+
 def test_each_order_is_billed_once_through_a_kill(kafka_bootstrap: str) -> None:
     said = run("exactly_once.py", "--bootstrap", kafka_bootstrap)
     assert "ended with -9 at order 1000" in said and "2000 invoices count for 2000 orders" in said

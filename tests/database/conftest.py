@@ -12,9 +12,12 @@ from docs.examples.likes_database import connect, run
 from logeion.database import create_tables
 from tests.harness import databases, tools
 
-KINDS = tools.marked(pytest.mark.second_tier, ["sqlite", *databases.SERVERS], but=["sqlite"])
+ALL = ["sqlite", *databases.SERVERS]
+KINDS = tools.marked(pytest.mark.second_tier, ALL, but=["sqlite"])
 on_servers = pytest.mark.parametrize("kind", KINDS[1:])
 on_all = pytest.mark.parametrize("kind", KINDS)
+# CI runs these only on SQLite.
+on_all_at_release = pytest.mark.parametrize("kind", tools.marked(pytest.mark.release, ALL, but=["sqlite"]))
 
 
 class Database:

@@ -11,8 +11,8 @@ import pytest
 import logeion
 from docs.examples.likes_database import run
 from logeion.client.database import consumer, sql
-from logeion.database import StoredOffsetError, run_consumer, run_relay
-from tests.database.conftest import on_all, on_servers
+from logeion.database import StoredOffsetError, run_consumer, run_relay, save_event
+from tests.database.conftest import on_all, on_all_at_release, on_servers
 from tests.database.test_outbox import published, save
 from tests.harness.polling import until
 
@@ -59,10 +59,22 @@ def test_a_failed_handler_applies_nothing_and_the_next_start_goes_on(db, consume
     applies(db, consume(), "1", "2", "3")
 
 
-def test_a_handler_that_rolls_back_is_refused(db, consume, send):
-    send("1")
-    assert "rolled the transaction back" in str(consume(lambda _, connection: connection.rollback()).exception(60))
+@on_all
+@pytest.mark.parametrize("end", ["commit", "rollback"])
+def test_a_handler_that_ends_the_transaction_is_refused_and_skips_no_record(db, consume, send, end):
+    send("1", "2")
+    error = consume(lambda _, connection: getattr(connection, end)()).exception(60)
+    assert "the handler has committed or rolled back" in str(error)
     assert db.ask("SELECT next_offset FROM logeion_offsets") == [(0,)]
+
+
+def test_until_the_end_counts_from_the_stored_offset_and_not_from_the_groups(db, consume, send, topic, logeion_broker):
+    send("1", "2")
+    consume(until="end").result(60)
+    assert (db.done(), logeion_broker.offset(topic, topic)) == (["1", "2"], 2)
+    db.ask("UPDATE logeion_offsets SET next_offset = 1")
+    consume(until="end").result(60)
+    assert db.done() == ["1", "2", "2"]
 
 
 def test_a_database_error_that_always_returns_is_raised(consume, send, monkeypatch):
@@ -92,7 +104,20 @@ def test_an_event_that_the_relay_published_twice_is_applied_once(
     applies(db, running, "a:1", "a:2", "a:3")
 
 
-@on_all
+def test_the_repeat_of_an_event_without_a_key_goes_to_the_same_partition(
+    db, logeion_topic, logeion_broker, logeion_client, monkeypatch
+):
+    topic = logeion_topic(partitions=4)
+    with db.transaction() as connection:
+        for number in range(40):
+            save_event(connection, topic, b"%d" % number)
+    for _ in range(3):
+        publish_and_die(db, logeion_client, monkeypatch)
+    places = {(record.value, record.partition) for record in logeion_broker.records(topic)}
+    assert len(places) == 40 and len({partition for _, partition in places}) > 1
+
+
+@on_all_at_release
 def test_events_are_forgotten_once_no_relay_can_repeat_them(db, consume, topic, logeion_client):
     now = time.time_ns() // 1_000_000
     with logeion_client.producer() as producer:
@@ -110,7 +135,7 @@ def test_records_with_headers_copied_from_another_topic_are_all_applied(db, cons
     applies(db, consume(), "1", "2")
 
 
-@on_all
+@on_all_at_release
 def test_a_member_that_has_lost_its_partition_applies_nothing_twice(db, consume, send, monkeypatch):
     original, frozen, awake = consumer.Member._apply, threading.Event(), threading.Event()
 

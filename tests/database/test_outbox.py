@@ -13,7 +13,7 @@ import pytest
 import logeion
 from logeion.client.database import outbox, sql
 from logeion.database import run_relay, save_event
-from tests.database.conftest import on_all, on_servers
+from tests.database.conftest import on_all, on_all_at_release, on_servers
 from tests.harness.polling import until
 
 
@@ -115,7 +115,7 @@ def test_of_two_relays_one_publishes_and_the_other_follows_it(db, background, lo
     assert published(logeion_broker, topic) == [f"a:{number}" for number in range(6)]
 
 
-@on_all
+@on_all_at_release
 @pytest.mark.parametrize("where", ["send", "delete"])
 def test_a_frozen_relay_publishes_nothing_old_when_it_wakes_up(
     db, background, logeion_broker, logeion_client, logeion_topic, monkeypatch, where
@@ -145,7 +145,7 @@ def test_a_frozen_relay_publishes_nothing_old_when_it_wakes_up(
     assert published(logeion_broker, topic) == ["a:old"] * (1 + (where == "delete")) + ["a:new", "b:last"]
 
 
-@on_all
+@on_all_at_release
 def test_a_refused_event_holds_back_only_its_key_until_it_is_taken(
     db, background, logeion_client, logeion_topic, caplog
 ):
@@ -235,7 +235,7 @@ def test_bad_arguments_save_nothing(db, logeion_client):
     connection = db.open()
     for arguments, named, message in [
         ((connection, "a b", b""), {}, "no topic's name"),
-        ((connection, None, b""), {}, "no topic's name"),
+        ((connection, None, b""), {}, "name must be a str"),
         ((connection, "a", "text"), {}, "takes bytes"),
         ((connection, logeion.Topic("a", value=int, codec="avro"), 1), {}, "schema registry"),
         ((connection, "a", b""), {"publish_within": 0}, "positive"),

@@ -1,0 +1,60 @@
+"""Uses both helpers through Django's connection. The arguments: a database's settings as JSON, a broker, a topic."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import sys
+
+import django
+from django.conf import settings
+from django.db import connection, transaction
+
+import logeion
+from logeion.database import create_tables, run_consumer, run_relay, save_event
+
+
+@contextlib.contextmanager
+def raises(kind):
+    try:
+        yield
+    except kind:
+        return
+    raise AssertionError(f"no {kind.__name__}")
+
+
+def main(database, bootstrap, topic):
+    if "backends.mysql" in database:
+        import pymysql
+
+        pymysql.install_as_MySQLdb()
+    settings.configure(DATABASES={"default": json.loads(database)}, DEBUG=True)
+    django.setup()
+    create_tables(connection)
+    with raises(logeion.TransactionStateError):
+        save_event(connection, topic, b"outside", b"a")
+    with transaction.atomic():
+        save_event(connection, topic, b"a :b ? %s", b"a")
+        with raises(ZeroDivisionError), transaction.atomic():
+            save_event(connection, topic, b"rolled back", b"a")
+            raise ZeroDivisionError
+        save_event(connection, topic, b"last", b"a")
+    failures = [django.db.OperationalError("a deadlock"), ZeroDivisionError()]
+
+    def note(record, connection):
+        with transaction.atomic(), connection.cursor() as cursor:
+            cursor.execute("INSERT INTO done VALUES (%s)", [record.value.decode()])
+        if failures:
+            raise failures.pop()
+
+    with logeion.connect(bootstrap) as client:
+        with raises(logeion.ConfigError), transaction.atomic():
+            run_relay(client, connection, until="end")
+        run_relay(client, connection, until="end")
+        with raises(ZeroDivisionError):
+            run_consumer(client, connection, topic, group=topic, handler=note, until="end")
+        run_consumer(client, connection, topic, group=topic, handler=note, until="end")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

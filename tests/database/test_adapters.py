@@ -1,0 +1,100 @@
+"""The connections of Django, SQLAlchemy and the DB-API drivers."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import subprocess
+import sys
+import urllib.parse
+
+import pytest
+import sqlalchemy
+from sqlalchemy.orm import Session
+
+import logeion
+from docs.examples.likes_database import run
+from logeion.database import create_tables, run_consumer, run_relay, save_event
+from tests.database.conftest import on_all
+from tests.database.test_outbox import published
+from tests.harness.tools import ROOT
+
+TEXT = "a :b ? %s"
+DRIVERS = {"postgresql:": "postgresql+psycopg:", "mysql:": "mysql+pymysql:"}
+
+
+@pytest.fixture
+def engine_with(db):
+    with contextlib.ExitStack() as stack:
+
+        def make(**options):
+            scheme, _, rest = db.url.partition("//")
+            engine = sqlalchemy.create_engine(f"{DRIVERS.get(scheme, scheme)}//{rest}", **options)
+            stack.callback(engine.dispose)
+            return engine
+
+        yield make
+
+
+@on_all
+@pytest.mark.parametrize("options", [{}, {"isolation_level": "AUTOCOMMIT"}], ids=["default", "autocommit"])
+def test_sqlalchemy_saves_publishes_and_applies_in_transactions(
+    db, engine_with, logeion_broker, logeion_client, logeion_topic, options
+):
+    topic, engine = logeion_topic(), engine_with()
+    with engine.begin() as connection:
+        create_tables(connection)
+        save_event(connection, topic, TEXT.encode(), b"a")
+    with Session(engine) as session:
+        save_event(session, topic, b"rolled back", b"a")
+        session.rollback()
+        save_event(session, topic, b"last", b"a")
+        session.commit()
+    engine = engine_with(**options)
+    run_relay(logeion_client, engine, until="end")
+    assert published(logeion_broker, topic) == [TEXT, "last"]
+    failures = [ZeroDivisionError()]
+
+    def note(record, connection):
+        connection.execute(sqlalchemy.text("INSERT INTO done VALUES (:what)"), {"what": record.value.decode()})
+        if failures:
+            raise failures.pop()
+
+    with pytest.raises(ZeroDivisionError):
+        run_consumer(logeion_client, engine, topic, group=topic, handler=note, until="end")
+    assert db.done() == []
+    run_consumer(logeion_client, engine, topic, group=topic, handler=note, until="end")
+    assert db.done() == [TEXT, "last"]
+
+
+@on_all
+def test_an_event_outside_a_transaction_is_refused(db, kind, engine_with):
+    connection = db.open()
+    if kind == "sqlite":
+        connection.isolation_level = None
+    elif kind == "postgresql":
+        connection.autocommit = True
+    else:
+        connection.autocommit(True)
+    with engine_with(isolation_level="AUTOCOMMIT").connect() as alchemy:
+        for refused in (connection, alchemy, Session(alchemy)):
+            with pytest.raises(logeion.TransactionStateError, match="needs an open database transaction"):
+                save_event(refused, "a", b"refused")
+    run(connection, "BEGIN")
+    save_event(connection, "a", b"taken")
+    assert db.count("logeion_outbox") == 0
+    run(connection, "COMMIT")
+    assert db.count("logeion_outbox") == 1
+
+
+@on_all
+def test_django_saves_publishes_and_applies_in_transactions(db, kind, logeion_broker, logeion_topic):
+    """In a process of its own, because Django takes its settings once."""
+    url, topic = urllib.parse.urlsplit(db.url), logeion_topic()
+    settings = {"ENGINE": "django.db.backends.sqlite3", "NAME": url.path[1:]}
+    if kind != "sqlite":
+        [(_, host)] = urllib.parse.parse_qsl(url.query)
+        settings |= {"ENGINE": f"django.db.backends.{url.scheme}", "USER": url.username, "HOST": host}
+    command = [sys.executable, "-m", "tests.database.django_program", json.dumps(settings), logeion_broker.bootstrap]
+    subprocess.run([*command, topic], cwd=ROOT, check=True, timeout=200)
+    assert published(logeion_broker, topic) == db.done() == [TEXT, "last"]
