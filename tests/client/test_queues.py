@@ -150,7 +150,8 @@ def test_a_queue_that_runs_at_the_end_of_asyncio_run_sends_its_last_outcome(
 
     async def serve(finished: asyncio.Event) -> None:
         async def handle(job: logeion.aio.Job) -> None:
-            await asyncio.sleep(0.01)  # with room for more jobs, the next fetch leaves meanwhile
+            for _ in range(10):  # with room for more jobs, the next fetch leaves in these turns of the loop
+                await asyncio.sleep(0)
             finished.set()
 
         async with logeion.aio.connect(bootstrap) as own:
