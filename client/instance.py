@@ -43,6 +43,11 @@ def state_dir() -> Path | None:
     return Path(found) if found and name() else None
 
 
+def names_bootstrap() -> bool:
+    """Whether the environment has the brokers' address."""
+    return bool(os.environ.get(BOOTSTRAP))
+
+
 def bootstrap() -> str:
     """The brokers of a client that is given none: those in the environment, as for the commands, or localhost:9092."""
     if found := os.environ.get(BOOTSTRAP):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import difflib
 import functools
-import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from numbers import Real
 from pathlib import Path
@@ -338,6 +337,6 @@ def cluster_settings(settings: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
     taken: dict[str, Any] = {new: settings[old] / 1000 for old, new in renamed.items() if old in settings}
     if "client_id" in settings:
         taken["client_id"] = settings["client_id"]
-    if "bootstrap_servers" not in settings and os.environ.get(instance.BOOTSTRAP):
+    if "bootstrap_servers" not in settings and instance.names_bootstrap():
         taken["variable"] = instance.BOOTSTRAP
     return bootstrap, taken | {"security": security_of(settings), "settings": dict(settings)}

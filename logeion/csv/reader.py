@@ -169,7 +169,9 @@ class Reader:
         if self._number in options.skip_rows:
             return None
         if self._number < layout.header:
-            return None if text.startswith("sep=") else self._note("left out above the header", record)
+            if not text.startswith("sep="):
+                self._note("left out above the header", record)
+            return None
         if record.error:
             raise self._unsplit(record.error)
         if self._number == layout.header:
@@ -177,17 +179,20 @@ class Reader:
             return None
         if layout.boxed:
             if "|" not in text:
-                return self._note("left out between the pages", record)
+                self._note("left out between the pages", record)
+                return None
             if len(cells) not in layout.widths:
                 cells = self._by_position(text) or cells
         if cells == self._header.cells and len(cells) > 1:
-            return self._note("left out as a repeated header", record)
+            self._note("left out as a repeated header", record)
+            return None
         if options.totals != "keep" and _TOTAL.fullmatch(label := next(filter(None, cells), "")):
             others = [cell for at, cell in enumerate(cells) if cell != label and at not in self._unnamed]
             figures = [bool(FIGURE.fullmatch(cell)) for cell in others]
             if any(figures) and (all(figures) or not all(others)):
                 if options.totals == "skip" or (layout.boxed and label[0] == "*"):
-                    return self._note("left out as a total", record)
+                    self._note("left out as a total", record)
+                    return None
                 raise self._error(
                     f"{shown(label)} looks like a row of totals",
                     "add --totals skip or --totals keep",

@@ -40,8 +40,13 @@ def split(lines: list[str], separator: str, quotes: bool, last: bool) -> Iterato
         if not last:
             raise _UnfinishedError
 
-    quoting = csv.QUOTE_MINIMAL if quotes else csv.QUOTE_NONE
-    reader = csv.reader(source(), delimiter=separator, quoting=quoting, skipinitialspace=True, strict=True)
+    reader = csv.reader(
+        source(),
+        delimiter=separator,
+        quoting=csv.QUOTE_MINIMAL if quotes else csv.QUOTE_NONE,
+        skipinitialspace=True,
+        strict=True,
+    )
     while (first := reader.line_num) < len(lines):
         try:
             cells = next(reader)
