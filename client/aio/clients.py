@@ -213,6 +213,7 @@ class Consumer(Subscriber[K, V]):
         **settings: Unpack[StandaloneConsumerSettings],
     ) -> None: ...
 
+    @checks_arguments
     def __init__(
         self,
         *topics: Any,

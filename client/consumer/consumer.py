@@ -20,12 +20,14 @@ from logeion.wire.errors import (
 from logeion.wire.records import Record
 
 from .. import clock
+from ..arguments import checks_arguments
 from ..errors import ClosedError, refusal
 from ..forks import watch
 from ..net.backoff import Troubles
 from ..net.cluster import Cluster
 from ..net.retries import advise
 from ..positions import Position, Start, TopicPartition, are_ids, by_topic
+from ..topics import TopicName, name_of
 from .fetch_session import FetchSession
 from .read_replicas import ReadReplicas
 from .resets import EARLIEST as EARLIEST
@@ -47,6 +49,7 @@ class Consumer:
     ahead from all leaders in parallel, up to ``buffer_bytes``.
     """
 
+    @checks_arguments
     def __init__(
         self,
         cluster: Cluster,
@@ -107,14 +110,16 @@ class Consumer:
     ) -> None:
         await self.close()
 
+    @checks_arguments
     async def assign(
-        self, topic: str, start: Start, *, partitions: Iterable[int] | None = None, to_end: bool = False
+        self, topic: TopicName, start: Start, *, partitions: Iterable[int] | None = None, to_end: bool = False
     ) -> None:
         """Reads these partitions (default: all) from ``start``. With ``to_end``, stops at their current ends.
 
         Raises UnknownTopicOrPartitionError and other errors of the broker, and OffsetOutOfRangeError for an offset
         outside the log.
         """
+        topic = name_of(topic)
         info = await self._cluster.retrying(
             lambda: self._cluster.topic(topic, fresh=True), what=f"metadata of {topic!r}"
         )
@@ -181,6 +186,7 @@ class Consumer:
         self._buffered -= position.buffered
         return position.paused
 
+    @checks_arguments
     def pause(self, tp: TopicPartition, paused: bool) -> None:
         """Pauses or resumes this partition. Raises KeyError if it is not assigned."""
         self._positions[tp].paused = paused
@@ -210,7 +216,8 @@ class Consumer:
         """The partitions that the consumer reads now."""
         return sorted(self._positions)
 
-    async def offsets(self, topic: str, partitions: Iterable[int], timestamp: int) -> dict[int, int]:
+    @checks_arguments
+    async def offsets(self, topic: TopicName, partitions: Iterable[int], timestamp: int) -> dict[int, int]:
         """By partition, the offset of the first record from ``timestamp`` or later; -1 if there is none.
 
         ``timestamp`` is in milliseconds since 1970; -1 asks for the end, -2 for the start. Raises KafkaError.
@@ -220,7 +227,7 @@ class Consumer:
 
     async def offsets_at(self, partitions: Iterable[TopicPartition], timestamp: int) -> dict[TopicPartition, int]:
         """Internal: ``offsets`` for partitions of any topics. A partition without such a record gets its end."""
-        found = {}
+        found: dict[TopicPartition, int] = {}
         for topic, indexes in by_topic(partitions).items():
             offsets = await self.offsets(topic, indexes, timestamp)
             if older := [index for index, offset in offsets.items() if offset < 0]:
@@ -228,10 +235,12 @@ class Consumer:
             found |= {TopicPartition(topic, index): offset for index, offset in offsets.items()}
         return found
 
+    @checks_arguments
     async def found_offsets(
-        self, topic: str, partitions: Iterable[int], timestamp: int
+        self, topic: TopicName, partitions: Iterable[int], timestamp: int
     ) -> dict[int, apis.ListOffsetsPartitionResponse]:
         """Like ``offsets``, but with the timestamp and leader epoch of each record found."""
+        topic = name_of(topic)
         left = set(partitions)
         found: dict[int, apis.ListOffsetsPartitionResponse] = {}
 
@@ -251,10 +260,12 @@ class Consumer:
         await self._cluster.retrying(ask, what=f"offsets of {topic!r}")
         return found
 
-    def position(self, topic: str, partition: int) -> int:
+    @checks_arguments
+    def position(self, topic: TopicName, partition: int) -> int:
         """The offset of the next record to be handed out. Raises KeyError if the partition is not assigned."""
-        return self._positions[TopicPartition(topic, partition)].next_record
+        return self._positions[TopicPartition(name_of(topic), partition)].next_record
 
+    @checks_arguments
     def high_watermark(self, tp: TopicPartition) -> int:
         """The last known high watermark; -1 before the first fetch. Raises KeyError if ``tp`` is not assigned."""
         return self._positions[tp].high_watermark
@@ -266,6 +277,7 @@ class Consumer:
             return False
         return all(position.finished for position in self._positions.values())
 
+    @checks_arguments
     async def getmany(self, *, timeout_s: float | None = None) -> dict[TopicPartition, list[Record]]:
         """Waits for records and returns them by partition, in order of their offsets.
 

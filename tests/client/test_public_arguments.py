@@ -25,10 +25,9 @@ from tests.harness.polling import until
 # What programs do not call with arguments of their own: the connection, and the decoding that runs for each record.
 INTERNAL = {"Cluster", "Topic.read", "Topic.decode_value", "Queue.__init__", "Subscriber.__init__", "Job.__init__"}
 INTERNAL |= {"TopicScan.__init__", "Receipt.__init__", "Batch.__init__"}
-INTERNAL |= {"Consumer", "Subscriber"}
 CONNECTION = {"cluster", "background"}
 # They take any object.
-OPEN = {"add_callback.args", "add_errback.args", "consume.topics", "queue.topics"}
+OPEN = {"add_callback.args", "add_errback.args"}
 
 
 def unique():
@@ -118,7 +117,7 @@ def test_every_public_function_names_an_argument_of_a_wrong_type(bootstrap, topi
                     if not isinstance(error, TypeError | ConfigError) or not re.search(rf"\b{word}s?\b", str(error)):
                         faults.append(f"{title}({wrong.name}): {error!r}")
             await core.close()
-            assert tried > 250
+            assert tried > 300
             return faults
 
     with logeion.connect(bootstrap) as client:
@@ -182,9 +181,9 @@ def test_a_topic_stands_for_its_name_and_settings_may_be_numbers_and_flags(boots
         until(lambda: "retention.ms" not in own() and own()["segment.ms"] == "60000", 60, own)
         with client.producer() as producer:
             producer.send(orders, "tea", headers={"city": "Köln", "raw": b"\xff"}).result(60)
-        with client.consume(orders, auto_offset_reset="earliest") as records:
+        with client.consume([orders], auto_offset_reset="earliest") as records:
             assert records.poll(60).headers == [("city", "Köln".encode()), ("raw", b"\xff")]
-        with client.queue(orders, group=orders.name, safe=False) as jobs:
+        with client.queue([orders], group=orders.name, safe=False) as jobs:
             assert jobs.poll(60).value == "tea"
         admin.commit_group_offsets(f"g-{orders.name}", {(orders, 0): 1})
         assert admin.group_offsets(f"g-{orders.name}") == {(orders.name, 0): 1}
