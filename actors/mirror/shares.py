@@ -25,7 +25,9 @@ def partitions(image: MetadataImage, name: str) -> Iterator[tuple[int, Assigned]
     """Each partition of a mirror, with its leader. A topic without a source id is not yet known to be empty."""
     for topic in copies_of(image, name):
         if source_id := image.configs_of("topic", topic.name).get(SOURCE_ID):
-            compacted = "compact" in image.topic_config(topic.name, "cleanup.policy")
+            # A copy gets an empty policy if the source compacts, and the operator's retention here does not.
+            policy = image.topic_config(topic.name, "cleanup.policy")
+            compacted = "compact" in policy or not policy
             retention_ms = int(image.topic_config(topic.name, "delete.retention.ms")) if compacted else None
             for number, state in topic.partitions.items():
                 yield state.leader, Assigned(topic.name, topic.topic_id, number, source_id, retention_ms)

@@ -3,6 +3,7 @@
 from logeion.actors.metadata.image import ConfigChanged, MetadataImage, PartitionChanged, TopicCreated
 from logeion.actors.metadata.mirrors import MirrorChanged, MirrorStop
 from logeion.actors.mirror import shares
+from logeion.client.admin.mirror_rules import longer_retention
 from logeion.wire.copies import MARK, SOURCE_ID
 from logeion.wire.mirrors import COPYING, MirrorDefinition, MirrorDescription, PartitionStatus, Source
 
@@ -41,3 +42,10 @@ def test_a_topic_is_copied_only_with_its_sources_id_and_has_a_tombstone_limit_on
         image.apply(setting(key, value))
         seen.append([assigned.delete_retention_ms for _, assigned in shares.partitions(image, "old")])
     assert seen == [[], [None], [5]]
+
+
+def test_a_copy_that_keeps_all_records_of_a_compacted_source_has_the_tombstone_limit_too():
+    kept = longer_retention({"cleanup.policy": "compact"}, {"cleanup.policy": "delete"})
+    image = led_by(1)
+    image.apply_all(setting(*each) for each in (("delete.retention.ms", "5"), (SOURCE_ID, "theirs"), *kept.items()))
+    assert [assigned.delete_retention_ms for _, assigned in shares.partitions(image, "old")] == [5]
