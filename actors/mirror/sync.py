@@ -294,7 +294,7 @@ class Sync:
         if not offsets and not progress:
             return
         copies, stopped = await self._unchanged(copies), set(self._stopped())
-        used = {where for committed in (*offsets.values(), *progress.values()) for where in committed}
+        used = set[TopicPartition]().union(*offsets.values(), *progress.values())
         partitions = [where for where in reads.partitions_of(copies.values()) if where in used and where not in stopped]
         await self._target.refresh(copies)
         ends = await (reads.all_offsets if final else reads.known_offsets)(self._target, partitions, reads.END)

@@ -130,7 +130,8 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._gone = False
         opened(self)
         if topics:
-            self.subscribe([name for given in topics for name in (given if isinstance(given, list) else [given])])
+            lists = ([given] if isinstance(given, str | Topic) else given for given in topics)
+            self.subscribe([name for names in lists for name in names])
 
     def __enter__(self) -> KafkaConsumer:
         return self
