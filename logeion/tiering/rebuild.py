@@ -69,6 +69,13 @@ async def rebuild(remote: RemoteLog, source: Source, now_ms: int, start: int = 0
         raise GapError(
             f"{remote.prefix} has chunks from offset {min(older)} on, but no whole segment that ends at {first}", first
         )
+    if chain and first > start and any(stem.end == first for stem in given_up):
+        # A running leader would adopt the later log start.
+        raise GapError(
+            f"{remote.prefix} has set-aside records that end at {first}, and a leader may have taken them back. "
+            "A rebuilt manifest has them only as set aside",
+            first,
+        )
     generation, epoch = max((stem.writer for stem in stems.values()), default=(0, 0))
     spans, log_start = [segment.span for segment in chain], max(first, start) if chain else start
     if not chain and asides:

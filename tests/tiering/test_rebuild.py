@@ -64,3 +64,22 @@ def test_records_before_a_gap_are_given_up_only_on_request(rig: Rig, leader: Hos
     assert "t:0 --start 8" in rebuild(rig, tmp_path, "t", code=1) and MANIFEST not in rig.bucket.objects
     rebuild(rig, tmp_path, "t:0", "--start", "8")
     assert rig.records() == part(written, 8)
+
+
+def test_records_that_a_leader_has_taken_back_are_given_up_only_on_request(
+    rig: Rig, leader: Host, tmp_path: Path
+) -> None:
+    written = leader.write(2)
+    rig.run()
+    assert leader.free_disk() == 8
+    leader.become("")
+    empty = Host(rig).become("leader")
+    rig.run()
+    empty.become("")
+    written |= leader.become("leader").write(1)
+    rig.run()
+    assert rig.records() == written and rig.manifest.set_aside
+    del rig.bucket.objects[MANIFEST]
+    assert "t:0 --start 8" in rebuild(rig, tmp_path, "t", code=1) and MANIFEST not in rig.bucket.objects
+    rebuild(rig, tmp_path, "t:0", "--start", "8")
+    assert rig.records() == part(written, 8) and rig.manifest.set_aside
