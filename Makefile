@@ -39,7 +39,7 @@ define install
 @test -n "$(PYTHON)" || { echo "no Python >= 3.11 with venv found; try: make PYTHON=/path/to/python3.11" >&2; exit 1; }
 @echo "installing $(1) into $(VENV)"
 @test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV)
-@$(PY) -m pip install -qq --disable-pip-version-check 'setuptools>=77'
+@$(PY) -m pip install -qq --disable-pip-version-check --upgrade pip 'setuptools>=77'
 @LOGEION_BUILD=plain $(PY) -m pip install -qq --disable-pip-version-check --no-build-isolation --editable '.$(2)'
 @cd $(VENV) && rm -f $(3) && touch $(3)
 endef
