@@ -54,3 +54,11 @@ def test_a_running_producer_that_misses_its_new_id_may_ask_again():
 
 def test_the_gateway_of_an_earlier_release_changes_no_id():
     assert states.initialised(OLD, init(1000), 0).granted == (7, 4)
+
+
+@pytest.mark.parametrize(
+    ("producer_id", "granted"), [(0, (SPARE, 0)), (LOWEST_ID - 1, (SPARE, 0)), (LOWEST_ID, (LOWEST_ID, 4))]
+)
+def test_only_an_id_below_the_lowest_of_this_release_is_replaced(producer_id, granted):
+    known = states.Transaction(producer_id=producer_id, epoch=3, timeout_ms=1)
+    assert states.initialised(known, init(SPARE), 0).granted == granted
