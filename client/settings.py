@@ -168,7 +168,7 @@ class ConsumerSettings(FetchSettings, total=False):
     reading during a rebalance. Default: ``("range", "cooperative-sticky")``."""
     until: Literal["end"] | None
     """With ``"end"`` a loop ends where the partitions ended when the consumer started. ``auto_offset_reset`` is then
-    ``"earliest"`` unless you set it. Default: ``None``, which waits for new records."""
+    ``"earliest"`` unless you set it. Without this option a loop waits for new records."""
 
 
 class QueueSettings(TypedDict, total=False):

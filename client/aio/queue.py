@@ -87,7 +87,6 @@ class Queue(Generic[K, V]):
             yield job
             job = None if self.stopped else await self.poll(None)
 
-    @checks_arguments
     async def run(self, handler: Callable[[Job[K, V]], Awaitable[object]]) -> None:
         """Calls ``handler`` with each job, in up to ``max_jobs`` tasks, until the queue is stopped.
 

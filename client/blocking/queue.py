@@ -55,7 +55,6 @@ class Queue(Generic[K, V]):
     async def _next(self) -> Job[K, V] | None:
         return None if self._core.stopped else await self._core.poll(None)
 
-    @checks_arguments
     def run(self, handler: Callable[[Job[K, V]], object]) -> None:
         """Calls ``handler`` with each job, in this thread, until the queue is stopped.
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from logeion.wire.errors import ConfigError
 
+from ..errors import ArgumentError
 from .jobs import Job
 from .member import log
 
@@ -23,7 +24,7 @@ def check_handler(handler: Callable[..., object], *, may_await: bool) -> None:
         with contextlib.suppress(ValueError):  # some built-in functions have no signature
             inspect.signature(handler, follow_wrapped=False).bind(None)
     except TypeError as error:
-        raise ConfigError(f"run() needs a function that takes one job: {error}") from None
+        raise ArgumentError(f"run(): handler must be a function that takes one job: {error}") from None
     if inspect.iscoroutinefunction(handler) and not may_await:
         raise ConfigError("an async handler needs the queue of logeion.aio")
 

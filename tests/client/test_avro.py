@@ -251,6 +251,7 @@ STATES = {"type": "enum", "name": "State", "symbols": ["lost", "open"]}
         (Card, ["long", record("other.Card", number="string")], {"number": "1"}, Card("1")),
     ],
 )  # fmt: skip
+@pytest.mark.filterwarnings("ignore:an Avro key or value that is a single Decimal")
 def test_the_types_of_other_writers_are_read(kind: Any, schema: Any, value: object, expected: object) -> None:
     found = read_as(kind, schema, value)
     assert (found, type(found)) == (expected, type(expected))

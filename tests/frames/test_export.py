@@ -73,6 +73,7 @@ def test_duckdb_finds_each_committed_record_once_after_kills(
     }
 
 
+@pytest.mark.second_tier
 def test_a_second_run_adds_new_records_new_partitions_and_lost_files(
     client: logeion.Client, name: str, export: Export, tmp_path: Path
 ) -> None:

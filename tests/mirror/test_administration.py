@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+import psutil
 import pytest
 
 import logeion
@@ -98,6 +99,8 @@ def test_a_mirror_is_described_while_its_process_hangs(broker: Broker, admin: lo
     pid = broker.process_of("mirror/1")
     os.kill(pid, signal.SIGSTOP)
     try:
+        # The loop's thread runs on until the main thread has had the CPU to take the signal.
+        until(lambda: psutil.Process(pid).status() == psutil.STATUS_STOPPED, 60, "the process stops")
         answer = ask(broker.bootstrap, MIRRORS, 0, apis.MirrorsRequest(0, msgspec.msgpack.encode(Describe("east"))))
     finally:
         os.kill(pid, signal.SIGCONT)

@@ -18,7 +18,7 @@ from logeion.actors.controller.raft.state import RaftSettings, Stored
 from logeion.actors.controller.storage import DIRECTORY, TOPIC_ID, VoterStorage, doubt_vote
 from logeion.actors.messages.quorum import Elapsed, Entry, Snapshot
 from logeion.actors.metadata.image import ClusterCreated, MetadataRecord, ProducerIdsReserved, TopicCreated
-from logeion.cli.node.log import log as cli
+from logeion.cli.main import cli
 from logeion.errors import StorageError
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
@@ -118,7 +118,7 @@ def test_a_voter_whose_log_is_cut_is_blank(tmp_path: Path) -> None:
     (directory / "storage-failed").write_bytes(b'{"cause":"EIO","synced_end":1,"boot_id":"x","version":0}')
     with pytest.raises(StorageError, match="accept"):
         opened(tmp_path)
-    result = CliRunner().invoke(cli, ["accept-cut", "--yes", str(directory)])
+    result = CliRunner().invoke(cli, ["log", "accept-cut", "--yes", str(directory)])
     assert result.exit_code == 0, result.output
     again, stored = opened(tmp_path)
     assert (stored.term, stored.voted_for, stored.blank) == (3, 2, True)
@@ -130,7 +130,7 @@ def cut(directory: Path, synced_end: int) -> None:
     """A sync has failed, and the cut is accepted."""
     marker = {"cause": "EIO", "synced_end": synced_end, "boot_id": "x", "version": 0}
     (directory / "storage-failed").write_text(json.dumps(marker))
-    result = CliRunner().invoke(cli, ["accept-cut", "--yes", str(directory)])
+    result = CliRunner().invoke(cli, ["log", "accept-cut", "--yes", str(directory)])
     assert result.exit_code == 0, result.output
 
 
