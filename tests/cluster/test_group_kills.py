@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from tests.harness.group_kills import group_broker, run
-from tests.harness.tools import marked
 
 pytestmark = pytest.mark.second_tier
 
 PROTOCOLS = ["classic", "consumer"]
 
 
-@pytest.mark.parametrize("protocol", marked(pytest.mark.release, PROTOCOLS, but=["classic"]))
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.release
 def test_ten_deaths_of_a_coordinator_under_load_cost_nobody_anything(protocol: str, tmp_path: Path) -> None:
     with group_broker(tmp_path) as broker:
         outcome = run(broker, tmp_path, kills=10, seed=1, protocol=protocol)

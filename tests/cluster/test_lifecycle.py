@@ -80,6 +80,7 @@ def cluster(tmp_path: Path) -> Iterator[Secured]:
         nodes.destroy()
 
 
+@pytest.mark.release
 @pytest.mark.timeout(400)
 def test_a_secured_cluster_loses_all_its_first_nodes_and_keeps_its_records(cluster: Secured) -> None:
     lines = cluster.folder / "lines"

@@ -241,8 +241,8 @@ def test_every_crash_point_of_a_short_run_recovers_to_all_that_was_reported_dura
             ) from error
 
 
-@pytest.mark.second_tier
-@pytest.mark.parametrize("run", marked(pytest.mark.release, RUNS, but=["delete-journal"]))
+@pytest.mark.release
+@pytest.mark.parametrize("run", RUNS)
 @pytest.mark.timeout(900)
 def test_a_crash_during_recovery_is_recovered_from_too(run: str) -> None:
     steps = _stopped_at(None, run)[0].steps
