@@ -104,7 +104,7 @@ class Follower:
         given: dict[TopicPartition, ShareProgress],
         check_current: Callable[[], Awaitable[None]],
     ) -> None:
-        self.unready = ""
+        self.unready: str = ""
         self.notes: set[str] = set()
         self._name, self._given, self._check_current = name, given, check_current
         self._source, self._target, self._calls = Admin(source), target, calls

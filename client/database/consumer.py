@@ -17,6 +17,7 @@ from logeion.wire.errors import ConfigError, KafkaError, LogeionError, OffsetOut
 from .. import clock
 from ..arguments import checks_arguments
 from ..blocking.client import Client
+from ..blocking.consumer import Consumer
 from ..errors import ClientError
 from ..positions import TopicPartition
 from ..settings import ConsumerSettings
@@ -84,7 +85,7 @@ class Member:
         self._read_from: dict[TopicPartition, int] = {}
         self._owned: frozenset[TopicPartition] = frozenset()  # unlike ``assignment``, only between the callbacks
         self._must_seek = threading.Event()
-        self.consumer = client.consume(
+        self.consumer: Consumer[Any, Any] = client.consume(
             *topics, group=group, on_assigned=self._gain, on_revoked=self._lose, on_lost=self._lose, **settings
         )
 

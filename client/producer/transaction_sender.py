@@ -51,7 +51,7 @@ class TransactionSender(Sender):
     ) -> None:
         super().__init__(cluster, accumulator, placement, acks=-1, request_timeout_s=request_timeout_s)
         self.state: TransactionState = accumulator.state
-        self.failures = Failures(self.state.known)
+        self.failures: Failures = Failures(self.state.known)
         self._ask = requests
         self._turn = asyncio.Lock()  # one call at a time
         self._sources: Sequence[TransactionSource] = ()

@@ -76,7 +76,7 @@ def moving(kafka: str, folder: Path, *logs: Path) -> Iterator[Move]:
 
 
 def test_the_first_records_of_new_idempotent_producers_are_stored(kafka: str, tmp_path: Path) -> None:
-    """Both clusters give out the same producer ids, and each first batch has the sequence number 0."""
+    """Each first batch has the sequence number 0, so no new producer may get an id of the source."""
 
     def write_first_records(count: int) -> list[str]:
         settings = {"bootstrap.servers": move.address, "enable.idempotence": True}
@@ -93,7 +93,7 @@ def test_the_first_records_of_new_idempotent_producers_are_stored(kafka: str, tm
         move.promote()
         new = write_first_records(max(their_ids) + 1)
         assert sorted(move.values("firsts")) == sorted(old + new)
-        assert their_ids & {batch.producer_id for batch in batches(move.target, "firsts", 0)[len(old) :]}
+        assert not their_ids & {batch.producer_id for batch in batches(move.target, "firsts", 0)[len(old) :]}
 
 
 @pytest.mark.parametrize("protocol", ["classic", pytest.param("consumer", marks=pytest.mark.release)])

@@ -87,11 +87,12 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
                 end, topic_id = 0, client.admin.topic(name).topic_id
                 for batch in batches:
                     end = copy(lost.bootstrap, topic_id, end, batch, trim_to=START).end
+                client.admin.alter_topic(name, unset=[MARK])
 
         def bounds() -> list[tuple[int, int]]:
             return [(row["start"], row["end"]) for name in ("orders", "plain") for row in listed(store, name)]
 
-        until(lambda: len(listed(store)) == 2, 60)
+        until(lambda: [row["state"] for row in listed(store)] == ["stored", "stored"], 60)
         until(lambda: bounds() == [(START, END), (0, 0), (START, 36), (0, 0)], 60, bounds)
     return store
 
@@ -136,7 +137,7 @@ def test_a_topic_comes_back_from_a_shared_bucket_and_leaves_the_original_alone(
         assert SETTINGS.items() <= settings.items() and not settings.get(MARK) and not settings.get(SOURCE_ID)
         assert settings["local.retention.ms"] == "-2"
         assert committed(target.bootstrap, "orders") == [offset for offset in OFFSETS if offset not in (2, 3, 38, 39)]
-        until(lambda: run("tiering", "list", *where).count("orders") == 2, 60)
+        until(lambda: (shown := run("tiering", "list", *where)).count("orders") == 2 and "unfinished" not in shown, 60)
         assert "has 2 topics named orders" in run("tiering", "restore", "orders=again", *where, *at, code=1)
         client.admin.delete_topic("orders")
     until(lambda: run("tiering", "list", *where).count("orders") == 1, 60)

@@ -19,7 +19,7 @@ BY_SCHEMA = (
 # Makes a key or a value. Raises ValueError.
 Convert = Callable[[Any], bytes | None]
 # A number keeps all its digits.
-as_json = msgspec.json.Encoder(decimal_format="number").encode
+as_json: Callable[[Any], bytes] = msgspec.json.Encoder(decimal_format="number").encode
 
 
 def as_text(value: Any) -> bytes:

@@ -21,7 +21,7 @@ class Fingerprint:
     """The size and hash of the input."""
 
     def __init__(self) -> None:
-        self.size = 0
+        self.size: int = 0
         self._hash = hashlib.sha256()
 
     def add(self, data: bytes) -> None:

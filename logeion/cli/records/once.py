@@ -33,7 +33,7 @@ class Once:
     """One try to publish the input with this fingerprint."""
 
     def __init__(self, topic: str, fingerprint: Fingerprint, timeout_s: int | None) -> None:
-        self.committed = False
+        self.committed: bool = False
         self._committing = False
         self._topic = topic
         self._fingerprint = fingerprint
