@@ -264,8 +264,13 @@ def test_topics_and_their_configurations(kafka: ModuleType, admin: Any, topic: s
     assert len(admin.describe_topics([topic])[0]["partitions"]) == 3
     resource = library.ConfigResource("topic", topic, {"retention.ms": "1234567"})
     admin.alter_configs([resource])
-    shown = admin.describe_configs([library.ConfigResource("topic", topic)])["topic"][topic]
-    assert shown["retention.ms"]["value"] == "1234567" and "segment.bytes" not in shown
+
+    def shown() -> Any:
+        return admin.describe_configs([library.ConfigResource("topic", topic)])["topic"][topic]
+
+    # Apache Kafka answers before its brokers have applied the change.
+    until(lambda: shown().get("retention.ms", {}).get("value") == "1234567", 60, shown)
+    assert "segment.bytes" not in shown()
     cluster = admin.describe_cluster()
     assert cluster["brokers"][0]["port"] > 0 and cluster["cluster_id"]
     admin.delete_topics([topic])
