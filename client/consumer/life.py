@@ -82,7 +82,7 @@ _OPEN = {Event.FAIL: State.FAILED, Event.CLOSE: State.CLOSING}
 _MEMBER = _OPEN | {Event.JOIN: State.JOINING, Event.EXPEL: State.LOSING}
 _BETWEEN_STEPS = _MEMBER | {Event.ASSIGN: State.ASSIGNING, Event.REVOKE: State.DRAINING, Event.SETTLE: State.READING}
 # An event that a state does not list changes nothing: a late answer cannot revive a consumer that is closing.
-MOVES = {
+MOVES: dict[State, dict[Event, State]] = {
     State.NEW: _OPEN | {Event.START: State.JOINING},
     State.JOINING: _BETWEEN_STEPS,
     State.ASSIGNING: _MEMBER | {Event.SETTLE: State.READING},
