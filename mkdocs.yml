@@ -7,7 +7,6 @@ use_directory_urls: false
 exclude_docs: |
   /tools/
   __pycache__/
-not_in_nav: /decisions/0*
 validation:
   omitted_files: warn
   absolute_links: warn

@@ -39,6 +39,7 @@ FENCE = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
 SOURCE_PATH = re.compile(r"(?<![\w/.*-])\w[\w/]*\.py\b|(?<=`)(?:actors|bench|client|docs|logeion|tests)/[\w/]+(?=`)")
 # A file that the page itself shows, with its name in the first line.
 SHOWN_FILE = re.compile(r"^```python\n# ([\w/]+\.py)\b", re.MULTILINE)
+NAMED_SECTION = re.compile(r"\bdocs/(?:design|internals)/[\w-]+\.md(?:#[\w-]+)?")
 RUN_MODULE = re.compile(r"-m ((?:bench|logeion|tests)(?:\.\w+)+)")
 
 
@@ -69,15 +70,20 @@ def slug(heading: str) -> str:
 
 
 def document_faults(files: list[Path]) -> Iterator[str]:
+    """Checks the links of documents, and the developers' pages that comments name."""
     for name in files:
-        if name.suffix != ".md":
+        if name.suffix == ".md":
+            targets = MARKDOWN_LINK.findall(FENCE.sub("", (ROOT / name).read_text(encoding="utf-8")))
+            base = (ROOT / name).parent
+        elif name.suffix == ".py":
+            targets, base = NAMED_SECTION.findall((ROOT / name).read_text(encoding="utf-8")), ROOT
+        else:
             continue
-        text = FENCE.sub("", (ROOT / name).read_text(encoding="utf-8"))
-        for target in MARKDOWN_LINK.findall(text):
+        for target in targets:
             if re.match(r"[a-z]+:", target):
                 continue
             path, _, anchor = target.partition("#")
-            aim = (ROOT / name).parent / path if path else ROOT / name
+            aim = base / path if path else ROOT / name
             if not aim.exists():
                 yield f"{name}: link to {target}: no such file"
             elif anchor and aim.suffix == ".md":

@@ -2,7 +2,7 @@
 
 It holds the stored bytes and decodes them only for a request, with the same machine that a Coordinator runs. So ten
 thousand groups cost their bytes and no process. The index never writes: only a group's own Coordinator changes the
-group (decision 0004).
+group (docs/design/groups.md#the-group-index).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Translates between the records of a group's machine and Kafka's records. Pure.
 
 One record of the machine becomes one or more *parts*. What Kafka's schema has no field for is the part's ``extra``,
-which is stored in a record header (decision 0029).
+which is stored in a record header (docs/design/groups.md#the-records-of-groups).
 """
 
 from __future__ import annotations

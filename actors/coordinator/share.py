@@ -1,7 +1,8 @@
 """The members of one share group (KIP-932). Pure.
 
-Each member is assigned all partitions of its topics (decision 0053). So a new member has its assignment in the first
-answer, and no member waits for another. The locks on records are not here: they are beside the partitions' leaders.
+Each member is assigned all partitions of its topics (docs/design/queues.md#assignment-and-fetches). So a new member has
+its assignment in the first answer, and no member waits for another. The locks on records are not here: they are beside
+the partitions' leaders.
 """
 
 from __future__ import annotations

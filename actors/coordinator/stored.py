@@ -1,7 +1,8 @@
 """A group's records as the log holds them: in Kafka's format, or in msgpack. Pure.
 
 Compaction sees the two formats as different keys. So the batch that writes a record in Kafka's format also has the
-tombstone of the msgpack key, and a tombstone deletes only the key of its own format (decision 0029).
+tombstone of the msgpack key, and a tombstone deletes only the key of its own format
+(docs/design/groups.md#the-records-of-groups).
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The mirror process. It runs on each node while the cluster has a mirror that is not promoted (decision 0090)."""
+"""The mirror process. It runs on each node while the cluster has a mirror that is not promoted.
+
+See docs/design/mirrors.md#the-mirror-process.
+"""
 
 from __future__ import annotations
 

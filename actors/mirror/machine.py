@@ -1,4 +1,4 @@
-"""The copy of one partition: what to read next, what to append, and when to stop (decision 0091). Pure.
+"""The copy of one partition: what to read next, what to append, and when to stop. Pure.
 
     END ──▶ TAIL ──▶ FETCH ◀──▶ BOUNDS        FETCH and BOUNDS may lead to STOPPED
      ▲                 │
@@ -9,6 +9,8 @@ after each error and each change of the source's leader. Beside the log, only it
 
 If the source deletes records before they are copied, the log here would get a hole. So the copy either stops, or
 deletes all that it has and begins again at the source's start: see ``_may_skip``.
+
+See docs/design/mirrors.md#detecting-a-changed-source.
 """
 
 from __future__ import annotations

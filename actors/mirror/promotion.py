@@ -1,4 +1,4 @@
-"""What comes before the commit of a promotion (decision 0090).
+"""What comes before the commit of a promotion (docs/design/mirrors.md#promotion).
 
 The source cannot be fenced. So an orderly promotion watches it for a while, and refuses if it still changes.
 A forced one pauses the mirror, and reports what it can learn.

@@ -1,6 +1,8 @@
-"""A leader's writes to a topic that is a copy of another one, or has been (decision 0088).
+"""A leader's writes to a topic that is a copy of another one, or has been.
 
 While the topic is marked, only its mirror may move the log's end: any other batch would take a source record's offset.
+
+See docs/design/mirrors.md#appending-at-given-offsets.
 """
 
 from __future__ import annotations

@@ -12,7 +12,8 @@ The rules, which docs/internals/replication.md explains (L1 to L14):
 * acks=all is answered when the watermark has passed the batch, and so is a duplicate of a batch that is not yet
   committed; acks=1 when this replica's own copy is as durable as the topic asks;
 * one notice a lane is armed for consumers at the tail, and carries whatever is newest when it fires;
-* a writer that opens a session drops its older incarnations: their appends are refused from then on (decision 0004);
+* a writer that opens a session drops its older incarnations: their appends are refused from then on
+  (docs/design/groups.md#one-writer-for-each-group);
 * followers: see ``progress``.
 """
 

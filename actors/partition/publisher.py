@@ -1,4 +1,7 @@
-"""How a leader tells its host's gateways what is committed: by file, by message and by the bell (decision 0018)."""
+"""How a leader tells its host's gateways what is committed: by file, by message and by the bell.
+
+See docs/design/reads.md#watches-and-the-bell.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The records of ``__share_group_state``, in msgpack. Pure. docs/internals/queues.md describes them."""
+"""The records of ``__share_group_state``, in msgpack. Pure. docs/design/queues.md describes them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""How a follower tells its host's gateways what consumers may read of its log (decision 0102)."""
+"""How a follower tells its host's gateways what consumers may read of its log.
+
+See docs/design/reads.md#reads-from-followers.
+"""
 
 from __future__ import annotations
 

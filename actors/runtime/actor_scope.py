@@ -68,7 +68,7 @@ class ActorScope:
 
 
 def ignore(*arguments: object) -> None:
-    """Takes the place of an ended actor's callback (docs/decisions/0040)."""
+    """Takes the place of an ended actor's callback (docs/design/event-loops.md#garbage-collection)."""
 
 
 def frames_in(arguments: tuple[Any, ...]) -> list[Frame]:

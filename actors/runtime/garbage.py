@@ -2,7 +2,7 @@
 
 Python looks at its oldest objects only after a hundred collections of young ones. In a node that can take days. Such a
 full collection also stops the process, for a second if it has 20,000 partitions. So a large process that serves clients
-puts it off (docs/decisions/0040).
+puts it off (docs/design/event-loops.md#garbage-collection).
 """
 
 from __future__ import annotations

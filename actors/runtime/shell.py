@@ -146,7 +146,10 @@ class Shell:
         done()
 
     def detach(self) -> None:
-        """Break the ended actor's cycles of references, so that its memory is freed at once (docs/decisions/0040)."""
+        """Break the ended actor's cycles of references, so that its memory is freed at once.
+
+        See docs/design/event-loops.md#garbage-collection.
+        """
         self._kept = None
 
     def on_supervisor(self, message: m.AnyMessage) -> None:

@@ -1,4 +1,4 @@
-"""The usual turn of a process's event loop, in a module that is compiled (docs/decisions/0082).
+"""The usual turn of a process's event loop, in a module that is compiled (docs/design/event-loops.md#compiled-code).
 
 A turn in which no timer needs attention only polls the sockets and runs the callbacks. All other turns stay asyncio's.
 """

@@ -2,7 +2,7 @@
 
 A Gateway that watches a leader gets each new state by message, and need not read that leader's file. But such a message
 can be overtaken by an answer that the leader gives to another process. So the leader rings before it gives such an
-answer, and the Gateway listens before it answers a fetch (decision 0018).
+answer, and the Gateway listens before it answers a fetch (docs/design/reads.md#watches-and-the-bell).
 
 The file has slots of 8 bytes. A ring writes a new number into the slot of its partition; partitions share slots. Slot 0
 is not zero while the file can be believed. The file is never synced.

@@ -1,4 +1,7 @@
-"""One write and one small sync a turn, for all logs of a process that have small appends (docs/decisions/0042)."""
+"""One write and one small sync a turn, for all logs of a process that have small appends.
+
+See docs/design/storage.md#the-journal.
+"""
 
 from __future__ import annotations
 

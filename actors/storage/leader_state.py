@@ -2,8 +2,8 @@
 
 The leader overwrites the file each time the high watermark or the log's start moves, and only then sends the
 acknowledgements that this allows. So once a producer has its answer, every Gateway that reads the file knows of the
-record, without a request to the leader (decision 0018). The file is never synced: after a reboot it means nothing, and
-the next leader writes it before it serves.
+record, without a request to the leader (docs/design/reads.md#the-leaders-state). The file is never synced: after a
+reboot it means nothing, and the next leader writes it before it serves.
 """
 
 from __future__ import annotations

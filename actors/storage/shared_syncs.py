@@ -1,4 +1,4 @@
-"""One sync for all logs of a process that wait for the disk (docs/decisions/0022).
+"""One sync for all logs of a process that wait for the disk (docs/design/storage.md#shared-syncs).
 
 The appends of several logs become durable by one ``syncfs`` where the file system allows it, else by an ``fdatasync``
 for each in a few threads. The event loop syncs a few small appends itself while it has nothing else to do.

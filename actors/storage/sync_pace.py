@@ -1,4 +1,7 @@
-"""Whether the event loop may wait for the disk itself (docs/decisions/0003): a thread costs more than a short sync."""
+"""Whether the event loop may wait for the disk itself: a thread costs more than a short sync.
+
+See docs/design/storage.md#where-an-fsync-runs.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""The syncs of one log: in the event loop (docs/decisions/0003), together with other logs (docs/decisions/0022), or by
-an entry in the journal (docs/decisions/0042)."""
+"""The syncs of one log: in the event loop, together with other logs, or by an entry in the journal.
+
+See docs/design/storage.md#where-an-fsync-runs.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Tiering process: the only one of a node that talks to the object store (decision 0098)."""
+"""The Tiering process: the only one of a node that talks to the object store (docs/design/tiers.md#the-store)."""
 
 from __future__ import annotations
 

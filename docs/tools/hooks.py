@@ -17,7 +17,7 @@ IMAGES = (".png", ".svg")
 LINK = re.compile(r"(`+).*?\1|(?<=\]\()(?P<path>[^)\s#:]+)(?=[)#])", re.DOTALL)
 ITEM = re.compile(r"(`+).*?\1|(?<=[^\n]\n)(?= *- )", re.DOTALL)
 # Weights in the search. The API has many short headings, which would else win every search for a common word.
-BOOSTS = {"decisions/": 0.2, "internals/": 0.2, "source/": 0.2, "reference/python/": 0.2}
+BOOSTS = {"design/": 0.2, "internals/": 0.2, "source/": 0.2, "reference/python/": 0.2}
 UNSEARCHED = "---\nsearch:\n  exclude: true\n---\n"
 
 

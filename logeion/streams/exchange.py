@@ -1,7 +1,7 @@
 """Repartitioning in one task: it sends its partition's records to their keys' tasks, and merges what it gets. Pure.
 
 A task reads the records of each sender as one more input, so they take their turns by time like all others. A record's
-turn is the highest event time of its partition so far. See docs/decisions/0074.
+turn is the highest event time of its partition so far. See docs/design/streams.md#repartitioning.
 """
 
 from __future__ import annotations

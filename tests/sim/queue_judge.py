@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from tests.sim.world.process import Process
 
 LETTERS = "dlq.t"
-# The states of a record in the state log (docs/internals/queues.md).
+# The states of a record in the state log (docs/design/queues.md).
 AVAILABLE, FINISHED, ARCHIVING = 0, 2, 3
 # The clocks of hosts run at slightly different rates, and a Queue counts whole milliseconds.
 CLOCKS_S = 0.005

@@ -25,9 +25,9 @@ from tests.harness.served import Served, served
 from tests.harness.soak import run_folder, soak
 
 FIRST_RELEASE = "243cca4"
-# The load avoids two bugs of that release's gateways. They may name an end below an acknowledged record (decision
-# 0018). From OffsetFetch 2 on they put NOT_COORDINATOR only where aiokafka does not look, so aiokafka starts again at
-# 0.
+# The load avoids two bugs of that release's gateways. They may name an end below an acknowledged record
+# (docs/design/reads.md). From OffsetFetch 2 on they put NOT_COORDINATOR only where aiokafka does not look, so aiokafka
+# starts again at 0.
 FIRST_RELEASE_LOAD = {"ends": 0.0, "offset_fetch_version": 1}
 TOPIC, PARTITIONS = "load", 6
 # How many records must be acknowledged after each step.

@@ -1,7 +1,9 @@
-"""Quotas and counts of the whole node. Each Gateway reports what its clients use to all others (decision 0078).
+"""Quotas and counts of the whole node. Each Gateway reports what its clients use to all others.
 
 A Gateway's counts end with its lanes, as its connections end with its process. Its clients' debts stay with the other
 Gateways, which pass them to its successor.
+
+See docs/design/security.md#acls-and-quotas.
 """
 
 from __future__ import annotations

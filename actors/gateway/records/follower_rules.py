@@ -1,4 +1,4 @@
-"""Which replica serves a consumer that names its rack (KIP-392, decision 0102). Pure."""
+"""Which replica serves a consumer that names its rack (KIP-392, docs/design/reads.md#reads-from-followers). Pure."""
 
 from __future__ import annotations
 

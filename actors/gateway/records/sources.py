@@ -1,8 +1,8 @@
 """What a gateway reads of one partition that this host leads: the log's state, its files, and its tail in memory.
 
-A source knows all that the leader has committed in one of three ways (decision 0018). It is *live* while the leader
-tells it each new state and has not rung the bell. Otherwise it reads the leader's state file. If that file cannot tell,
-it asks the leader.
+A source knows all that the leader has committed in one of three ways (docs/design/reads.md#watches-and-the-bell). It is
+*live* while the leader tells it each new state and has not rung the bell. Otherwise it reads the leader's state file.
+If that file cannot tell, it asks the leader.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The journal: one file that makes the small appends of many logs durable by one sync (docs/decisions/0042).
+"""The journal: one file that makes the small appends of many logs durable by one sync.
 
 The file has no name of its own. Each log that uses it has a hard link to it in its directory (``names.Link``). So the
 entries of a log count for as long as its link is there, and the file is gone with its last link.
@@ -10,6 +10,8 @@ The file holds entries, one after the other, and then zeros. No entry is ever ov
 - the number of the link (4 bytes), the length of the batches (4), their position in the link's segment (8), and the
   offset after their last record (8), all big-endian;
 - the batches, as the segment has them.
+
+See docs/design/storage.md#the-journal.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a tiered log knows of its remote part (docs/decisions/0099-a-tiered-log-has-two-starts.md)."""
+"""What a tiered log knows of its remote part (docs/design/tiers.md#the-two-starts-of-a-log)."""
 
 from __future__ import annotations
 

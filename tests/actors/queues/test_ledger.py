@@ -146,7 +146,7 @@ def test_progress_beyond_the_end_of_a_truncated_log_is_dropped() -> None:
 
 
 def test_the_records_keep_their_bytes() -> None:
-    """Later releases must read these bytes. docs/internals/queues.md explains them."""
+    """Later releases must read these bytes. docs/design/queues.md explains them."""
     progress = m.Progress(9, [m.StoredRange(3, 4, m.ARCHIVING, 2, 0, True)], 1)
     snapshot = records.encode(QueueKey("g", "t", 5), records.Snapshot(7, 6, 6, 1, progress))
     assert snapshot.key == bytes.fromhex("93 a167 a174 05")
