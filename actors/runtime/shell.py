@@ -25,7 +25,7 @@ from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import Any, NoReturn
 
-from thespian.actors import ActorAddress, ThespianWatch, WatchMessage
+from thespian.actors import ActorAddress
 
 from logeion import host
 from logeion.wire.errors import ConfigError, StorageError
@@ -254,16 +254,15 @@ class ActorProcess(Actor):
     def __init__(self, capabilities: object = None, requirements: dict[str, bytes] | None = None) -> None:
         assert requirements is not None
         self._spec = ActorSpec.decode(requirements["spec"])
-        self._wake, self._waker = host.wake_pipe()
-        _reserve_descriptors(self._wake)
-        self._watch = ThespianWatch([self._wake])
+        self._signals, waker = host.wake_pipe()
+        _reserve_descriptors(self._signals)
         self._loop = new_loop()
         restore_fault_signals()
         sys.setswitchinterval(SWITCH_INTERVAL_S)
-        # The kernel may hand a signal to the other thread, or just before this one falls asleep; only the byte in the
-        # pipe makes sure that the handler runs now.
-        signal.set_wakeup_fd(self._waker, warn_on_full_buffer=False)
-        signal.signal(signal.SIGTERM, lambda *_: self._on_sigterm())
+        # The loop reads the signal's number from the pipe. A Python handler runs only when this thread wakes, and it
+        # sleeps on if the signal goes to another thread, or comes just before this one falls asleep.
+        signal.set_wakeup_fd(waker, warn_on_full_buffer=False)
+        signal.signal(signal.SIGTERM, lambda *_: None)
         self._become()
         threading.Thread(target=self._run, name="loop", daemon=True).start()
 
@@ -273,22 +272,8 @@ class ActorProcess(Actor):
         host.set_title(self._spec.title)
         introduce(self._spec.hello())
 
-    # Main thread
-
-    def _on_sigterm(self) -> None:
-        self._loop.call_soon_threadsafe(self._stop)
-
-    def receiveMessage(self, message: Any, sender: ActorAddress) -> ThespianWatch:
-        """Handle Thespian's own messages. Always returns the watch, without which no signal would be noticed."""
-        try:
-            if isinstance(message, WatchMessage):
-                with contextlib.suppress(BlockingIOError):
-                    os.read(self._wake, 4096)
-        except BaseException as error:
-            # Thespian would run the handler again on the same message; nothing here may happen twice.
-            log.critical("actor ends actor=%s error=%s", self._spec.actor, error, exc_info=error)
-            os._exit(EXIT_CRASH)
-        return self._watch
+    def receiveMessage(self, message: Any, sender: ActorAddress) -> None:
+        """Ignore Thespian's own messages. The actor gets its messages on lanes."""
 
     # Loop thread
 
@@ -305,6 +290,7 @@ class ActorProcess(Actor):
             self._shell = shell_class(self._spec.kind)(self._spec, system, supervisor.tell)
             self._shell.debug_requests = DebugRequests(self._shell)
             self._main = loop.create_task(self._shell.live())
+            loop.add_reader(self._signals, self._on_signals)
             GarbageCollector(loop, serves_clients=self._shell.serves_clients)
             loop.run_forever()
         except BaseException as error:
@@ -318,5 +304,6 @@ class ActorProcess(Actor):
         error = context.get("exception") or RuntimeError(context.get("message"))
         self._shell.fail(error)
 
-    def _stop(self) -> None:
-        self._stopping = self._loop.create_task(self._shell.leave())
+    def _on_signals(self) -> None:
+        if signal.SIGTERM in os.read(self._signals, 4096):
+            self._stopping = self._loop.create_task(self._shell.leave())

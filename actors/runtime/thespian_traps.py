@@ -180,6 +180,7 @@ def _enter(title: str) -> None:
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD, *FAULT_SIGNALS):
         signal.signal(number, signal.SIG_DFL)
     signal.signal(signal.SIGTTOU, signal.SIG_IGN)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])  # see ``create_child``
     # Listeners and lanes of the parent would go on accepting after its end, and its locks would stay taken. The objects
     # that believe to own these descriptors are never freed: they hang on the stack that forked, which ends by
     # ``os._exit`` only.
@@ -277,7 +278,12 @@ def create_child(parent: Actor, kind: type, requirements: dict[str, Any]) -> tup
 
     Thespian hides a fork that failed, and returns an address all the same.
     """
-    address = parent.createActor(kind, targetActorRequirements=requirements)
+    # Python forgets a signal that a child gets right after its fork. The kernel keeps a blocked one for ``_enter``.
+    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+    try:
+        address = parent.createActor(kind, targetActorRequirements=requirements)
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
     for child in getattr(parent._myRef, "_child_procs", ()):
         if child.childAddr is address:
             return child.childProc, address

@@ -120,7 +120,6 @@ class Supervisor(Actor):
         self._node_end = NodeEnd(self._spec.run_dir, hello)
         self._life = Life(self._spec.run_dir)
         self._flushing = False
-        self._pid = os.getpid()
         signal.signal(signal.SIGTERM, self._on_sigterm)
         self._thespian_sigchld = signal.getsignal(signal.SIGCHLD)
         signal.signal(signal.SIGCHLD, self._on_sigchld)
@@ -180,8 +179,6 @@ class Supervisor(Actor):
         self._life.answer()
 
     def _on_sigterm(self, *_: Any) -> None:
-        if os.getpid() != self._pid:
-            os._exit(0)  # a child has this handler for a moment after its fork, and must not stop the whole node
         host.raise_flag(self._wake)
 
     def _on_sigchld(self, number: int, frame: Any) -> None:

@@ -132,6 +132,14 @@ def test_a_stop_waits_for_a_busy_disk_and_is_clean(tmp_path: Path, flush: str) -
         broker.stop()
 
 
+def test_a_process_hears_a_sigterm_that_the_kernel_hands_to_another_thread(tmp_path: Path) -> None:
+    with running_broker(tmp_path) as broker:
+        pid = broker.pid_of("controller")
+        # Linux prefers the thread whose id the sender names.
+        os.kill(next(int(task) for task in os.listdir(f"/proc/{pid}/task") if int(task) != pid), signal.SIGTERM)
+        until(lambda: f"pid={pid} status=0" in broker.tail(), 20.0, "the Controller has stopped cleanly")
+
+
 def test_a_second_signal_ends_a_stop_that_waits_for_the_disk(tmp_path: Path) -> None:
     broker = SlowDisk(tmp_path)
     broker.start()

@@ -7,7 +7,6 @@ import errno
 import gc
 import logging
 import os
-import select
 import socket
 import threading
 from collections.abc import AsyncIterator
@@ -18,7 +17,6 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from thespian.actors import WatchMessage
 
 from logeion.actors.lanes.lane import dial, introduce, socket_path
 from logeion.actors.lanes.lane_table import LaneTable
@@ -29,7 +27,7 @@ from logeion.actors.runtime import resident as resident_module
 from logeion.actors.runtime.own_files import OwnFiles
 from logeion.actors.runtime.resident import KILLED, Resident
 from logeion.actors.runtime.shared_threads import SharedThreads
-from logeion.actors.runtime.shell import ActorProcess, Shell
+from logeion.actors.runtime.shell import Shell
 from logeion.actors.runtime.system import System
 from logeion.actors.runtime.thespian_traps import formatter
 from logeion.actors.storage.shared_syncs import SharedSyncs
@@ -223,15 +221,6 @@ def test_a_share_of_threads_that_shuts_down_cancels_the_calls_that_wait() -> Non
     waiting = share.submit(print)
     share.shutdown(wait=False, cancel_futures=True)
     assert waiting.cancelled()
-
-
-def test_an_actors_process_empties_its_wake_pipe_and_goes_on_watching_it() -> None:
-    ours, waker = socket.socketpair()
-    with ours, waker:
-        process = Mock(_wake=ours.fileno())
-        waker.send(b"signal")
-        assert ActorProcess.receiveMessage(process, WatchMessage([]), Mock()) is process._watch
-        assert not select.select([ours], [], [], 0)[0]
 
 
 @pytest.mark.anyio

@@ -12,7 +12,9 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import thespian.system.admin.adminCore as admin_core
@@ -135,6 +137,31 @@ def test_an_actors_process_never_returns_to_the_code_of_its_parent(monkeypatch: 
     process.start()
     process.join(10)
     assert process.exitcode == 0
+
+
+def test_a_sigterm_right_after_the_fork_ends_the_child() -> None:
+    children: list[Any] = []
+
+    def child() -> None:
+        thespian_traps._enter("test child")
+        time.sleep(10)
+
+    def create(kind: type, **_: Any) -> object:
+        children[:] = [Mock(childProc=multiprocessing.get_context("fork").Process(target=child))]
+        children[0].childProc.start()
+        return children[0].childAddr
+
+    parent = Mock(createActor=create, _myRef=Mock(_child_procs=children))
+    before = signal.signal(signal.SIGTERM, lambda *_: None)
+    try:
+        for _ in range(10):
+            process, _ = thespian_traps.create_child(parent, object, {})
+            process.terminate()
+            process.join()
+            assert process.exitcode == -signal.SIGTERM
+    finally:
+        signal.signal(signal.SIGTERM, before)
+    assert signal.SIGTERM not in signal.pthread_sigmask(signal.SIG_BLOCK, [])
 
 
 def test_a_forked_process_keeps_only_what_it_should() -> None:
