@@ -5,7 +5,6 @@ from __future__ import annotations
 import csv
 import io
 import json
-import os
 import signal
 import subprocess
 import sys
@@ -29,6 +28,7 @@ from tests.cli.terminals import Session
 from tests.cli.test_guide import check_examples, examples
 from tests.cli.test_schema import Shell
 from tests.cli.test_schema import shell as shell
+from tests.harness.broker import running_broker
 from tests.harness.polling import until
 
 TP = TopicPartition("t", 0)
@@ -276,4 +276,7 @@ def test_the_examples_of_the_manual_print_what_it_says(shell: Shell) -> None:
     Path("orders.csv").write_text(page.split("```text\n")[1].split("```")[0])
     Path("total.py").write_text(page.split("```python\n")[1].split("```")[0])
     assert len(examples(page)) >= 8
-    check_examples(examples(page), Path.cwd(), {"LOGEION_BOOTSTRAP": os.environ["LOGEION_BOOTSTRAP"]})
+    # The page chooses the names of its topics, so it gets a broker of its own.
+    Path("broker").mkdir()
+    with running_broker(Path("broker").resolve()) as broker:
+        check_examples(examples(page), Path.cwd(), {"LOGEION_BOOTSTRAP": broker.bootstrap})

@@ -128,7 +128,8 @@ def test_times_of_pandas_count_like_datetimes(
 @pytest.mark.parametrize(
     ("given", "reason"),
     [
-        ({"since": 1.7e9}, "milliseconds since 1970"),
+        ({"since": 1.7e9 + 0.5}, "since must be"),
+        ({"since": 2**63}, "milliseconds since 1970"),
         ({"since": 2, "until": 1}, "later than until"),
         ({"on_decode_error": "ignore"}, "'raise', 'skip' or 'keep'"),
         ({"text": True}, "has its own types"),
