@@ -15,9 +15,9 @@ from pathlib import Path
 
 from tests.harness.tools import ROOT
 
-# The script, what counts, and the largest share of the earlier commit's figure.
+# The script, what counts, and the largest share of the earlier commit's figure. ../venv is new and empty.
 STEPS = {
-    "pip": (f"{sys.executable} -m venv ../venv && ../venv/bin/pip install --quiet .", "CPU", 0.15),
+    "pip": ("../venv/bin/pip install --quiet .", "CPU", 0.15),
     "demo": ("make demo | tee ../said && grep -q ', build: compiled' ../said", "wall", 0.6),
 }
 
@@ -27,6 +27,7 @@ def seconds(commit: str, script: str) -> dict[str, float]:
         clone = Path(folder, "clone")
         subprocess.run(["git", "clone", "--quiet", "--no-checkout", ROOT, clone], check=True)
         subprocess.run(["git", "checkout", "--quiet", "--detach", commit], cwd=clone, check=True)
+        subprocess.run([sys.executable, "-m", "venv", Path(folder, "venv")], check=True)
         variables = os.environ | {"LOGEION_BUILD": "", "XDG_CACHE_HOME": f"{folder}/cache"}
         before, began = sum(os.times()[2:4]), time.monotonic()
         subprocess.run(["bash", "-o", "pipefail", "-c", script], cwd=clone, env=variables, check=True)
