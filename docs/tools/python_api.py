@@ -32,7 +32,7 @@ PAGES = {
     "logeion.compat.kafka.admin": ("kafka-python-admin.md", "kafka-python admin types"),
     "logeion.client": ("low-level.md", "Low-level client"),
 }
-# The first word in the docstring of what has a public name, but is meant for Logeion's own code.
+# The first word in the docstring of what has a public name, but is meant for Logeion's own code. It is left out.
 INTERNAL = "Internal: "
 SYNTAX = {
     "__enter__": "with",
@@ -54,7 +54,12 @@ def offered(module: str) -> dict[str, Any]:
     names = [name for name, thing in vars(loaded).items() if is_ours(thing) or name in constants]
     names = getattr(loaded, "__all__", names)
     found = {name: getattr(loaded, name) for name in sorted(names, key=lambda name: (name.lower(), name))}
-    return {name: thing for name, thing in found.items() if name[0] != "_" and not inspect.ismodule(thing)}
+    public = {name: thing for name, thing in found.items() if name[0] != "_" and not inspect.ismodule(thing)}
+    return {name: thing for name, thing in public.items() if not is_internal(thing)}
+
+
+def is_internal(thing: object) -> bool:
+    return (thing.__doc__ or "").startswith(INTERNAL)
 
 
 def is_error(thing: object) -> bool:
@@ -134,7 +139,8 @@ class Api:
 
     def of_class(self, name: str, kind: type, *, imported: bool = False) -> Iterator[str]:
         bases = list(filter(is_ours, kind.__mro__))
-        own, node = fields(kind), definition(kind)
+        own = {n: field for n, field in fields(kind).items() if not field.doc.startswith(INTERNAL)}
+        node = definition(kind)
         methods = methods_of(kind)
         yield f"## class `{name}`"
         yield doc(kind)
@@ -147,29 +153,22 @@ class Api:
             "Supports": [syntax for method, syntax in SYNTAX.items() if method in methods],
         }
         yield " ".join(f"{title}: {', '.join(map(code, items))}." for title, items in facts.items() if items)
-        if "__init__" in methods and not is_error(kind) and not doc(methods["__init__"]).startswith(INTERNAL):
+        if "__init__" in methods and not is_error(kind) and not is_internal(methods["__init__"]):
             yield from self.function(name, methods["__init__"])
         rows = [(code(n), code(field.type), code(field.default), inline(field.doc)) for n, field in own.items()]
         yield table(("attribute", "type", "default", "description"), rows)
         yield self.see(kind, " ".join(field.type for field in own.values()), follow=imported)
         public = {n: value for n, value in sorted(methods.items()) if n == "__call__" or not n.startswith("_")}
+        public = {n: value for n, value in public.items() if not is_internal(value)}
         for base in bases[1:]:
             if self.links.get(base, "").partition("#")[0] == self.links[kind].partition("#")[0]:
                 same = [n for n, value in public.items() if methods_of(base).get(n) is value]
                 public = {n: value for n, value in public.items() if n not in same}
                 if same:
                     yield f"Inherited from [`{base.__name__}`]({self.links[base]}): {', '.join(map(code, same))}."
-        internal = {n: doc(value) for n, value in public.items() if doc(value).startswith(INTERNAL)}
         for method, value in public.items():
-            if method not in internal:
-                yield f"### `{name}.{method}`"
-                yield from self.function(method, value)
-        if internal:
-            yield f"### Internal members of `{name}`"
-            yield table(
-                ("name", "description"),
-                ((code(n), summary(text.removeprefix(INTERNAL))) for n, text in internal.items()),
-            )
+            yield f"### `{name}.{method}`"
+            yield from self.function(method, value)
 
     def function(self, name: str, function: Any) -> Iterator[str]:
         node = definition(function)

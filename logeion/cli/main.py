@@ -23,9 +23,9 @@ COMMANDS = {
     "export": ("logeion.cli.exports.export", "Write the records of a topic into Parquet files."),
     "cluster": ("logeion.cli.admin.cluster", "Show health and nodes; rebalance, drain, restart, upgrade."),
     "group": ("logeion.cli.admin.group", "List, describe, watch, reset and delete consumer groups."),
-    "queue": ("logeion.cli.admin.queue", "Show and steer queues (share groups), and send dead letters back."),
+    "queue": ("logeion.cli.admin.queue", "Show and manage queues (share groups), and send dead letters back."),
     "run": ("logeion.cli.jobs.run", "Run a consumer program, and keep its instances running."),
-    "job": ("logeion.cli.jobs.job", "List, restart, pause, resume and scale supervised programs."),
+    "program": ("logeion.cli.jobs.job", "List, restart, pause, resume and scale supervised programs."),
     "transaction": ("logeion.cli.admin.transaction", "List, describe and abort transactions."),
     "schema": ("logeion.cli.schemas.schema", "List, show, register, check, compare, delete and import schemas."),
     "backup": ("logeion.cli.backups.backup", "Save topics or a whole cluster into a folder, and restore them."),
@@ -52,7 +52,8 @@ COMMANDS = {
     "completion": ("logeion.cli.completion", "Print the script for completion in bash, zsh or fish."),
     "demo": ("logeion.cli.node.demo", "Publish Python's standard library, kill a leader, and count what is lost."),
 }
-
+# An earlier name, which keeps working -> today's name.
+EARLIER_NAMES = {"job": "program"}
 
 # The exception that click (since 8.2) raises for a command without its subcommand. Its message is the help text.
 _BARE_COMMAND = getattr(click.exceptions, "NoArgsIsHelpError", ())
@@ -61,6 +62,7 @@ _BARE_COMMAND = getattr(click.exceptions, "NoArgsIsHelpError", ())
 @click.group(
     cls=LazyGroup,
     table=COMMANDS,
+    earlier_names=EARLIER_NAMES,
     epilog=shown("First steps", FIRST_STEPS.strip().splitlines()),
     context_settings={"help_option_names": ["-h", "--help"]},
 )

@@ -28,7 +28,7 @@ HOUR_MS = 3_600_000
 # The brokers stamp the reports, so the clocks of the program's hosts do not matter.
 STATUS_SETTINGS = {"retention.ms": str(HOUR_MS), "segment.ms": str(HOUR_MS), "message.timestamp.type": "LogAppendTime"}
 ORDERS_SETTINGS = {"cleanup.policy": "compact", "segment.ms": str(24 * HOUR_MS)}
-# A larger batch is not from a runner or from `logeion job`, and is skipped.
+# A larger batch is not from a runner or from `logeion program`, and is skipped.
 BATCH_BYTES, BATCH_RECORDS = 2**20, 1_000
 
 

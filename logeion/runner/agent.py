@@ -232,7 +232,7 @@ class AgentShell:
                 raise
 
         while True:
-            worked = await self._tried("take orders", take_orders())
+            worked = await self._tried("read commands", take_orders())
             self._turn.set()
             await asyncio.sleep(ORDERS_S if worked else RETRY_S)
 
@@ -241,7 +241,7 @@ class AgentShell:
             if instance.incarnation and not instance.pid and (pid := self._note(number, instance.incarnation).pid):
                 self._machine.launched(number, pid, self._loop.time())
                 log.info("instance %d has started pid=%d", number, pid)
-        status = replace(self._machine.status(), problem=self._problems.get("take orders", ""))
+        status = replace(self._machine.status(), problem=self._problems.get("read commands", ""))
         if status != self._status:
             self._status = status
             write(self._plan.status_file, status)

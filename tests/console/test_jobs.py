@@ -66,7 +66,8 @@ def test_each_order_needs_its_right_and_reaches_the_runner(tmp_path: Path) -> No
         def order(verb: str, fields: dict[str, str], arguments: str = "") -> None:
             click(operator, verb)
             fill(operator, fields)
-            expect(operator.locator("pre.command")).to_contain_text(f"logeion job {verb.lower()} billing{arguments} -b")
+            command = f"logeion program {verb.lower()} billing{arguments} -b"
+            expect(operator.locator("pre.command")).to_contain_text(command)
             expect(control(viewer, verb)).to_have_count(0)
             # The filled form is sent with the viewer's login first.
             own = operator.evaluate("sessionStorage.token")

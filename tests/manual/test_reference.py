@@ -57,6 +57,10 @@ def sections(text: str, marks: str = "##") -> dict[str, str]:
     return {title.replace("`", ""): body for title, _, body in parts}
 
 
+def is_internal(thing: object) -> bool:
+    return (thing.__doc__ or "").startswith("Internal: ")
+
+
 def output(*words: str) -> str:
     result = CliRunner().invoke(cli, words)
     assert result.exit_code == 0, result.output
@@ -72,7 +76,7 @@ def test_every_public_name_member_and_parameter_is_there(module: str) -> None:
         thing = getattr(loaded, name)
         if name[0] == "_" or inspect.ismodule(thing) or not getattr(thing, "__module__", module).startswith("logeion"):
             continue
-        assert name in listed
+        assert (name in listed) != is_internal(thing), name
         if not inspect.isclass(thing) or issubclass(thing, Exception):
             continue
         home = re.search(rf"^\| \[`{name}`\]\((.*?)#", page, re.M)[1]
@@ -80,10 +84,17 @@ def test_every_public_name_member_and_parameter_is_there(module: str) -> None:
         ours = (base for base in thing.__mro__ if base.__module__.startswith("logeion"))
         for member in {member for base in ours for member in vars(base) if member[0] != "_"}:
             entry = sections(text, "###").get(f"{name}.{member}")
+            if is_internal(getattr(thing, member, None)):
+                assert not entry, f"{name}.{member}"
+                continue
             assert entry or f"`{member}`" in text, f"{name}.{member}"
             if entry and callable(method := getattr(thing, member)):
                 assert set(inspect.signature(method).parameters) <= {"self", *re.findall(r"(\w+): ", entry)}
                 assert "async def" in entry or not inspect.iscoroutinefunction(method)
+
+
+def test_no_page_shows_what_is_internal() -> None:
+    assert not [page for page, text in PAGES.items() if re.search(r"Internal(:| members)", text)]
 
 
 @pytest.mark.second_tier
@@ -100,7 +111,7 @@ def test_every_command_and_flag_is_there() -> None:
     flag = re.compile(r"(?<![\w-])--?[a-zA-Z][\w-]*")
     for path in paths:
         options, _, below = output(*path.split()[1:], "--help").partition("\nCommands:\n")
-        paths += [f"{path} {name}" for name in re.findall(r"^  ([a-z][\w-]*)  ", below, re.M)]
+        paths += [f"{path} {name}" for name in re.findall(r"^  ([a-z][\w-]*)  ", below.partition("\n\n")[0], re.M)]
         heads = re.findall(r"^  (-.*?)(?:  |$)", options.partition("\nOptions:\n")[2], re.M)
         shared = flag.findall(entries[path].partition("(#common-options)")[2].partition("\n")[0])
         cells = re.findall(r"^\| (`.*?) \| ", entries[path], re.M)

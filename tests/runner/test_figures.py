@@ -1,4 +1,4 @@
-"""A program's figures, from its counters through the progress pipe to ``job ls`` and ``top``."""
+"""A program's figures, from its counters through the progress pipe to ``program ls`` and ``top``."""
 
 from __future__ import annotations
 
@@ -149,7 +149,7 @@ def test_a_program_shows_its_figures_without_any_set_up(broker, client, tmp_path
     with running_job(tmp_path, broker.bootstrap, "busy", python(BUSY)) as runner:
         until(lambda: (its := runner.instance(0).figures) and its.handler_ms and its.out_per_s, READY_S, runner.tail)
         assert runner.instance(0).figures.handler_ms >= 10
-        for line in ("job ls", "job ls busy", "top --once -i 0.5"):
+        for line in ("program ls", "program ls busy", "top --once -i 0.5"):
             wanted = r"RESTARTS +IN/S +OUT/S +LAG +FAILED.*\nbusy.* 1 +[1-9]\d* +[1-9]\d* +\d+ +1 "
             until(lambda: re.search(wanted, says(broker.bootstrap, line)), 20, lambda: says(broker.bootstrap, line))  # noqa: B023
 

@@ -358,7 +358,7 @@ def test_a_member_waits_for_a_predecessor_that_nobody_has_released(
 def test_no_instance_starts_while_the_cluster_is_down(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     with running_job(tmp_path, f"127.0.0.1:{port}", "early", ["sleep", "3600"]) as runner:
-        until(lambda: "cannot take orders: cannot connect" in runner.log.read_text(), READY_S, runner.tail)
+        until(lambda: "cannot read commands: cannot connect" in runner.log.read_text(), READY_S, runner.tail)
         assert "has started" not in runner.log.read_text()
         with running_broker(tmp_path / "broker", "--port", str(port)):
             pid = runner.instance(0).pid

@@ -1,4 +1,4 @@
-"""``logeion job``, ``tree``, ``top`` and units. The program and the ACLs are those of docs/use/programs.md."""
+"""``logeion program``, ``tree``, ``top`` and units. The program and the ACLs are those of docs/use/programs.md."""
 
 from __future__ import annotations
 
@@ -48,8 +48,9 @@ def test_the_pages_program_runs_and_shows_everywhere(broker: Broker, client: log
         )
         pid = runner.instance(0, "running").pid
         for line, shown in {
+            "program ls": r"billing +running +1 +1/1 +0",
+            "program ls billing": rf"billing\.here\.0 +running +{pid} +0",
             "job ls": r"billing +running +1 +1/1 +0",
-            "job ls billing": rf"billing\.here\.0 +running +{pid} +0",
             "tree billing": r"program billing on here +running\n└ billing\.here\.0 +running +0",
             "top --once -i 0.5": r"PROGRAM +RUNNING +RESTARTS .* STATE\nbilling +1/1 +0 .* running",
         }.items():
@@ -59,9 +60,12 @@ def test_the_pages_program_runs_and_shows_everywhere(broker: Broker, client: log
         until(lambda: "b'last'" in runner.log.read_text(), READY_S)
     # The stop may come before the loop has asked for the next record.
     assert sum(client.admin.group_offsets("billing").values()) in (last, last + 1)
-    assert json.loads(says(broker.bootstrap, "job ls billing -o json"))["state"] == "stopped"
-    assert "no host runs the program" in says(broker.bootstrap, "job restart billing", 1)
-    assert "there is no program other" in says(broker.bootstrap, "job pause other", 3)
+    assert json.loads(says(broker.bootstrap, "program ls billing -o json"))["state"] == "stopped"
+    assert says(broker.bootstrap, "job ls -o json") == says(broker.bootstrap, "program ls -o json")
+    typed = run_logeion("shell", "-b", broker.bootstrap, given="output json\njob ls\nprogram ls\n")
+    assert typed.stdout == 2 * says(broker.bootstrap, "program ls -o json")
+    assert "no host runs the program" in says(broker.bootstrap, "program restart billing", 1)
+    assert "there is no program other" in says(broker.bootstrap, "program pause other", 3)
 
 
 def test_orders_reach_all_hosts_and_a_later_runner_obeys_only_those_that_still_hold(
@@ -71,6 +75,7 @@ def test_orders_reach_all_hosts_and_a_later_runner_obeys_only_those_that_still_h
         return running_job(tmp_path, broker.bootstrap, "two", FRAGILE, "--max-instances=2", host=host)
 
     def job(line: str, code: int = 0) -> str:
+        """By the earlier name, which scripts still use."""
         return says(broker.bootstrap, f"job {line}", code)
 
     with on("a") as a:
@@ -121,21 +126,23 @@ def test_acls_say_for_each_job_who_reports_who_sees_and_who_steers(tmp_path: Pat
         ]
         with running_job(tmp_path, address, "billing", FRAGILE, "--profile=./alice.properties") as runner:
             runner.instance(0)
-            assert "cannot take orders" in runner.log.read_text()
+            assert "cannot read commands" in runner.log.read_text()
             for line in lines[:2]:
                 says(broker.bootstrap, line)
-            until(lambda: all(f"can {what} again" in runner.log.read_text() for what in ("report", "take orders")), 30)
-            assert "billing" not in as_user("bob", "job ls")
+            until(
+                lambda: all(f"can {what} again" in runner.log.read_text() for what in ("report", "read commands")), 30
+            )
+            assert "billing" not in as_user("bob", "program ls")
             says(broker.bootstrap, lines[2])
-            assert "billing" in as_user("bob", "job ls")
-            as_user("bob", "job pause billing", 6)
+            assert "billing" in as_user("bob", "program ls")
+            as_user("bob", "program pause billing", 6)
             for user, topic in (("alice", "_job-orders.billing"), ("bob", "_job-status.billing")):
                 forged = run_logeion(
                     "produce", topic, "-b", address, f"--profile={tmp_path}/{user}.properties", given="{}"
                 )
                 assert "not published: 1 of 1" in forged.stderr and "logeion acl allow" in forged.stderr
             says(broker.bootstrap, lines[3])
-            as_user("bob", "job pause billing")
+            as_user("bob", "program pause billing")
             runner.instance(0, "paused")
         (tmp_path / "alice.properties").write_text((tmp_path / "alice.properties").read_text().strip() + "wrong")
         with running_job(tmp_path, address, "refused", ["true"], "--profile=./alice.properties") as runner:

@@ -243,6 +243,11 @@ def completions(line):
     ("line", "offered"),
     [
         ("cha", ["chaos"]),
+        ("prog", ["program"]),
+        ("jo", []),
+        ("program res", ["restart", "resume"]),
+        ("job res", ["restart", "resume"]),
+        ("job restart billing --ho", ["--host"]),
         ("help actor res", ["restart", "resume"]),
         ("tree --pro", ["--problems", "--profile"]),
         ("tree -o ", ["table", "json"]),

@@ -1,4 +1,4 @@
-"""Gives the runners of a program the orders of ``logeion job``. The answer does not wait until they are carried out."""
+"""Sends the commands of ``logeion program`` to the runners. The answer does not wait until they are carried out."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``logeion job``: list and control the programs that ``logeion run`` runs."""
+"""``logeion program``: list and control the programs that ``logeion run`` runs."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _name = click.argument("name", callback=checked_name)
 
 
 @click.group()
-def job() -> None:
+def program() -> None:
     """List and control the programs that `logeion run` runs."""
 
 
@@ -62,10 +62,11 @@ async def _opened(cluster: Cluster, name: str) -> AsyncIterator[JobTopics]:
         async with contextlib.aclosing(JobTopics(cluster, name)) as topics:
             yield topics
     except UnknownTopicOrPartitionError as error:
-        raise CliError(f"there is no program {name}", f"`{again('job ls')}` lists the programs", NOT_FOUND) from error
+        hint = f"`{again('program ls')}` lists the programs"
+        raise CliError(f"there is no program {name}", hint, NOT_FOUND) from error
 
 
-@job.command()
+@program.command()
 @click.argument("name", required=False, callback=checked_name)
 @output_option
 @connection_options
@@ -155,8 +156,10 @@ async def _until(
         if now is None or not now.alive:
             raise CliError(f"the runner on {runner.host} has ended", "see that runner's output")
         if timeout_s is not None and time.monotonic() - began > timeout_s:
-            message = f"the runner on {runner.host} has not carried out the order within {timeout_s:g} s"
-            raise CliError(message, now.problem or "the order stands; --timeout SECONDS waits longer", TIMEOUT)
+            message = f"the runner on {runner.host} has not carried out the command within {timeout_s:g} s"
+            raise CliError(
+                message, now.problem or "the command stays in effect; --timeout SECONDS waits longer", TIMEOUT
+            )
         await asyncio.sleep(LOOK_S)
 
 
@@ -166,7 +169,7 @@ def _some(name: str, runners: list[RunnerStatus]) -> list[RunnerStatus]:
     return runners
 
 
-@job.command()
+@program.command()
 @_name
 @click.option("--host", help="Restart only the instances of this host.  [default: one host after the other]")
 @connection_options
@@ -180,14 +183,14 @@ def restart(name: str, host: str | None, bootstrap: str, timeout_s: float) -> No
         # The runner has its own limits for each instance.
         after = await _until(topics, runner, None, lambda now: not now.restarting)
         if after.restart_error:
-            raise CliError(f"{runner.host}: {after.restart_error}", "mend the program, and restart again")
+            raise CliError(f"{runner.host}: {after.restart_error}", "fix the program, and restart again")
         if after.state != "running":
             raise CliError(f"the runner on {runner.host} was {after.state} during the restart")
         say(f"restarted {count(after.wanted, 'instance')} on {runner.host}")
 
     async def work(topics: JobTopics, runners: list[RunnerStatus]) -> None:
         if any(runner.state == "paused" for runner in runners):
-            raise CliError(f"the program {name} is paused", f"`{again(f'job resume {name}')}` starts its instances")
+            raise CliError(f"the program {name} is paused", f"`{again(f'program resume {name}')}` starts its instances")
         if not (chosen := [runner for runner in _some(name, runners) if host in (None, runner.host)]):
             hint = f"its hosts are {', '.join(runner.host for runner in runners)}"
             raise CliError(f"the host {host} does not run the program {name}", hint, NOT_FOUND)
@@ -211,15 +214,15 @@ def _pause(name: str, paused: bool, bootstrap: str, timeout_s: float) -> None:
     _steer(name, bootstrap, timeout_s, work)
 
 
-@job.command()
+@program.command()
 @_name
 @connection_options
 def pause(name: str, bootstrap: str, timeout_s: float) -> None:
-    """Stop all instances until `job resume`. A runner that starts meanwhile is paused too."""
+    """Stop all instances until `program resume`. A runner that starts meanwhile is paused too."""
     _pause(name, True, bootstrap, timeout_s)
 
 
-@job.command()
+@program.command()
 @_name
 @connection_options
 def resume(name: str, bootstrap: str, timeout_s: float) -> None:
@@ -227,7 +230,7 @@ def resume(name: str, bootstrap: str, timeout_s: float) -> None:
     _pause(name, False, bootstrap, timeout_s)
 
 
-@job.command()
+@program.command()
 @_name
 @click.argument("instances", type=click.IntRange(1, INSTANCES_MAX))
 @connection_options

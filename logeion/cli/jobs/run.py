@@ -40,7 +40,7 @@ def run_options(command: F) -> F:
         click.option(
             "-n", "--instances", type=instances, default=1, show_default=True, help="How many run on this host."
         ),
-        click.option("--max-instances", type=instances, help="The limit of `job scale`.  [default: -n]"),
+        click.option("--max-instances", type=instances, help="The limit of `program scale`.  [default: -n]"),
         click.option(
             "--max-restarts", type=click.IntRange(0, 10_000), default=10, show_default=True,
             help="An instance that ends more often within a minute is given up.",
@@ -79,7 +79,7 @@ def run_options(command: F) -> F:
 
 
 def most_of(options: dict[str, Any]) -> int:
-    """The limit of ``job scale``. Raises a usage error."""
+    """The limit of ``program scale``. Raises a usage error."""
     most: int = options["max_instances"] or options["instances"]
     if most < options["instances"]:
         raise click.UsageError(f"--max-instances {most} is less than -n {options['instances']}")
@@ -99,7 +99,7 @@ def run(name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> 
     """Run COMMAND several times on this host, and keep it running until Ctrl-C or SIGTERM.
 
     An instance that crashes or hangs is started again, and its group does not wait for a timeout. An instance that
-    exits with 0 has finished. Run the same command on more hosts, and control them all with `logeion job`.
+    exits with 0 has finished. Run the same command on more hosts, and control them all with `logeion program`.
     """
     check_system()
     directory = working_directory(options["chdir"])

@@ -64,12 +64,12 @@ queue reset mail --to-earliest  # do all jobs again
 queue letters mail  # why did jobs die?
 queue redrive mail  # send the dead letters back
 run --name billing -n 4 -- python billing.py
-job ls
-job ls billing  # the instances on all hosts
-job restart billing  # one instance at a time
-job pause billing
-job resume billing
-job scale billing 2  # on each host
+program ls
+program ls billing  # the instances on all hosts
+program restart billing  # one instance at a time
+program pause billing
+program resume billing
+program scale billing 2  # on each host
 transaction ls --open
 transaction describe billing-1
 transaction abort --hanging  # let blocked readers go on

@@ -9,10 +9,10 @@ function order(verb, name, intro, form = {}) {
     title: `${verb} ${name}`,
     intro,
     verb,
-    command: (logeion) => logeion(`job ${word}`, [name]),
+    command: (logeion) => logeion(`program ${word}`, [name]),
     async send(values) {
       await post(`job/${word}`, { name, ...values });
-      return `Sent the order to ${word} ${name}.`;
+      return `Sent the command to ${word} ${name}.`;
     },
     ...form,
   });
@@ -22,7 +22,7 @@ export function restartJob(name, runners) {
   const options = Object.fromEntries(runners.map(({ host }) => [host, host]));
   order("Restart", name, "The host's instances restart one at a time. That stops if a restarted instance crashes.", {
     fields: [{ name: "host", options }],
-    command: (logeion, { host }) => logeion("job restart", [name], { "--host": host }),
+    command: (logeion, { host }) => logeion("program restart", [name], { "--host": host }),
   });
 }
 
@@ -39,6 +39,6 @@ export function scaleJob(name, runners) {
   const number = { type: "number", min: 1, max, value: runners[0].wanted, required: true };
   order("Scale", name, "The number holds until a runner is started with another -n.", {
     fields: [{ name: "instances", label: "Instances on each host", hint: `--max-instances allows ${max}`, ...number }],
-    command: (logeion, { instances }) => logeion("job scale", [name, instances ?? "N"]),
+    command: (logeion, { instances }) => logeion("program scale", [name, instances ?? "N"]),
   });
 }
