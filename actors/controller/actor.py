@@ -252,7 +252,7 @@ class ControllerShell(Shell):
             except StorageError as error:
                 if not is_full(error):
                     raise
-                log.error("the controller waits for room on the disk: %s", error)
+                log.error("the controller waits for disk space: %s", error)
                 storage.close(clean=False)
             await asyncio.sleep(FULL_AGAIN_S)
             storage = self._new_storage()
@@ -275,7 +275,7 @@ class ControllerShell(Shell):
         observer, so that this node's gateways name the right leaders and its heartbeats reach the quorum's leader.
         """
         assert self.storage is not None
-        log.error("the controller decides nothing until there is room on the disk: %s", error)
+        log.error("the controller decides nothing until there is disk space: %s", error)
         self.storage.close(clean=False)
         self.storage = None
         refusal = m.Refused(code=KafkaStorageError.code, reason=str(error))

@@ -83,7 +83,7 @@ def first_voter(reports: Sequence[SurvivorReport]) -> int:
         raise ConfigError("two reports are from the same node")
     ranked = [(report.metadata, -report.node) for report in reports if report.metadata is not None]
     if not ranked:
-        raise ConfigError("no survivor has the metadata log: start a new cluster, and restore a back-up")
+        raise ConfigError("no survivor has the metadata log: start a new cluster, and restore a backup")
     return -max(ranked)[1]
 
 

@@ -142,7 +142,7 @@ class ReleaseLocks(Message, frozen=True, kw_only=True):
 class DescribeQueues(Message, frozen=True, kw_only=True):
     """An actor of any host to QueueStore: describe this group's partitions, or those of all groups of the store.
 
-    ``with_progress`` asks for all that is stored, for a back-up.
+    ``with_progress`` asks for all that is stored, for a backup.
     """
 
     group: str | None = None

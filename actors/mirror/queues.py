@@ -156,7 +156,7 @@ class Follower:
         try:
             theirs = await self._source.queue_configs(self._name)
         except errors.GroupAuthorizationFailedError:
-            self.notes.add("the settings of queues do not follow without the right DescribeConfigs on them")
+            self.notes.add("the settings of queues do not follow without the DescribeConfigs permission on them")
             return
         admin = Admin(self._target)
         ours = {config.name: config for config in await admin.queue_configs(self._name)}

@@ -50,7 +50,7 @@ NAMED_MAX = 50_000
 # The notes about applications that would not go on. They name more than five.
 UNREADY = "groups or queues would skip or repeat work after a promotion"
 NO_WRITE = (
-    "the source has revoked these rights to write, so they are gone here too: grant them again if they are needed"
+    "the source has revoked these write permissions, so they are gone here too: grant them again if they are needed"
 )
 DENIED = "the source denies these users to write, and so does this cluster"
 ONLY_HERE = "ACLs that the source lacks are kept"

@@ -23,7 +23,7 @@ _PROBE = Ping()
 async def find_leader(shell: CompanionShell, question: FindLeader) -> LeaderFound:
     """Node's answer. Raises ``LaneError``."""
     if shell.node_lane is None:
-        raise LaneClosed("Node does not run")
+        raise LaneClosed("the node agent does not run")
     found = await shell.node_lane.request(question, timeout_s=NODE_S)
     assert isinstance(found, LeaderFound)
     return found

@@ -229,7 +229,7 @@ class Ledger:
 
 
 def _check_progress(progress: m.Progress) -> None:
-    """A progress may come from a back-up."""
+    """A progress may come from a backup."""
     following = 0
     for stored in progress.ranges:
         known = stored.state in (m.AVAILABLE, m.ARCHIVING) and 0 <= stored.count < 2**15

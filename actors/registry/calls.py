@@ -130,7 +130,7 @@ class Call:
             denial, what = self.rights.denial(operation, CLUSTER), ""
         else:
             denial = self.rights.denial(operation, TOPIC, topic_of(subject))
-            what = f": subject '{shortened(subject)}' has the rights of topic '{shortened(topic_of(subject))}'"
+            what = f": subject '{shortened(subject)}' has the ACLs of topic '{shortened(topic_of(subject))}'"
         if denial is not None:
             raise RegistryError(Code.NO_RIGHT, f"{denial}{what}")
 

@@ -221,7 +221,7 @@ class Replica:
         await asyncio.sleep(AGAIN_S)
 
     async def _create_topic(self, deadline: Deadline) -> None:
-        """Only the first change creates the topic. Until then a back-up or another registry's log can take the name."""
+        """Only the first change creates the topic. Until then a backup or another registry's log can take the name."""
         wanted = m.TopicToCreate(name=SCHEMAS_TOPIC, partitions=1, replication_factor=-1, configs=CONFIGS)
         try:
             reply, _ = await ask_through(self._cluster, m.CreateTopics(topics=[wanted]), m.TopicsChanged, deadline)

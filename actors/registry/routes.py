@@ -108,7 +108,7 @@ def _having(call: Call, store: Store) -> list[Version]:
     if not (versions := store.having(call.identity)):
         raise RegistryError(Code.NO_SCHEMA, f"there is no schema {shortened(str(call.identity))}")
     if not (seen := [version for version in versions if call.sees(version.subject)]):
-        message = f"{call.rights.principal} lacks the right DESCRIBE on the topics of all subjects with this schema"
+        message = f"{call.rights.principal} lacks the DESCRIBE permission on the topics of this schema's subjects"
         raise RegistryError(Code.NO_RIGHT, message)
     return seen
 

@@ -122,7 +122,7 @@ class NodeEnd:
                 del self._out[: self._lane.send(self._out)]
             except (BlockingIOError, InterruptedError):
                 if len(self._out) > UNREAD_MAX:
-                    self._close("Node does not read")
+                    self._close("the node agent does not read")
                 return
             except OSError:
                 # Node is gone. The lane stays open until Node's last messages are read.
@@ -187,7 +187,7 @@ class NodeEnd:
     def _close(self, reason: str) -> None:
         if self._lane is not None:
             if reason:
-                log.warning("the lane to Node is closed: %s", reason)
+                log.warning("the lane to the node agent is closed: %s", reason)
             self._lane.close()
         self._lane, self._greeted, self._in = None, False, b""
         self._out.clear()

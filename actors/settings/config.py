@@ -52,7 +52,7 @@ class NodeSection(Section, frozen=True, kw_only=True):
     """This node's rack. The replicas of a partition are spread over racks."""
     starts: Annotated[int, Meta(ge=0, le=1000)] = 0
     """How many partitions, replicas and group coordinators may be starting at once. 0: 32 for each core, or 2 if there
-    are more than four workers for each core."""
+    are more than four worker processes for each core."""
     gateways: Annotated[int, Meta(ge=0, le=64)] = 0
     """How many processes serve the Kafka ports. 0: one for up to four cores, and one more for every three further
     cores, up to 8. Under a memory limit, at most one for each GiB; on macOS, one."""
@@ -62,8 +62,9 @@ class NodeSection(Section, frozen=True, kw_only=True):
     spares: Annotated[int, Meta(ge=-1, le=64)] = -1
     """Accepted for older files; has no effect."""
     hung_ms: Milliseconds = 2_000
-    """A Node or Supervisor process that is silent for this long and uses no CPU is killed and restarted. One that
-    computes, or waits for a CPU or a disk, gets ten times as long. 0: never, which suits a debugger."""
+    """A node agent or Supervisor that is silent for this long and uses no CPU is killed and restarted. One that
+    computes, or waits for a CPU or a disk, gets ten times as long. 0: never, which suits a debugger. A machine that was
+    suspended as a whole does not count as hung."""
     disk_hung_ms: Milliseconds = 4_000
     """If a small sync takes longer than this, the node lets other nodes lead. It tries four syncs in that time. 0:
     never. A single node and the only voter ignore it."""
@@ -78,7 +79,10 @@ class StorageSection(Section, frozen=True, kw_only=True):
     metadata_snapshot_bytes: Bytes = 4_194_304
     """The size of the metadata log at which a snapshot replaces it, at the latest."""
     reserve_bytes: Annotated[int, Meta(ge=0, le=2**40)] = 268_435_456
-    """Producers are refused when only this much disk space is free, or a sixteenth of a small disk. 0: no reserve."""
+    """Producers are refused when only this much disk space is free, or a sixteenth of a small disk. 0: no reserve.
+    Against other programs that fill the disk, the node also holds the file ``reserve.space``: 2 MiB, 16 KiB for each
+    partition and 8 MiB for each worker process's journal, but at most half of the reserve. With a small reserve or more
+    than 12 worker processes, the journals are smaller. A copy of the directory does not need that file."""
 
 
 class ClusterSection(Section, frozen=True, kw_only=True):
@@ -198,11 +202,12 @@ class AclsSection(Section, frozen=True, kw_only=True):
     """Authorization."""
 
     enabled: bool = False
-    """Whether a client may do only what an ACL allows."""
+    """Whether a client may do only what an ACL allows. If not, the ACL APIs answer ``SECURITY_DISABLED``."""
     super_users: list[Annotated[str, Meta(pattern=r"^User:.")]] = []
     """The principals that may do everything, such as ``User:admin``."""
     allow_if_no_acl: bool = False
-    """Whether a resource without any ACL is open to all clients (Kafka's ``allow.everyone.if.no.acl.found``)."""
+    """Whether a resource without any ACL is open to all clients (Kafka's ``allow.everyone.if.no.acl.found``). The
+    cluster is a resource too: until it has an ACL, every client may delete any topic and change ACLs."""
 
 
 class GroupsSection(Section, frozen=True, kw_only=True):
@@ -327,7 +332,7 @@ class ScrubSection(Section, frozen=True, kw_only=True):
     """The scrubber, which reads all logs of the node in the background to find damage."""
 
     bytes_per_s: Bytes = 8 * 1024 * 1024
-    """The rate at which the scrubber reads."""
+    """The rate at which the scrubber reads. It reads less where batches or logs are small."""
     interval_ms: Milliseconds = 86_400_000
     """The pause between two passes. 0 turns the scrubber off."""
 

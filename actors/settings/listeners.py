@@ -84,7 +84,8 @@ class ListenersSection(Listener, frozen=True, kw_only=True):
 
 
 class TlsSection(Section, frozen=True, kw_only=True):
-    """TLS of the listeners. The files are PEM, and are read again when they change."""
+    """TLS of the listeners. The files are PEM, and are read again when they change. A node never uses Linux's kernel
+    TLS."""
 
     cert_file: str = ""
     """The node's certificate, followed by those of intermediate CAs."""
@@ -95,9 +96,10 @@ class TlsSection(Section, frozen=True, kw_only=True):
     ca_file: str = ""
     """The CA certificates that sign the certificates of clients."""
     min_version: Literal["1.2", "1.3"] = "1.2"
-    """The oldest TLS version that clients may use."""
+    """The oldest TLS version that clients may use. TLS 1.2 has only ECDHE with AES-GCM or ChaCha20."""
     principal_rules: str = "DEFAULT"
-    """Maps the subject of a client's certificate to its user (Kafka's ``ssl.principal.mapping.rules``)."""
+    """Maps the subject of a client's certificate to its user (Kafka's ``ssl.principal.mapping.rules``). The regular
+    expressions are Python's. A subject that matches no rule is refused."""
 
 
 class SaslSection(Section, frozen=True, kw_only=True):
@@ -106,18 +108,21 @@ class SaslSection(Section, frozen=True, kw_only=True):
     mechanisms: list[Mechanism] = msgspec.field(default_factory=lambda: ["SCRAM-SHA-256", "SCRAM-SHA-512"])
     """The SASL mechanisms that clients may use."""
     users_file: str = ""
-    """A file of ``NAME=PASSWORD`` lines, read again when it changes. It holds a cluster's first administrator."""
+    """A file of ``NAME=PASSWORD`` lines, read again when it changes. It holds a cluster's first administrator. A line
+    that begins with ``#`` is a comment."""
     max_reauth_ms: Milliseconds = 0
     """Clients must authenticate again after this time (Kafka's ``connections.max.reauth.ms``). 0: only the expiry of a
     token ends a session."""
     jwks_file: str = ""
     """For OAUTHBEARER: a JWKS file with the keys that sign tokens."""
     jwks_url: str = ""
-    """For OAUTHBEARER: the HTTPS address of these keys, without a query or a password."""
+    """For OAUTHBEARER: the HTTPS address of these keys, without a query or a password. HTTP works only on loopback. The
+    node follows no redirects, uses no proxy, and keeps its keys while the address fails."""
     jwks_ca_file: str = ""
     """The CA certificates for ``jwks_url``. Empty: those of the operating system."""
     jwks_refresh_ms: Annotated[int, Meta(ge=100, le=INT_MAX)] = 3_600_000
-    """How often the keys are loaded again."""
+    """How often the keys are loaded again. A token with an unknown key id waits for an earlier load, at most one in
+    five seconds."""
     issuer: str = ""
     """The issuer that a token must have. Empty: any."""
     audience: list[str] = []

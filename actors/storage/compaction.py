@@ -103,7 +103,7 @@ class Compaction:
                     steps.close()
                     self._too_little = max(self._room(), 0) * MORE_ROOM
                     self._too_little_until = self._loop.time() + NO_ROOM_S
-                    log.warning("compaction of %s waits for room on the disk", self._name)
+                    log.warning("compaction of %s waits for disk space", self._name)
                     return
             yield step
 

@@ -45,7 +45,7 @@ MANY = 100
 # So many actors are stopped in one turn of the loop. The deletion of a topic may stop thousands.
 STOPS = 8
 # The exit statuses that are no failures, as the log tells them.
-_PLAIN_ENDS = {0: "cleanly", KILLED: "by order", EXIT_MOVED: "to move", EXIT_LOST: "without its partition"}
+_PLAIN_ENDS = {0: "cleanly", KILLED: "on request", EXIT_MOVED: "to move", EXIT_LOST: "without its partition"}
 
 
 class WorkerShell(Shell):
@@ -201,7 +201,7 @@ class WorkerShell(Shell):
         """End the process, for only that makes sure that the actor's threads write nothing later."""
         # The recovery of a large log may take long, and does no harm: the next actor waits until the recovery ends.
         if self.residents.get(resident.spec.actor) is resident and resident.serves:
-            log.critical("worker ends: a thread of %s does not return from the disk", resident.spec.actor)
+            log.critical("the worker process ends: a thread of %s does not return from the disk", resident.spec.actor)
             self.system.exit(EXIT_CRASH)
 
     def ended(self, resident: Resident, status: int) -> None:

@@ -43,7 +43,7 @@ class DeadLetter(msgspec.Struct, frozen=True, kw_only=True):
     reason_delivery_count: int | None
     """The attempt that gave the last reason. Later attempts gave none, as when a worker is killed."""
     redriven: bool | None
-    """Whether a redrive has passed the letter; None without the right to describe the redrive's group."""
+    """Whether a redrive has passed the letter; None without permission to describe the redrive's group."""
     letter_topic: str
     """The letter's own topic."""
     letter_partition: int

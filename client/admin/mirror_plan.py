@@ -64,7 +64,7 @@ class Plan(msgspec.Struct):
 
 
 async def plan_mirror(definition: MirrorDefinition, source: Cluster, target: Cluster) -> Plan:
-    """The plan. Raises LogeionError for a wrong address, password, right or topic."""
+    """The plan. Raises LogeionError for a wrong address, password, permission or topic."""
     defaults = await reads.default_settings(target)
     with _at_source(definition):
         plan = Plan(await _identify(definition, source, target))
@@ -112,7 +112,7 @@ async def _identify(definition: MirrorDefinition, source: Cluster, target: Clust
 
 async def _readable_topics(definition: MirrorDefinition, source: Cluster) -> dict[str, TopicState]:
     topics, failed = await reads.topic_states(source, definition)
-    # The list of all topics hides those without the right Describe. A question by name tells why a topic is missing.
+    # The list of all topics hides those that the user may not describe. A question by name tells why one is missing.
     named = {name for name in definition.topics if not any(wildcard in name for wildcard in "*?[")}
     if excluded := [name for name in named if not definition.selects(name)]:
         raise ClientError(f"{some(excluded)} is both named and excluded", "leave it out of one list")
@@ -130,7 +130,7 @@ async def _readable_topics(definition: MirrorDefinition, source: Cluster) -> dic
         "Read": [name for name, bits in rights.items() if bits >= 0 and not bits & 1 << Operation.READ],
         "DescribeConfigs": [name for name, error in failed.items() if isinstance(error, denied)],
     }
-    if texts := [f"the right {right} on the topics {some(names)}" for right, names in lacking.items() if names]:
+    if texts := [f"the {right} permission on the topics {some(names)}" for right, names in lacking.items() if names]:
         raise denied(f"the mirror's user lacks {', and '.join(texts)}")
     if failed:
         raise failed[min(failed)]
@@ -151,7 +151,7 @@ def _topic_warnings(
         if ".*" in pattern:
             yield f"no topic matches {pattern!r}: a pattern is not a regular expression, and * alone matches any text"
         else:
-            yield f"no topic matches {pattern!r} yet, or the mirror's user lacks the right Describe on such topics"
+            yield f"no topic matches {pattern!r} yet, or the mirror's user lacks the Describe permission on such topics"
     unnamed = topics.keys() - set(definition.topics)
     if own := {pattern: names for pattern in rules.PLATFORMS_TOPICS if (names := filter_names(unnamed, pattern))}:
         yield (
@@ -164,7 +164,7 @@ def _topic_warnings(
         texts += _likely_stops(topic)
         if any(topic.settings.get(name) == "true" for name in TIERED):
             texts.append(
-                "tiered storage does not follow: all records need room on the nodes' disks, "
+                "tiered storage does not follow: all records need space on the nodes' disks, "
                 "unless you create the empty topic here with remote.storage.enable=true"
             )
         if not are_ids([topic.topic_id]):
@@ -220,11 +220,11 @@ async def _plan_groups(plan: Plan, source: Cluster, topics: Mapping[str, TopicSt
             plan.groups.append(group)
     if denied:
         raise errors.GroupAuthorizationFailedError(
-            f"the mirror's user lacks the right Describe on the groups {some(denied)}"
+            f"the mirror's user lacks the Describe permission on the groups {some(denied)}"
         )
     plan.groups.sort()
     if not groups:
-        plan.warnings.append("the source has no groups, or the mirror's user lacks the right Describe on them")
+        plan.warnings.append("the source has no groups, or the mirror's user lacks the Describe permission on them")
     if names := [group.group for group in groups if group.kind.lower() == "streams"]:
         plan.warnings.append(
             f"Logeion has no Streams groups: start these programs here with group.protocol=classic ({some(names)})"
@@ -237,7 +237,7 @@ async def _plan_access(
     try:
         acls = await (source.acls() if definition.acls else _if_shown(source.acls()))
     except errors.ClusterAuthorizationFailedError as error:
-        raise type(error)("the mirror's user lacks the right Describe on the cluster, which ACLs need") from None
+        raise type(error)("the mirror's user lacks the Describe permission on the cluster, which ACLs need") from None
     followed = sum(rules.is_followed(acl, topics) for acl in acls)
     if definition.acls:
         plan.acls = followed

@@ -26,7 +26,7 @@ NO_QUEUES = (
 
 
 class Backlog(msgspec.Struct, frozen=True):
-    """A queue's state in one partition. An unknown figure is None; Apache Kafka tells only the first two."""
+    """A queue's state in one partition. An unknown value is None; Apache Kafka tells only the first two."""
 
     start_offset: int | None
     """Every record below this offset is finished."""

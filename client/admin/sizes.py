@@ -22,7 +22,7 @@ Figures = dict[tuple[str, int], int]
 
 
 class TopicSize(NamedTuple):
-    """One copy of a topic. A figure is None if the leader of a partition did not tell it.
+    """One copy of a topic. A value is None if the leader of a partition did not tell it.
 
     ``records`` counts offsets, so it includes compacted records and the markers of transactions.
     """

@@ -81,7 +81,7 @@ class Transactions(AdminBase):
         """The transactions that block a partition's ``read_committed`` readers, and that no timeout will end.
 
         Looks at the open transactions whose last record is older than ``older_than_s``. Raises an authorization
-        error if the user's rights hide what the search needs.
+        error if the user's permissions hide what the search needs.
         """
         return await self._cluster.retrying(lambda: self._hanging(older_than_s), what="the hanging transactions")
 
@@ -143,7 +143,7 @@ class Transactions(AdminBase):
         for state in cast(apis.DescribeTransactionsResponse, answer).transaction_states:
             if state.error_code == errors.TransactionalIdAuthorizationFailedError.code:
                 raise errors.TransactionalIdAuthorizationFailedError(
-                    "only a user with the right DESCRIBE on all transactional ids can tell whether a transaction hangs"
+                    "only a user who may describe all transactional ids can tell whether a transaction hangs"
                 )
 
     async def _producers(self, partitions: Iterable[tuple[str, int]]) -> list[ProducerInfo]:

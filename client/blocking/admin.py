@@ -274,7 +274,7 @@ class Admin:
         """The transactions that block a partition's ``read_committed`` readers, and that no timeout will end.
 
         Looks at the open transactions whose last record is older than ``older_than_s``. Raises an authorization
-        error if the user's rights hide what the search needs.
+        error if the user's permissions hide what the search needs.
         """
         return self._run(self._core.hanging_transactions(older_than_s=older_than_s))
 

@@ -41,7 +41,7 @@ async def make_safe(cluster: Cluster, group: str) -> None:
     except _DENIED as error:
         raise errors.ConfigError(
             f"safe=True: this client may not set up queue {group!r} ({said(error)}). Run `logeion queue setup "
-            f"{shlex.quote(group)}` as an administrator. A worker then needs the rights to describe the group's "
+            f"{shlex.quote(group)}` as an administrator. A worker then needs permission to describe the group's "
             "settings, and to write to the dead-letter topic"
         ) from error
 

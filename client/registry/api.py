@@ -27,7 +27,7 @@ NO_SUBJECT, NO_VERSION, NO_SCHEMA = 40401, 40402, 40403
 _TYPE = "application/vnd.schemaregistry.v1+json"
 _HINTS = {
     401: 'set basic_auth_user_info or bearer_auth_token, or basic_auth_credentials_source="SASL_INHERIT"',
-    403: "ask an administrator for the rights on the subject",
+    403: "ask an administrator for permissions on the subject",
     409: "`logeion schema check` tests a schema before it is used",
 }
 _CHECK_URL = "check the registry's URL"

@@ -61,7 +61,7 @@ def modules(package: Path = PACKAGE) -> list[str]:
 def sources(package: Path) -> Iterator[Path]:
     """All files on which the compiled code can depend."""
     yield package / "compiled.txt"
-    # Editors leave lock files and back-ups whose names begin with a dot.
+    # Editors leave lock files and backups whose names begin with a dot.
     yield from sorted(package.glob("[!._]*.py"))
     for folder in _SEEN:
         yield from sorted((package / folder).rglob("[!.]*.py"))

@@ -36,7 +36,7 @@ COMMANDS = {
     "top": ("logeion.cli.actors.top", "Show rates, lag and restarts on one screen."),
     "tree": ("logeion.cli.actors.tree", "Show the actor tree of all nodes, with restarts and last errors."),
     "actor": ("logeion.cli.actors.actor", "Show one actor or its log; move, restart, kill or pause it."),
-    "trace": ("logeion.cli.actors.trace", "Show live what an actor is told and what it answers."),
+    "trace": ("logeion.cli.actors.trace", "Show live what an actor receives and sends."),
     "chaos": ("logeion.cli.actors.chaos", "Cause faults on purpose, one by one or from a scenario."),
     "user": ("logeion.cli.admin.user", "Create, list and delete users, and change their passwords."),
     "acl": ("logeion.cli.admin.acl", "Allow and deny operations on topics, groups and the cluster."),

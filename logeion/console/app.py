@@ -163,7 +163,7 @@ def _admit(route: Route, guard: Guard, caller: Caller, headers: Mapping[str, str
     elif route.need not in caller.needs:
         raise HttpError(401, guard.refusal(route.need, headers), TOKEN_HINT)
     elif caller.user and not route.for_users:
-        raise HttpError(403, "this needs a token of the node, because no ACL gives a right to it")
+        raise HttpError(403, "this needs a token of the node, because no ACL permits it")
 
 
 def _guarded(route: Route, guard: Guard, caller_of: Callable[[Request], Caller]) -> routing.Route:

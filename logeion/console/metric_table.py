@@ -128,19 +128,19 @@ NODE_METRICS: dict[str, list[Row]] = {
         Row("logeion_scrub_rounds_total", "", "Passes of the scrubber over all logs."),
     ],
     "Processes": [
-        Row("process_cpu_seconds_total", "", "CPU time of Node, Gateways and workers."),
+        Row("process_cpu_seconds_total", "", "CPU time of the node agent, Gateways and worker processes."),
         Row("process_open_fds", "", "Open files of the process that has the most."),
         Row("process_max_fds", "", "The limit on open files of a process."),
-        Row("logeion_memory_bytes", "", "Memory of Node, Controller, Gateways and workers."),
+        Row("logeion_memory_bytes", "", "Memory of the node agent, Controller, Gateways and worker processes."),
         Row(
             "kafka_server_kafkaserver_linux_disk_read_bytes",
             "",
-            "Bytes that Node, Gateways and workers read from disk.",
+            "Bytes that the node agent, Gateways and worker processes read from disk.",
         ),
         Row(
             "kafka_server_kafkaserver_linux_disk_write_bytes",
             "",
-            "Bytes that Node, Gateways and workers wrote to disk.",
+            "Bytes that the node agent, Gateways and worker processes wrote to disk.",
         ),
         Row(
             "kafka_network_socketserver_networkprocessoravgidle_percent",
@@ -150,11 +150,15 @@ NODE_METRICS: dict[str, list[Row]] = {
         Row(
             "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
             "",
-            "The idle share of the workers since the last scrape, from 0 to 1.",
+            "The idle share of the worker processes since the last scrape, from 0 to 1.",
         ),
     ],
     "Actors": [
-        Row("logeion_actor_restarts_total", "actor", "Restarts. An actor in a worker has no series before its first."),
+        Row(
+            "logeion_actor_restarts_total",
+            "actor",
+            "Restarts. An actor in a worker process has no series before its first.",
+        ),
         Row("logeion_actor_failures_total", "kind", "Actors that crashed or were killed."),
         Row(
             "logeion_actor_gap_seconds",

@@ -108,7 +108,7 @@ async def _grown(cluster: Cluster, topic: str, partitions: int) -> TopicInfo:
             await cluster.retrying(lambda: Admin(cluster).grow_topic(topic, partitions), what=f"growing {topic!r}")
     except TopicAuthorizationFailedError as error:
         raise StreamsError(
-            f"{topic} must grow with the inputs, which needs the right Alter",
+            f"{topic} must grow with the inputs, which needs the Alter permission",
             f"grant it, or: logeion topic grow {topic} {partitions}",
         ) from error
 

@@ -59,7 +59,7 @@ class Repartitioning:
                 for partition, offset in offsets.items():
                     await self._admin.delete_records(topic, partition, offset)
         except (LogeionError, TimeoutError) as error:
-            log.warning("%s keeps its processed records; deleting them needs the right Delete: %r", topic, error)
+            log.warning("%s keeps its processed records; deleting them needs the Delete permission: %r", topic, error)
 
     async def close(self) -> None:
         """Ends all requests."""

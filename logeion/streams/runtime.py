@@ -416,7 +416,7 @@ class Runtime:
             cause = error.__cause__ or error
             telemetry.COMMITS.add(1, self._processor.name, telemetry.error_type(cause))
             if isinstance(cause, FINAL):
-                hint = getattr(cause, "hint", "") or "mend the handler, or the topic's settings"
+                hint = getattr(cause, "hint", "") or "fix the handler, or the topic's settings"
                 raise StreamsError(f"{self._processor!r} cannot commit: {said(cause)}", hint) from error
             self._aborts += 1
             if self._aborts == ABORTS_MAX:

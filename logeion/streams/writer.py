@@ -56,7 +56,7 @@ class Writer:
                 try:
                     value, key = self._registered.framed(topic, value, key)
                 except ValueError as error:
-                    raise StreamsError(str(error), "mend the handler, or register a schema that fits") from error
+                    raise StreamsError(str(error), "fix the handler, or register a schema that fits") from error
                 topic = topic.name
             if partition == EVERY_PARTITION:
                 every = range(self._partitions[topic])
@@ -69,7 +69,7 @@ class Writer:
                 except BufferFullError:
                     await self.producer.room(size_bound(key, value, headers))
                 except UnknownTopicOrPartitionError as error:
-                    raise StreamsError(str(error), "mend the handler's partition=") from error
+                    raise StreamsError(str(error), "fix the handler's partition=") from error
             if partition is not None:
                 last[topic, partition] = placed
         return {TopicPartition(*slot): Delivery(*placed, 0) for slot, placed in last.items()}

@@ -227,7 +227,7 @@ class Cluster(Running):
     inflict = inject
 
     def flip(self, target: Actor) -> None:
-        """Flips a bit in the log of this leader or follower, which its node then mends from the other replicas.
+        """Flips a bit in the log of this leader or follower, which its node then repairs from the other replicas.
 
         Raises AssertionError if no other replica has a sound copy.
         """

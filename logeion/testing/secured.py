@@ -1,4 +1,4 @@
-"""A broker for tests that asks for what a production cluster asks for: TLS, a password, and rights."""
+"""A broker for tests that asks for what a production cluster asks for: TLS, a password, and permissions."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class SecuredBroker(Running):
         return self._client_settings(ADMIN, self._password)
 
     def user(self, name: str) -> dict[str, Any]:
-        """Creates a user, who has no rights without ACLs. Returns the settings of that user's client."""
+        """Creates a user, who has no permissions without ACLs. Returns the settings of that user's client."""
         password = secrets.token_urlsafe()
         with connect(**self.admin) as client:
             client.admin.set_user(name, password)

@@ -74,19 +74,19 @@ class InvalidCommitOffsetSizeError(KafkaError, code=28):
 class TopicAuthorizationFailedError(KafkaError, code=29):
     """The client may not do this with the topic."""
 
-    hint = "ask for the right on this topic"
+    hint = "ask for the permission on this topic"
 
 
 class GroupAuthorizationFailedError(KafkaError, code=30):
     """The client may not do this with the group."""
 
-    hint = "ask for the right on this group"
+    hint = "ask for the permission on this group"
 
 
 class ClusterAuthorizationFailedError(KafkaError, code=31):
     """The client may not do this with the cluster."""
 
-    hint = "ask for the right on the cluster"
+    hint = "ask for the permission on the cluster"
 
 
 class UnsupportedSaslMechanismError(KafkaError, code=33):
@@ -134,7 +134,7 @@ class TransactionCoordinatorFencedError(KafkaError, code=52):
 class TransactionalIdAuthorizationFailedError(KafkaError, code=53):
     """The client may not use this transactional id."""
 
-    hint = "ask for the right on this transactional id"
+    hint = "ask for the permission on this transactional id"
 
 
 class SecurityDisabledError(KafkaError, code=54):
@@ -176,7 +176,7 @@ class DelegationTokenRequestNotAllowedError(KafkaError, code=64):
 class DelegationTokenAuthorizationFailedError(KafkaError, code=65):
     """The client may not do this with the token."""
 
-    hint = "ask for the right on this token"
+    hint = "ask for the permission on this token"
 
 
 class DelegationTokenExpiredError(KafkaError, code=66):

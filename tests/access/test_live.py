@@ -80,7 +80,7 @@ def test_denied_requests_change_nothing_and_are_logged(guarded: Broker, admin: l
     ask(wire, apis.DeleteTopicsRequest(states, [], 10_000))
     assert [topic.name for topic in admin.topics() if topic.name[:4] in ("kept", "open")] == ["kept", "open-new"]
     assert wire.latest("kept", 0) == 0
-    until(lambda: "lacks the right WRITE on topic 'kept'" in guarded.log.read_text(), 10, "the denial in the log")
+    until(lambda: "lacks the WRITE permission on topic 'kept'" in guarded.log.read_text(), 10, "the denial in the log")
 
 
 def test_a_pattern_gets_only_topics_that_the_member_may_describe(

@@ -295,7 +295,7 @@ def test_only_the_token_is_offered_the_acts(page: Page, nodes: Cluster) -> None:
 def test_a_fault_needs_the_token_and_gets_a_timeline(page: Page, nodes: Cluster) -> None:
     page.goto("/")
     click(page, "Chaos")
-    page.get_by_label("Actor, worker or node").fill("partition/orders-1")
+    page.get_by_label("Actor, process or node").fill("partition/orders-1")
     click(page, "Kill")
     page.fill("dialog input", "wrong")
     click(page, "Use token")

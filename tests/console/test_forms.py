@@ -450,7 +450,7 @@ def test_a_download_is_what_its_command_writes(shop: Shop, viewer: Page, tmp_pat
     expect(row(viewer, "Partition 0")).to_be_visible()
     expect(control(viewer, "Browse records")).to_have_count(0)
     visit(viewer, "records?topic=shop-private")
-    expect(viewer.locator("#trouble")).to_contain_text("User:viewer lacks the right READ")
+    expect(viewer.locator("#trouble")).to_contain_text("User:viewer lacks the READ permission")
     expect(control(viewer, "Download")).to_have_count(0)
 
 
@@ -523,7 +523,7 @@ def test_a_user_without_rights_sees_nothing_and_logs_out(shop: Shop, page: Page)
     expect(page.locator("main")).to_contain_text("no topics")
     for place in ("nodes", "access", "actors", "topic?name=salaries"):
         visit(page, place)
-        expect(page.locator("#trouble")).to_contain_text(re.compile("the right|needs a token"))
+        expect(page.locator("#trouble")).to_contain_text(re.compile("permission|needs a token"))
         expect(page.locator("#page")).to_be_empty()
     headers = {"logeion-token": token_of(page)}
     click(page, "Log out")

@@ -440,7 +440,7 @@ def test_without_the_right_or_the_feature_records_get_new_offsets(case: Case) ->
         ada, admin = profile(new, new.user("ada")), profile(new, new.admin)
         client.admin.create_acls([Acl("ada", "all", "topic", case.name)])
         said = run("backup", "restore", case.folder, *ada)
-        assert "3 records at new offsets" in said and "Alter on the cluster" in said
+        assert "3 records at new offsets" in said and "Alter permission on the cluster" in said
         run("cluster", "features", "--set", "mirror.version=0", "--downgrade", *admin)
         said = run("backup", "restore", case.folder, f"{case.name}=other", *admin)
         assert "3 records at new offsets" in said and "mirror.version" in said

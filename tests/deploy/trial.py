@@ -132,7 +132,7 @@ def test_the_manual_secures_three_hosts_and_a_fourth_joins(hosts: list[Host], sh
 
     blocks = re.findall(r"^```sh\n(.*?)^```", (ROOT / "docs/operate/setup.md").read_text(), re.S | re.M)
     said = typed("".join(blocks).replace("PATH_OF_THE_CLONE", str(clone)))
-    for words in ("healthy: 3 nodes", "first order", "exit code 6", "lacks the right DELETE", "node 4 has its share"):
+    for words in ("healthy: 3 nodes", "first order", "exit code 6", "DELETE permission", "node 4 has its share"):
         assert words in said, said
     settings[1] += f":{own}/venv/bin"
     nodes = json.loads(typed("logeion cluster nodes -o json"))

@@ -131,6 +131,11 @@ def test_every_setting_is_there() -> None:
     assert set(rows(PAGES["client-options.md"])) == set(settings.ABSENT).union(*(k.__optional_keys__ for k in kinds))
 
 
+def test_every_alert_is_there() -> None:
+    printed = re.findall(r"alert: \"?(\w+)", output("generate", "prometheus"))
+    assert printed and set(rows(sections(PAGES["metrics.md"])["Alerts"])) == set(printed)
+
+
 def test_the_stated_defaults_of_client_options_are_those_of_the_code() -> None:
     """A default stands in a constructor, or where the client looks the option up."""
     source = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "client").rglob("*.py"))
@@ -170,6 +175,7 @@ def test_a_node_serves_exactly_these_metrics_with_these_types_and_labels(tmp_pat
     stated = {
         (title.split()[-1], name, kind, frozenset(re.findall(r"\w+", "".join(labels))))
         for title, text in sections(PAGES["metrics.md"]).items()
+        if title != "Alerts"
         for name, (kind, *labels, _) in rows(text).items()
     }
     served = set()

@@ -93,8 +93,8 @@ def test_a_mirror_that_cannot_work_is_refused_with_its_cause(old: Broker, new: B
     for arguments, code, cause in (
         ([old.bootstrap, filled, free], 1, f"{filled} cannot be copied: it has records here"),
         ([old.bootstrap, "nothing"], 3, f"the source {old.bootstrap}: there is no topic nothing"),
-        ([old.bootstrap, closed], 6, f"Read on the topics {closed}, and the right DescribeConfigs"),
-        ([old.bootstrap, hidden], 6, f"Describe on the topics {hidden}"),
+        ([old.bootstrap, closed], 6, f"Read permission on the topics {closed}, and the DescribeConfigs permission"),
+        ([old.bootstrap, hidden], 6, f"Describe permission on the topics {hidden}"),
         ([old.bootstrap, free, "--acls"], 1, "no authorizer"),
         ([new.bootstrap], 1, "this cluster itself"),
         (["no-such-profile"], 2, "HOST:PORT or a profile"),

@@ -130,7 +130,7 @@ def test_a_wrong_address_password_or_right_is_named_and_changes_nothing(source: 
         ({}, ["orders", "hidden"], ["Describe ", "hidden"]),
         ({}, ["orders", "unreadable"], ["Read ", "unreadable"]),
         ({}, ["orders", "opaque"], ["DescribeConfigs", "opaque"]),
-        ({}, ["orders", "--acls"], ["Describe on the cluster"]),
+        ({}, ["orders", "--acls"], ["Describe permission on the cluster"]),
     ]
     with target(tmp_path) as (broker, admin):
         before = admin.topics()

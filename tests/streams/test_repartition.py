@@ -438,7 +438,7 @@ def test_a_missing_right_delete_costs_only_a_warning(tmp_path: Any, caplog: pyte
         scene.create(IN, OUT, partitions=TASKS)
         fill(scene, [(IN, 1, None, at_ms % TASKS, at_ms) for at_ms in range(11)])
         streams.run(grouping(), until="end", state_dir=tmp_path, **user)
-        assert scene.values(OUT, 1) == [10] and "needs the right Delete: TopicAuthorizationFailed" in caplog.text
+        assert scene.values(OUT, 1) == [10] and "needs the Delete permission: TopicAuthorizationFailed" in caplog.text
 
 
 @pytest.mark.second_tier

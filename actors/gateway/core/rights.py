@@ -90,8 +90,10 @@ class Access:
         self.denials += 1
         right, what = operation.name, kind.name.lower().replace("_", " ")
         if self._log_limit.due(f"{principal} {host}", f"{right} {what}"):
-            log.warning("denied: %r at %s lacks the right %s on %s %r", principal, host, right, what, name[:NAME_MAX])
-        return _ERRORS[kind](f"{principal[:NAME_MAX]} lacks the right {right} on this {what}")
+            log.warning(
+                "denied: %r at %s lacks the %s permission on %s %r", principal, host, right, what, name[:NAME_MAX]
+            )
+        return _ERRORS[kind](f"{principal[:NAME_MAX]} lacks the {right} permission on this {what}")
 
 
 class Rights(NamedTuple):

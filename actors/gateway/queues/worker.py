@@ -79,7 +79,7 @@ class Worker:
         copied_to = settings.copies_records and settings.dead_letter_topic
         if copied_to and self._rights.denial(WRITE, TOPIC, copied_to):
             raise errors.TopicAuthorizationFailedError(
-                f"the group copies its dead letters to {copied_to}, so its members need the right WRITE on that topic"
+                f"the group copies its dead letters to {copied_to}, so its members need the WRITE permission there"
             )
         if topic.internal:
             raise errors.UnknownTopicOrPartitionError(f"{topic.name} is internal: share groups cannot read it")

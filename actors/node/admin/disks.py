@@ -48,7 +48,7 @@ async def _directory(
     except (ClientError, TimeoutError):
         return None
     if answer.error_code:
-        raise for_code(answer.error_code)("the disks need the right DESCRIBE on the cluster")
+        raise for_code(answer.error_code)("the disks need the DESCRIBE permission on the cluster")
     return answer.results[0]
 
 

@@ -93,7 +93,7 @@ def find(name: str, trees: Sequence[NodeTree], controller: int) -> Target:
     if not name.startswith(WORKER_OF):
         return Target(row.node, row.id, row.pid or 0)
     if row.parent is None or not row.parent.startswith("worker/"):
-        raise HttpError(404, f"{row.id} runs in no worker", LISTS)
+        raise HttpError(404, f"{row.id} runs in no worker process", LISTS)
     return Target(row.node, row.parent, row.pid or 0)
 
 
@@ -128,7 +128,7 @@ def fault_of(order: Order, targets: list[Target], nodes: int, *, chaos: bool, na
         if kind == "supervisor" and verb != "kill":
             raise HttpError(400, "a supervisor can only be killed", f"the target {target.node} is the whole node")
         if kind == "node" and verb in ("pause", "resume", "restart"):
-            message = f"{target.actor} carries out these orders, and cannot {verb} itself"
+            message = f"{target.actor} carries out these commands, and cannot {verb} itself"
             raise HttpError(400, message, f"kill {target.actor}, or take the whole node: the target {target.node}")
     _check_fault_of_hosts(order, targets, nodes)
     seconds = order.seconds if verb in ("pause", *LASTING) or (verb == "kill" and whole) else 0.0

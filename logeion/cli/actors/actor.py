@@ -34,7 +34,7 @@ actor.add_command(move)
 @output_option
 @connection_options
 def show(actor: str, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Show where the actor runs, its figures and its last error."""
+    """Show where the actor runs, its metrics and its last error."""
     from logeion.cli.actors.tree_lines import last_error
 
     found = AnyNode(bootstrap, timeout_s).get(PATH, ActorDetail, target=actor)
@@ -67,7 +67,10 @@ def show(actor: str, output: str, bootstrap: str, timeout_s: float) -> None:
 @output_option
 @connection_options
 def log(actor: str, lines: int, follow: bool, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Show the actor's newest log lines, also from before its restarts."""
+    """Show the actor's newest log lines, also from before its restarts.
+
+    Each process keeps 1,000 lines, and its node keeps the errors.
+    """
     cluster = AnyNode(bootstrap, timeout_s)
     first = cluster.get(LOG, Lines, target=actor)
     if not first.lines:

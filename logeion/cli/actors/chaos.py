@@ -67,7 +67,7 @@ def _inject(verb: Verb, targets: tuple[str, ...], seconds: float = 10.0, by_s: f
 def kill(**options: Any) -> None:
     """End the targets as kill -9 does.
 
-    Actors and workers start again at once. A node stays down for the time of --for.
+    Actors and processes start again at once. A node stays down for the time of --for.
     """
     _inject("kill", **options)
 
@@ -78,7 +78,7 @@ def kill(**options: Any) -> None:
 def pause(**options: Any) -> None:
     """Let the targets hang, with their connections open.
 
-    A node replaces a hung actor or worker as soon as it notices.
+    A node replaces a hung actor or process as soon as it notices.
     """
     _inject("pause", **options)
 
@@ -139,6 +139,7 @@ def _of_nodes(verb: Verb, text: str, *options: Callable[[Any], Any]) -> None:
     if verb in DESTROYING:
         text += (
             "\n\nA replica that meets the error is copied anew. A node with the last copy of a partition is refused."
+            " The metadata log is not affected."
         )
     chaos.command(verb, help=text)(command)
 
@@ -147,7 +148,7 @@ def _amount(flag: str, name: str, kind: Any, default: object, text: str) -> Call
     return click.option(flag, name, type=kind, default=default, show_default=True, help=text)
 
 
-_of_nodes("disk-full", "Let no file of these nodes grow.")
+_of_nodes("disk-full", "Let no file of these nodes grow.\n\nA leader that gets a record gives up leadership.")
 _of_nodes(
     "disk-slow",
     "Let each sync of these nodes take longer.",
@@ -158,15 +159,19 @@ _of_nodes("write-error", "Let writes to the partitions of these nodes fail.")
 _of_nodes("sync-error", "Let syncs of the partitions of these nodes fail.")
 _of_nodes(
     "clock-drift",
-    "Let the clocks of these nodes run fast or slow.",
+    "Let the clocks of these nodes run fast or slow.\n\nTimers, retention and compaction keep the true time.",
     _amount("--percent", "percent", click.FloatRange(-100, 100), 10, "How much faster."),
 )
 _of_nodes(
     "slow-cpu",
-    "Slow down the processes of these nodes.",
+    "Slow down the processes of these nodes.\n\nEach event loop sleeps in proportion to its work.",
     _amount("--factor", "factor", click.FloatRange(1, 20), 5, "How many times slower."),
 )
-_of_nodes("no-files", "Let these nodes open no file and accept no client.")
+_of_nodes(
+    "no-files",
+    "Let these nodes open no file and accept no client.\n\n"
+    "A leader gives up leadership only once it needs a file. Until then, new clients cannot reach it.",
+)
 _of_nodes("one-way", "Let these nodes send to the others, but not hear them.")
 _of_nodes(
     "ring",
@@ -174,12 +179,12 @@ _of_nodes(
 )
 _of_nodes(
     "flap",
-    "Cut these nodes off and connect them again, in turns.",
-    _amount("--every", "by_s", Duration(most_s=60), "1500ms", "The time of each turn."),
+    "Cut these nodes off and connect them again, over and over.",
+    _amount("--every", "by_s", Duration(most_s=60), "1500ms", "The time between two changes."),
 )
 _of_nodes(
     "loss",
-    "Lose packets between these nodes and the others.\n\nAs with TCP, a lost message arrives late.",
+    "Lose packets between these nodes and the others.\n\nAs with TCP, a lost message arrives 200 ms late.",
     _amount("--percent", "percent", click.FloatRange(0, 100, min_open=True), 10, "The share that is lost."),
 )
 
@@ -190,7 +195,10 @@ _of_nodes(
 @_for_option
 @_fault_options
 def clock_jump(jump_s: float, back: bool, **options: Any) -> None:
-    """Let the clocks of these nodes jump."""
+    """Let the clocks of these nodes jump.
+
+    Timers, retention and compaction keep the true time.
+    """
     _inject("clock-jump", jump_ms=round(jump_s * (-1000 if back else 1000)), **options)
 
 
@@ -199,7 +207,9 @@ def clock_jump(jump_s: float, back: bool, **options: Any) -> None:
 def flip(**options: Any) -> None:
     """Flip a bit in the log of one leader or follower.
 
-    The scrubber then reads that segment, and the replica is mended. The last sound copy is refused.
+    The scrubber then reads that segment, and the replica is repaired. The last intact copy is refused.
+
+    Another replica must first pass a scrub, within three seconds.
     """
     _inject("flip", **options)
 
@@ -229,6 +239,20 @@ def run(file: Path, yes: bool, output: str, bootstrap: str, timeout_s: float) ->
       do = "kill"
       target = "node-of:partition/{topic}-0"
       seconds = 3
+
+    \b
+    The keys, with their defaults:
+      max_gap_ms      a longer gap fails the scenario
+      [load]          partitions (3), replicas (the cluster's default),
+                      rate (100 records a second for each partition), record_bytes (100)
+      [[step]]
+      do, target      a subcommand of chaos; one target or a list.
+                      {topic} and {group} stand for the names of the load
+      seconds         how long the fault lasts (3)
+      delay_ms        as --by or --every (200)
+      jump_ms         the jump of a clock (60000; negative: back)
+      factor, percent as --factor (5) and --percent (10)
+      wait            the seconds until the next step (until the cluster has recovered)
     """
     import msgspec
 

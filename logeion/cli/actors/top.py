@@ -31,7 +31,10 @@ PAGE, MOST = 1000, 100
 @click.option("--once", is_flag=True, help="Print one picture and end.  [default without a terminal]")
 @connection_options
 def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None:
-    """Show the nodes, topics by rate, groups and queues by backlog, mirrors, programs, and restarts, until q."""
+    """Show the nodes, topics by rate, groups and queues by backlog, mirrors, programs, and restarts, until q.
+
+    A group is marked as stuck after 15 seconds with lag and without progress.
+    """
     from logeion.cli.actors.top_lines import Top
     from logeion.cli.kit import screen
 

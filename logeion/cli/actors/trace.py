@@ -22,9 +22,11 @@ PATH = "/api/actor/trace"
 @output_option
 @connection_options
 def trace(actor: str, lines: int | None, match: str, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Show live what actor ID is told (←) and what it sends (→), until Ctrl-C.
+    """Show live what actor ID receives (←) and what it sends (→), until Ctrl-C.
 
     A request and its answer have the same #number. Of records a trace shows only the size, of lists only the <length>.
+
+    A gateway also shows its clients' requests. A trace shows up to 500 messages a second, and counts the others.
     """
     cluster = AnyNode(bootstrap, timeout_s)
     first = cluster.get(PATH, Lines, target=actor)

@@ -70,6 +70,9 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
     no loss of data waits for its acknowledgement. Records that were set aside get a warning.
 
     The check writes no record.
+
+    A leader is stalled if it does not respond for 5 s, if its disk is full, or if an fsync has run for 10 s. Other
+    faults of a disk show only after a write has failed.
     """
     found = _healthy_within(wait_s, older_than_s, bootstrap, timeout_s)
     if output == "json":
@@ -322,6 +325,8 @@ def unregister(node: int, output: str, bootstrap: str, timeout_s: float) -> None
     """Unregister NODE, which is gone for good. Stop the node first: a running node registers again.
 
     The node's replicas count as missing until they are reassigned to other nodes.
+
+    So move its vote and its replicas first, as `cluster decommission` does.
     """
 
     async def work(cluster: Cluster) -> list[PartitionState]:

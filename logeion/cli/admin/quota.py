@@ -73,6 +73,10 @@ def set_quotas(quotas: tuple[str, ...], bootstrap: str, timeout_s: float, **opti
     consumer_byte_rate=10MB       bytes a second that it may fetch
     request_percentage=20         its share of the Gateway's core
     connection_creation_rate=50   new connections a second of an address
+
+    request_percentage counts the time to decode, handle and encode requests. It leaves out TLS, the work of other
+    actors, and the later attempts of a waiting Fetch. connection_creation_rate allows a burst of ten seconds, and
+    closes further connections. Kafka's controller_mutation_rate is refused.
     """
     values, entity = (
         {key: _number(key, text) for key, text in setting_values(quotas, "quota").items()},

@@ -1,1 +1,1 @@
-"""Back-ups over Kafka's protocol: their format, and how they are made and restored."""
+"""Backups over Kafka's protocol: their format, and how they are made and restored."""

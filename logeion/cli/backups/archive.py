@@ -1,8 +1,8 @@
-"""A back-up on disk, format 1.
+"""A backup on disk, format 1.
 
 records/T-P.log   the committed batches of partition P of topic number T, as the broker sent them
 manifest.json     everything else, and the size and SHA-256 of each file of records
-manifest.sha256   the manifest's checksum. It is written last, so a back-up without it is unfinished
+manifest.sha256   the manifest's checksum. It is written last, so a backup without it is unfinished
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class SavedTopic(msgspec.Struct, frozen=True):
     partitions: Annotated[list[SavedPartition], msgspec.Meta(min_length=1)]
     offsets: list[SavedOffset]
     queues: list[SavedProgress] = []
-    topic_id: str = ""  # older back-ups lack it
+    topic_id: str = ""  # older backups lack it
     source_id: str = ""  # of the topic from which a mirror has copied this one
 
     @property
@@ -130,10 +130,10 @@ def checksum(path: Path) -> str:
 
 
 def begin(folder: Path) -> None:
-    """Makes the folder of a new back-up, which only this user can read."""
+    """Makes the folder of a new backup, which only this user can read."""
     folder.mkdir(parents=True, exist_ok=True)
     if contents(folder):
-        raise CliError(f"{folder} is not empty", "name a new folder for each back-up")
+        raise CliError(f"{folder} is not empty", "name a new folder for each backup")
     # A mounted volume belongs to root. So the folder's entries are private, too.
     with contextlib.suppress(PermissionError):
         folder.chmod(0o700)
@@ -158,16 +158,16 @@ def _seal(manifest: bytes) -> bytes:
 
 
 def _damaged(path: Path, why: object) -> CliError:
-    return CliError(f"the back-up is damaged: {path}: {why}", "copy the file again, or use another back-up")
+    return CliError(f"the backup is damaged: {path}: {why}", "copy the file again, or use another backup")
 
 
 def read_manifest(folder: Path) -> Manifest:
-    """The manifest of a finished back-up. Raises CliError and OSError."""
+    """The manifest of a finished backup. Raises CliError and OSError."""
     path = folder / MANIFEST
     if not (folder / SEAL).exists():
         if (folder / RECORDS).exists():
-            raise CliError(f"the back-up {folder} is unfinished: it has no {SEAL}", "use another back-up")
-        raise CliError(f"{folder} is no back-up", "name a folder of `logeion backup create`", NOT_FOUND)
+            raise CliError(f"the backup {folder} is unfinished: it has no {SEAL}", "use another backup")
+        raise CliError(f"{folder} is no backup", "name a folder of `logeion backup create`", NOT_FOUND)
     data = Files().read_file(str(path), MANIFEST_MAX)
     if Files().read_file(str(folder / SEAL), 1024) != _seal(data):
         raise _damaged(path, f"its checksum is not the one in {SEAL}")

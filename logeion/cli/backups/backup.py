@@ -48,6 +48,9 @@ def create(folder: Path, topics: tuple[str, ...], bootstrap: str, timeout_s: flo
 
     TOPICS are names or patterns. Without TOPICS, all topics are saved, and also the cluster's settings, ACLs, quotas
     and user names. Clients may keep running. --timeout counts for each request.
+
+    Memory holds a few batches of eight partitions, and the manifest. During a reassignment, the target's number of
+    replicas is saved, if the user may describe the cluster and the controller answers.
     """
 
     from logeion.cli.backups.create import create as save
@@ -75,7 +78,7 @@ def create(folder: Path, topics: tuple[str, ...], bootstrap: str, timeout_s: flo
 @backup.command()
 @_folder
 def verify(folder: Path) -> None:
-    """Check every byte and record of a back-up and list its topics, without a broker."""
+    """Check every byte and record of a backup and list its topics, without a broker."""
     from logeion.cli.backups import archive, contents
 
     with file_errors(folder):
@@ -103,7 +106,7 @@ def verify(folder: Path) -> None:
     type=UserPath(dir_okay=False, path_type=Path),
     help="A file with a line NAME=PASSWORD for each user.",
 )
-@click.option("--dry-run", is_flag=True, help="Only check the back-up and the cluster.")
+@click.option("--dry-run", is_flag=True, help="Only check the backup and the cluster.")
 @connection_options
 def restore(
     folder: Path,
@@ -116,10 +119,12 @@ def restore(
     bootstrap: str,
     timeout_s: float,
 ) -> None:
-    """Restore a whole back-up, or some of its topics.
+    """Restore a whole backup, or some of its topics.
 
     The topics must not exist. Records keep their offsets if the cluster allows that, and are otherwise numbered from 0.
     Each group goes on with the record that was its next. --timeout counts for each request.
+
+    An inherited setting becomes the topic's own where this cluster has another default.
     """
     from msgspec.structs import replace
 
@@ -136,7 +141,7 @@ def restore(
         for name in sorted(there):
             say(f"skipped {name}: it exists")
         if SCHEMAS_TOPIC in there:
-            note("warning: unless the back-up is of this registry, the ids in restored records mean other schemas here")
+            note("warning: unless the backup is of this registry, the ids in restored records mean other schemas here")
         wanted = [
             replace(
                 topic,
@@ -177,7 +182,7 @@ def _chosen(manifest: Manifest, arguments: tuple[str, ...]) -> list[SavedTopic]:
         name, _, new = argument.partition("=")
         new = new or name
         if name not in saved:
-            raise CliError(f"the back-up has no topic {name}", "`logeion backup verify FOLDER` lists them", NOT_FOUND)
+            raise CliError(f"the backup has no topic {name}", "`logeion backup verify FOLDER` lists them", NOT_FOUND)
         if new in chosen:
             raise click.UsageError(f"{new} is named twice")
         chosen[new] = replace(saved[name], name=new)

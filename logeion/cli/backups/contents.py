@@ -1,4 +1,4 @@
-"""The records in a back-up's files.
+"""The records in a backup's files.
 
 A broker stores most batches without reading their records. So a faulty producer can leave a batch that nobody can read,
 although all checksums are right.

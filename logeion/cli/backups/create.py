@@ -1,6 +1,6 @@
-"""Makes a back-up of a running cluster.
+"""Makes a backup of a running cluster.
 
-Compaction may remove a record before it is copied, in favour of a newer record beyond the back-up's end. The key would
+Compaction may remove a record before it is copied, in favour of a newer record beyond the backup's end. The key would
 then be missing. So the end moves on, and the new records are copied too, until a round meets no such gap.
 The same goes for a processor's repartition topic, from which it may delete records that its saved checkpoint needs.
 """
@@ -152,7 +152,7 @@ async def _replicas(cluster: Cluster, topics: list[TopicInfo]) -> dict[str, int]
         (topic.name, partition.index): len(partition.replicas) for topic in topics for partition in topic.partitions
     }
     if max(counts.values(), default=0) > 1:
-        # A user without rights on the cluster, and a cluster without a quorum, still get their back-up.
+        # A user without rights on the cluster, and a cluster without a quorum, still get their backup.
         with contextlib.suppress(LogeionError, TimeoutError):
             async with asyncio.timeout(MOVES_S):
                 for move in await Operations(cluster).reassignments():
@@ -197,8 +197,8 @@ async def _rounds(source: SourceCluster, copies: dict[TopicPartition, Copy]) -> 
         emptied = {tp.topic for tp, copy in copies.items() if copy.lost_repartitioned}
         if not overtaken and not emptied:
             break
-    warnings = [f"compaction of {name} was faster than the back-up: keys may be missing" for name in sorted(overtaken)]
-    warnings += [f"{name} lost records during the back-up: its processor may not go on" for name in sorted(emptied)]
+    warnings = [f"compaction of {name} was faster than the backup: keys may be missing" for name in sorted(overtaken)]
+    warnings += [f"{name} lost records during the backup: its processor may not go on" for name in sorted(emptied)]
     if not safe:
         warnings.append("commits never paused: the last transactions may be saved in only some of their partitions")
     return positions, warnings

@@ -1,4 +1,4 @@
-"""Where a back-up ends in each partition, so that a transaction is in it as a whole or not at all.
+"""Where a backup ends in each partition, so that a transaction is in it as a whole or not at all.
 
 A transaction counts if its commit marker lies before the end. The markers of one transaction reach their partitions at
 different times. So the ends are read twice, and the coordinators are asked in between. The second ends are safe if no
@@ -30,7 +30,7 @@ SEARCH_S, AGAIN_S = 10.0, 0.02
 
 @dataclass
 class Tail:
-    """A partition from its last stable offset to the back-up's end. The broker reports no aborts for this part."""
+    """A partition from its last stable offset to the backup's end. The broker reports no aborts for this part."""
 
     stable: int
     end: int

@@ -92,7 +92,7 @@ class Processors:
                 offsets[name] = refills[partition].moved(offset)
         for name in written.keys() & self._saved.keys():
             saved = self._saved[name].partitions
-            # A changelog that had lost state before the back-up is still refused.
+            # A changelog that had lost state before the backup is still refused.
             if partition < len(saved) and saved[partition].end >= written[name]:
                 filled = self._restored.get(name)
                 written[name] = filled[1][partition].end if filled else min(saved[partition].size, 1)
@@ -114,7 +114,7 @@ class Processors:
         return new, own_offsets.restored(new, refill.end, known_id, old, partition.end)
 
     def _offset(self, checkpoints: str, topic: SavedTopic, partition: int) -> int | None:
-        """None also if the processor had lost its place before the back-up. It must then refuse after the restore."""
+        """None also if the processor had lost its place before the backup. It must then refuse after the restore."""
         newest = self._tasks.get(checkpoints, {}).get(partition)
         if newest is None or partition >= len(topic.partitions):
             return None

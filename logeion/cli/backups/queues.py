@@ -56,7 +56,7 @@ async def check(cluster: Cluster, queues: Collection[str], groups: Collection[st
     hint = "delete the group, or add --skip groups"
     for there in await Groups(cluster).groups():
         if there.group in (groups if there.kind.lower() == SHARE else queues):
-            raise CliError(f"the group {there.group} has another type here than in the back-up: {there.kind}", hint)
+            raise CliError(f"the group {there.group} has another type here than in the backup: {there.kind}", hint)
         if there.group in queues and there.state != "Empty":
             raise CliError(f"the queue {there.group} has workers", "stop its workers, or add --skip groups")
     for group in sorted(queues)[:1]:

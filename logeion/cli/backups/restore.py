@@ -1,4 +1,4 @@
-"""Restores a verified back-up into a running cluster. All checks come before the first change."""
+"""Restores a verified backup into a running cluster. All checks come before the first change."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ class Restore:
             except TopicAlreadyExistsError as error:
                 hint = "delete the topic, restore it as TOPIC=NEW_NAME, or add --skip existing"
                 if topic.name == SCHEMAS_TOPIC:
-                    hint = "if the back-up is of this registry, add --skip existing; else restore into an empty cluster"
+                    hint = "if the backup is of this registry, add --skip existing; else restore into an empty cluster"
                 raise CliError(f"the topic {topic.name} exists, and a restore overwrites nothing", hint) from error
             except InvalidReplicationFactorError as error:
                 raise CliError(
@@ -107,7 +107,7 @@ class Restore:
     async def _can_keep_offsets(self) -> bool:
         needed = f"a Logeion cluster with the feature {MIRROR_VERSION}"
         if await can_copy(self._cluster):
-            needed = "the right Alter on the cluster"
+            needed = "the Alter permission on the cluster"
             with contextlib.suppress(ClusterAuthorizationFailedError):
                 await self._validated(self._topics[0], {MARK: RESTORE})
                 return True

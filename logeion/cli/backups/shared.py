@@ -89,7 +89,7 @@ async def check(admin: Admin, saved: Shared) -> None:
             await admin.acls(resource="cluster")
         except SecurityDisabledError as error:
             raise CliError(
-                "the back-up has ACLs, but this cluster has no authorizer", "set acls.enabled, or add --skip acls"
+                "the backup has ACLs, but this cluster has no authorizer", "set acls.enabled, or add --skip acls"
             ) from error
 
 

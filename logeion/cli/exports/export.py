@@ -132,7 +132,7 @@ async def _source_id(cluster: Cluster, topic: str) -> str | None:
     from logeion.streams.layout import source_id
 
     if (found := await source_id(cluster, topic)) is None:
-        note(f"note: if a mirror has copied {topic}, the export needs the right DescribeConfigs on it to go on")
+        note(f"note: if a mirror has copied {topic}, the export needs the DescribeConfigs permission on it to go on")
     return found
 
 

@@ -152,7 +152,7 @@ def _secured(cluster: Cluster, out: Path) -> tuple[dict[str, str], list[str]]:
 
 
 def _for_all_pods(settings: str) -> str:
-    head = "# The settings of all pods. Each gets its id, its host name and its number of workers from logeion.yaml.\n"
+    head = "# The settings of all pods. Each gets its id, its host name and node.workers from logeion.yaml.\n"
     return head + re.sub(r"(?m)^(#|id =|advertise =).*\n", "", settings)
 
 

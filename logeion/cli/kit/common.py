@@ -57,7 +57,7 @@ def file_errors(path: os.PathLike[str]) -> Iterator[None]:
         raise
     except OSError as error:
         raise CliError(
-            f"{error.filename or path}: {error.strerror or error}", "check the path, its rights and the free space"
+            f"{error.filename or path}: {error.strerror or error}", "check the path, its permissions and the free space"
         ) from error
 
 
@@ -304,7 +304,7 @@ def as_cli_error(error: Exception) -> CliError:
 # The status of a schema registry's answer -> exit code and hint.
 _OF_REGISTRY = {
     401: (NOT_AUTHORISED, "give the profile basic.auth.user.info=USER:PASSWORD, or bearer.auth.token"),
-    403: (NOT_AUTHORISED, "ask an administrator for the rights on the subject"),
+    403: (NOT_AUTHORISED, "ask an administrator for permissions on the subject"),
     404: (NOT_FOUND, ""),
     409: (UNHEALTHY, ""),
 }

@@ -188,7 +188,11 @@ def move(actor: str, node: int, rate: int | None, **job: Any) -> None:
     """Move a leader, a follower or a coordinator to NODE.
 
     If NODE has no replica of the partition, the records are copied first. A group's coordinator moves with its
-    partition of __consumer_offsets, and so do the other groups of that partition.
+    partition of __consumer_offsets, and so do the other groups of that partition. The same holds for index/… and
+    transactions/….
+
+    For a leader, NODE becomes the preferred replica. Gateways, worker processes and Controllers do not move, because
+    each node has its own.
     """
     from . import moving
 

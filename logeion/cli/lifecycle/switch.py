@@ -51,7 +51,7 @@ class Switch:
             await asyncio.to_thread(post)
         except CliError as error:
             if not self._restart and await _has_ended(cluster, node.node):
-                note(f"node {node.node} took no order to stop, and is fenced now: {error.message}")
+                note(f"node {node.node} did not take the command to stop, and is fenced now: {error.message}")
                 return
             verb = "restart" if self._restart else "stop"
             own = f"give your own command: --run 'ssh {{host}} sudo systemctl {verb} logeion'"

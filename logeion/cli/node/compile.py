@@ -16,6 +16,9 @@ def compile() -> None:
 
     This takes a minute or two. It needs a C compiler and Python's headers, and fetches mypyc into a temporary folder.
     Running nodes go on, and use the compiled code after their next restart. Run it again after an upgrade.
+
+    CC, CFLAGS and LDFLAGS are honoured. The newest 16 results are cached in logeion/builds below XDG_CACHE_HOME or
+    ~/.cache; you may delete them. `pip uninstall` leaves the compiled files behind.
     """
     check_system()
     from logeion import builds

@@ -265,7 +265,7 @@ class Demo:
             if leader["node"] == node and (self.nodes or leader["pid"] == pid)
         ]
         self.killed_at = killed_at
-        what = f"node {node}" if self.nodes else f"a worker of node {node}"
+        what = f"node {node}" if self.nodes else f"a worker process of node {node}"
         what += f", leader of {len(self.victims)} partition{'s' * (len(self.victims) != 1)}"
         self.report.killed = f"{what} (pid {pid}, kill -9)"
         return True

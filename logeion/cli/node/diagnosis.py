@@ -76,7 +76,7 @@ def _of_disk(where: str, host: HostFacts) -> Iterator[Finding]:
         where,
         "disk",
         f"{size_text(host.free_bytes)} of {size_text(host.disk_bytes)} free at {host.data_dir}",
-        "make room: `logeion topic ls` shows the sizes, and retention.bytes bounds a partition",
+        "free some space: `logeion topic ls` shows the sizes, and retention.bytes bounds a partition",
         warning=host.free_bytes < FREE_SHARE * host.disk_bytes,
         problem=host.free_bytes < FREE_BYTES,
     )

@@ -80,6 +80,8 @@ def verify(directory: Path, output: str) -> None:
 
     The check covers every CRC, the offsets, the indexes, the leader epochs, the snapshots and the checkpoints. The
     exit code is 0 if all is well, 1 if something is damaged, 3 if there is no log.
+
+    A torn write that the next start can handle gets only a note.
     """
     _must_exist(directory)
     try:
@@ -110,6 +112,8 @@ def accept_cut(directory: Path, yes: bool, output: str) -> None:
     Records from before the log's last start stay. The newest segments are written again. Batches that no sync has
     confirmed are checked first, and the log ends before the first bad one. `logeion log verify` checks all batches.
     A voter of the metadata quorum votes again only after it has copied its log from the others.
+
+    If the last synced record was lost, and this command then crashes, a new record may get that record's offset.
     """
     _must_exist(directory)
     marker = directory / FAILED
@@ -154,6 +158,9 @@ def accept_loss(directory: Path, yes: bool, output: str) -> None:
     offsets. The broker may run: it takes the log back at its next attempt to restore it.
 
     On a stopped node the command looks for damage itself. Use that if a start or accept-cut refuses the log.
+
+    The old segments stay in DIR.cut; a later loss of the same segment goes to DIR.cut/2, and so on. If a segment's
+    index is lost too, the records between two damaged places may be discarded with them.
     """
     _must_exist(directory)
     if (directory / QUORUM_STATE).exists():
@@ -202,7 +209,7 @@ def _way_out(directory: Path) -> str:
         return "while the other voters have a leader, move this directory away and start the node"
     if (directory / FAILED).exists():
         return f"restore the directory from a replica; or run `{loss}` if files are damaged, and then `{cut}`"
-    return f"a running node mends the log from other replicas; without them, `{loss}` gives up what is damaged"
+    return f"a running node repairs the log from other replicas; without them, `{loss}` gives up what is damaged"
 
 
 def _must_exist(directory: Path) -> None:

@@ -60,7 +60,11 @@ def up(
     no_restart: bool,
     config_file: Path | None,
 ) -> None:
-    """Run a node, or several as a cluster on this machine, in the foreground until Ctrl-C or SIGTERM."""
+    """Run a node, or several as a cluster on this machine, in the foreground until Ctrl-C or SIGTERM.
+
+    A second Ctrl-C kills what is left. With several nodes, SIGTERM to one node's command restarts that node, and moves
+    its leaders away first.
+    """
     check_system()
     load_build()
     from logeion.actors.tree.command import run

@@ -17,6 +17,9 @@ def shell(output: str, bootstrap: str, timeout_s: float) -> int:
     """Run commands at a prompt, with history and with completion from the live cluster.
 
     Without a terminal, the shell runs the lines of its input and stops at the first command that fails.
+
+    ↑ and Ctrl-R recall the history, which is in ~/.local/state/logeion/history. A line is not saved if it begins with a
+    space, or contains password, secret, token or jaas. Ctrl-C ends a command, and Ctrl-D leaves the shell.
     """
     from logeion.cli.shells.session import Session
 

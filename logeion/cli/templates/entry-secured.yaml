@@ -1,4 +1,4 @@
-  # A mounted file keeps its owner of the host. So root copies the keys into memory, and then gives up its rights.
+  # A mounted file keeps its owner of the host. So root copies the keys into memory, and then drops its privileges.
   user: "0:0"
   cap_add: [CHOWN, DAC_OVERRIDE, KILL, SETGID, SETUID]
   tmpfs: [/run/logeion]

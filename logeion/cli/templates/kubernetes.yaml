@@ -98,7 +98,7 @@ spec:
               value: $name-$$(LOGEION_NODE__ID).$subdomain
             - name: LOGEION_CLUSTER__ADVERTISE
               value: $$(LOGEION_LISTENERS__ADVERTISE)
-            # One worker for each requested core, however many the host has.
+            # One worker process for each requested core, however many the host has.
             - name: LOGEION_NODE__WORKERS
               valueFrom:
                 resourceFieldRef: {resource: requests.cpu, divisor: "1"}

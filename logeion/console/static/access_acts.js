@@ -30,7 +30,7 @@ export function setPassword(known) {
   act({
     title: creates ? "Create a user" : `Change the password of ${known}`,
     intro: h("p", creates
-      ? "A new user has no rights until an ACL gives some. For a name in sasl.users_file, this replaces the password."
+      ? "A new user has no permissions without an ACL. For a name in sasl.users_file, this replaces the password."
       : "The user's logins to the console end."),
     fields: [
       { name: "name", required: true, when: () => creates },

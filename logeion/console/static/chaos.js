@@ -44,7 +44,7 @@ export function chaosPage() {
     ];
   }
   const tools = h("div.card.controls",
-    h("label.grow", "Actor, worker or node", target, suggestions),
+    h("label.grow", "Actor, process or node", target, suggestions),
     h("label", "Seconds", seconds),
     buttons(VERBS, () => target.value.trim()),
   );

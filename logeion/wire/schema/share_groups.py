@@ -117,7 +117,7 @@ class ShareStoredRange(Struct):
 
 
 class ShareProgress(Struct):
-    """Logeion's own field for back-ups: each record below ``end`` is finished, unless ``ranges`` has it."""
+    """Logeion's own field for backups: each record below ``end`` is finished, unless ``ranges`` has it."""
 
     end: Int64 = -1
     dead: Int64 = 0
