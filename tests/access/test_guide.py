@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.manual import example
 from tests.harness.peers import stop
 from tests.harness.polling import until
 from tests.harness.tools import ROOT
@@ -48,8 +49,9 @@ def test_the_walk_secures_three_hosts(tmp_path: Path) -> None:
             nodes.callback(stop, subprocess.Popen(command, cwd=host, env=environment, start_new_session=True))
         until(lambda: all((host / "ready").exists() for host in hosts), 90, f"three ready nodes in {tmp_path}")
         shown = run(check + use)
-        for words in ("first order", "exit code 6", "User:shop lacks the right DELETE on this topic"):
+        for words in ("first order", "exit code 6", "User:shop lacks the DELETE permission on this topic"):
             assert words in shown and words.removeprefix("exit ") in page
+        assert "billing" in run("".join(example("security.md", name) for name in ("Users", "ACLs", "Quotas")))
         lines = (tmp_path / "deploy/admin.properties").read_text().splitlines()
         exec(program, {"properties": dict(line.split("=", 1) for line in lines[:-1])})
     password = (tmp_path / "shop.password").read_bytes().strip()
