@@ -88,6 +88,37 @@ class Topic(Generic[K, V]):
     ``on_decode_error`` says what a consumer does with a record that cannot be decoded. "raise" stops before the record,
     and "skip" leaves it out. "dead-letter:<topic>" publishes the original record to that topic, with headers that name
     its place and the error, and continues once it is acknowledged.
+
+    A dead letter gets the current time, so that retention keeps it as long as a new record.
+
+    Pydantic values are written by alias, unless the model accepts field names. A key is always ``model_dump_json()``.
+    Readers take both forms, from pydantic 2.11 on.
+
+    A key or value is decoded equal to what was sent, or ``send`` rejects it. Two values count as equal by ``==``, or if
+    their fields or items are equal. NaN equals NaN. A time keeps its instant, but not its zone's name. A class with
+    validators or ``__post_init__`` is decoded at each ``send``, so that code runs once more. The check leaves out:
+
+    - untyped values, as in ``Any`` or a bare ``dict``;
+    - the precision of ``float`` and of milliseconds in a subject's schema, with ``use_latest_version``;
+    - pydantic's excluded and private attributes, attributes that are not fields, and what ``==`` ignores;
+    - ``value_serializer``, ``key_serializer``, and a class with its own ``model_dump_json`` or ``model_validate_json``;
+    - the value None, which is a tombstone in any topic.
+
+    A union of a fixed tuple and a type with bounds crashes msgspec, so it raises ConfigError: use a ``NamedTuple``.
+
+    With "avro", a field's default becomes Avro's default, unless a factory other than ``list``, ``dict``, ``set`` or
+    ``tuple`` makes it. A pydantic field with ``exclude=True`` is not written. Pydantic's constraints are checked, but
+    not msgspec's, such as ``Meta(gt=0)``. Another writer's ``timestamp-nanos`` is truncated to microseconds in a
+    ``datetime``; the commands and the console show it as a number, with all digits.
+
+    If a whole Avro key or value is a ``Decimal``, the client writes Avro's length prefix, and Confluent's serializers
+    use none. The client, the commands and the console read both forms. They misread only a number without a prefix
+    whose first byte equals its prefix, such as 5.12 to 7.67 at scale 2. ``logeion produce`` gives such a number one
+    more byte, which a key's partition depends on. If the schema has further properties, as Kafka Connect's does, the
+    commands expect no prefix, and the client expects one.
+
+    Consumers and queues also read records that name their schema by a GUID in a header. kafkajs's registry client does
+    not say which Protobuf message a record holds, so Logeion reads it as the first message of its file.
     """
 
     decode_key: Callable[[bytes], Any]

@@ -1,4 +1,9 @@
-"""The client for programs that use asyncio. ``logeion`` itself has the blocking client."""
+"""The client for programs that use asyncio. ``logeion`` itself has the blocking client.
+
+The blocking classes describe the rules for partitions, failures, groups and offsets, which hold here too. Without
+``async with``, a producer, consumer or admin client starts at its first use, and closes with its client. A client
+belongs to its event loop: in another loop each call raises ClosedError.
+"""
 
 from __future__ import annotations
 

@@ -273,7 +273,10 @@ class Admin(Queues, Access, Transactions, Mirrors):
         await self._alter(GROUP_RESOURCE, name, set_values, unset, f"queue {name!r}")
 
     async def dead_letters(self, name: str, *, limit: int = 100) -> list[DeadLetter]:
-        """The queue's newest dead letters, the newest first, with why each job died. Raises ConfigError."""
+        """The queue's newest dead letters, the newest first, with why each job died. Raises ConfigError.
+
+        In a topic that several queues share, the call looks past 10,000 dead letters of other queues.
+        """
         if limit < 1:
             raise errors.ConfigError(f"limit={limit!r}: must be at least 1")
         return await newest_letters(self._cluster, name, await self._letters_topic(name), limit)
@@ -284,6 +287,13 @@ class Admin(Queues, Access, Transactions, Mirrors):
         """Sends the queue's new dead letters back to their topics, or ``to`` another topic. Raises ConfigError.
 
         Every other group of these topics gets the jobs a second time. ``dry_run`` only counts the letters.
+
+        Unlike the command, this call does not check for other groups or for a compacted topic. Each job goes to its old
+        partition, with the header ``logeion.redrive.group``. What a dead letter lacks is read from the original record.
+
+        A queue has one redrive at a time. A killed redrive blocks the next for 10 seconds, or longer if the brokers'
+        ``group.min.session.timeout.ms`` is above that. If the topic refuses a job, the redrive stops there, and the
+        error says how to skip it. After such a stop or an interruption, up to 500 jobs may be sent twice.
         """
         to = None if to is None else name_of(to)
         letters = await self._letters_topic(name)

@@ -22,7 +22,19 @@ OTHERS_MAX = 10_000
 
 
 class DeadLetter(msgspec.Struct, frozen=True, kw_only=True):
-    """Where a dead job was, and why it died. Each text is one line."""
+    """Where a dead job was, and why it died. Each text is one line.
+
+    In its topic, a dead letter has the headers ``__dlq.errors.topic``, ``.partition``, ``.offset``, ``.group``,
+    ``.delivery.count``, ``.message``, ``.exception``, ``.reason`` and ``.reason.delivery.count``. It is timestamped
+    when it is written, so it stays for the whole ``retention.ms`` of its topic.
+
+    A reason's text can hold the record's data, so only a dead letter that copies the record has it. The text is left
+    out if the dead letter would be too large with it.
+
+    Until the dead letter is written, the reason is only in the broker's memory. It is lost if the queue's actor ends or
+    the partition's leader moves; the job is not. A queue keeps the reasons of 2,000 retried jobs in each partition, and
+    of 10,000 jobs in all. A node that is not upgraded yet drops the reason.
+    """
 
     topic: str
     """The job's topic."""

@@ -150,7 +150,10 @@ class Admin:
         self._run(self._core.alter_queue(name, set_values=set_values, unset=unset))
 
     def dead_letters(self, name: str, *, limit: int = 100) -> list[DeadLetter]:
-        """The queue's newest dead letters, the newest first, with why each job died. Raises ConfigError."""
+        """The queue's newest dead letters, the newest first, with why each job died. Raises ConfigError.
+
+        In a topic that several queues share, the call looks past 10,000 dead letters of other queues.
+        """
         return self._run(self._core.dead_letters(name, limit=limit))
 
     def redrive_queue(
@@ -159,6 +162,13 @@ class Admin:
         """Sends the queue's new dead letters back to their topics, or ``to`` another topic. Raises ConfigError.
 
         Every other group of these topics gets the jobs a second time. ``dry_run`` only counts the letters.
+
+        Unlike the command, this call does not check for other groups or for a compacted topic. Each job goes to its old
+        partition, with the header ``logeion.redrive.group``. What a dead letter lacks is read from the original record.
+
+        A queue has one redrive at a time. A killed redrive blocks the next for 10 seconds, or longer if the brokers'
+        ``group.min.session.timeout.ms`` is above that. If the topic refuses a job, the redrive stops there, and the
+        error says how to skip it. After such a stop or an interruption, up to 500 jobs may be sent twice.
         """
         return self._run(self._core.redrive_queue(name, to=to, limit=limit, dry_run=dry_run))
 

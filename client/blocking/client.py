@@ -33,6 +33,21 @@ class Client:
     """A connection to a cluster, shared by the producers, consumers and admin calls made from it.
 
     The client connects when it is made. Leaving its ``with`` closes the producers and consumers made from it.
+
+    An argument of the wrong type raises ArgumentError, but a value with a plain meaning is accepted:
+
+    - a ``Topic`` for a topic's name, and one name for a list of names;
+    - a tuple ``(topic, partition)`` for a ``TopicPartition``;
+    - "true", "false", 1 or 0 for a bool;
+    - numbers and bools in the ``configs`` of a topic or queue.
+
+    A client belongs to the process that made it, and cannot be pickled. After a fork, the parent's client keeps
+    working. Errors, records, topics and batches can be sent to another process; a batch arrives as a list.
+
+    The interpreter's exit flushes the producers, and so does the end of a ``multiprocessing`` child. If no broker
+    answers, the exit waits at most 10 seconds, less after Ctrl-C, and logs how many records are not acknowledged.
+
+    Under a frozen clock (freezegun, time-machine), timeouts use the real clock, and records carry the frozen time.
     """
 
     def __init__(
@@ -148,6 +163,19 @@ class Client:
         """A worker of the share group ``group``, whose workers share the records of these topics one by one.
 
         See ``QueueSettings`` for the settings. Raises ConfigError.
+
+        ``safe=True`` and ``logeion queue setup`` set these values where the group has none, and create the topic:
+
+        - ``share.retry.delay.ms``: 10000;
+        - ``errors.deadletterqueue.topic.name``: ``dlq.<group>``, with a checksum if a topic cannot have that name;
+        - ``errors.deadletterqueue.copy.record.enable``: true;
+        - ``share.isolation.level``: read_committed.
+
+        A dead-letter topic that exists already needs ``errors.deadletterqueue.group.enable=true``, and must not be
+        compacted. The client warns once of a queue without dead letters, if it may describe the group's settings.
+
+        A new queue begins at the oldest record because the client sets the group's ``share.auto.offset.reset``. It does
+        not if the group exists, or has its own value.
         """
         taken = checked(QueueSettings, settings, config)
         queue: Queue[Any, Any] = Queue(self._cluster, self._background, topics, group, taken)
@@ -175,6 +203,13 @@ class Client:
         ``on_decode_error`` is "raise", "skip" or "keep" (a row with the bytes and the error). The call waits for the
         transactions that are open now; without ``wait`` the scan ends before them. With ``allow_gaps``, records that
         retention deletes during the scan are no error. Raises ConfigError, DeadlineError, KafkaError, RegistryError.
+
+        A time without a zone is local, also a ``pandas.Timestamp``. A number for a time before 1980 or after 2199 gets
+        a warning. Timestamps have no order, so ``until`` saves no reading. The wait for open transactions lasts at most
+        60 seconds, and the scan may have only the first records of such a transaction.
+
+        "keep" adds the columns ``_error``, ``_raw_key`` and ``_raw_value``. "skip" logs the number of records that it
+        leaves out. The default is the Topic's own policy, and its dead letters are kept.
         """
         from ..frames.scan import TopicScan
         from ..frames.times import warn_of_units
@@ -214,5 +249,18 @@ def connect(
 
     Without an address here or in the settings, it uses ``LOGEION_BOOTSTRAP``, or else localhost:9092.
     Raises ConnectError if no broker answers, and ConfigError.
+
+    Other arguments replace the values of a ``profile``. ``config`` also takes the security settings of Java's client
+    and of librdkafka, such as ``sasl.jaas.config``, ``ssl.truststore.location`` and ``ssl.ca.location`` (also
+    ``probe``). ``enable.ssl.certificate.verification`` is ``ssl_verify``, and ``ssl.enabled.protocols`` sets only the
+    oldest version. Paths may begin with ``~``.
+
+    A file's content says whether it is a PKCS12 store. Every certificate of a trust store is trusted, and the first key
+    of a key store is used. That key reaches the disk only for a moment, encrypted by a password that is then discarded.
+    The JKS format is not read; the error says how to convert it.
+
+    A wrong password raises SaslAuthenticationFailedError, and a certificate that is not trusted raises ConnectError. A
+    ConnectError names each address, where it came from, the cause, and what to try. A connection re-authenticates
+    automatically (KIP-368). The client reconnects to a failed broker after 50 ms, and that backoff grows to one second.
     """
     return Client(bootstrap, config=config, **settings)

@@ -53,6 +53,35 @@ class Consumer(Generic[K, V]):
     Make one directly, with its own connection, or with ``Client.consume``. The consumer starts at its first use.
     Leaving its ``with`` or closing the client closes it and commits the finished records. Use a consumer in one thread
     only; ``close`` may come from any thread. Rebalance callbacks run on other threads, one at a time.
+
+    A group without committed offsets begins where ``auto_offset_reset`` says. With "latest" the consumer commits that
+    position, so the group also gets the records that arrive while its members are down. The consumer waits for offsets
+    that another client has committed in an open transaction. For a topic that does not exist yet, it logs a warning and
+    waits. It notices new topics within 2 seconds and new partitions within 30, also without a group, and reads them
+    from their start.
+
+    Finished records are committed every ``auto_commit_interval_ms``, and before a partition goes to another member. A
+    consumer gives up partitions only between records. If a record or a callback takes longer than
+    ``max_poll_interval_ms``, the consumer loses its partitions, commits nothing for them, and logs why. It gets new
+    ones at the next poll. A callback may call the client; a coroutine function runs on the client's own loop. With
+    ``group_protocol="consumer"``, members go on reading the partitions that they keep in a rebalance.
+
+    With ``until="end"``, a member of a group ends when it has read its own partitions and no rebalance is under way.
+    With "read_committed" a partition ends where its first open transaction begins.
+
+    Some errors stop one partition, such as a corrupt batch or a missing permission. The consumer first returns the
+    records that it has fetched, and then raises the error. If the program continues, the consumer retries that
+    partition after a second. After a DecodeError, a ``seek`` past the bad record resumes reading.
+
+    If a position is no longer valid, the consumer logs a warning. With ``auto_offset_reset="none"`` it raises
+    OffsetOutOfRangeError until the program seeks. Otherwise it resumes:
+
+    - from the start or the end, if the log no longer has the offset;
+    - from the first offset that differs, if an unclean election has lost records that were read (KIP-320);
+    - from the start, if the topic was deleted and recreated.
+
+    The consumer recognises a recreated topic by its id, if the broker supports Fetch 13 and OffsetCommit 10. Commits in
+    a transaction, and commits from outside the group, carry only the topic's name.
     """
 
     _own_cluster: Cluster | None
@@ -191,6 +220,9 @@ class Consumer(Generic[K, V]):
 
         A ``timeout`` of None is no limit. A consumer that is ``at_end`` returns None at once. Raises ClosedError after
         ``close``.
+
+        The call returns in time, also during an outage or a callback. There is one exception: without a group and
+        without ``with``, the first ``poll`` may take a second to find where "latest" is.
         """
         if type(timeout) is not float and type(timeout) is not int:  # ``checks_arguments`` is too slow for each record
             timeout = checked_argument("poll(): timeout", timeout, float | None)
@@ -262,6 +294,8 @@ class Consumer(Generic[K, V]):
         """Continues each assigned partition at its first record from ``timestamp_ms`` or later, else at its end.
 
         While the consumer has no partitions, the seek applies to the next ones that it gets.
+
+        Partitions that come in a later rebalance begin at their committed offsets.
         """
         self._background.run(self._core.seek_to_time(timestamp_ms))
 
@@ -274,6 +308,8 @@ class Consumer(Generic[K, V]):
 
         Without arguments it pauses all partitions, also those that are assigned later. Raises KeyError for a partition
         that is not assigned, unless the consumer waits for an assignment.
+
+        Keep polling during a pause, or the consumer leaves its group.
         """
         self._background.run(self._core.pause(*partitions))
 
@@ -286,6 +322,9 @@ class Consumer(Generic[K, V]):
 
         Takes seconds at most, even if no broker answers, plus the time of ``on_revoked``. Another thread or a signal
         handler may call ``close``: a loop that reads from the consumer then ends.
+
+        The commit is also made during a rebalance; a warning is logged if it fails. ``on_revoked`` may take up to
+        ``max_poll_interval_ms``. A second ``close`` does nothing.
         """
         self._close(CLOSE_S + self._callbacks_s)
 

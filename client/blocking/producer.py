@@ -198,6 +198,23 @@ class Producer:
     Leaving its ``with`` flushes, and so does the interpreter's exit. By default the producer is idempotent, with
     acks="all". Several threads may use one producer at once. A failed record that the program does not look at is
     logged. With ``raise_on_failure=True``, ``flush`` and the end of ``with`` also raise its error.
+
+    A record with a key gets its partition from the ``partitioner``. Your own function gets ``(key, partitions)``. A
+    record without a key joins the open batch, and each new batch goes to the next partition that has a leader. The
+    producer learns of new partitions every five minutes, and when ``partition=`` names an unknown one.
+
+    A failure is logged if the program has not looked at it after a second, or when the producer closes. An open
+    producer logs at most one such line in ten seconds. With ``raise_on_failure``, a note on the error counts all failed
+    records. At the interpreter's exit, and when another exception ends the ``with`` block, failures are logged and not
+    raised. Closing the producer before a commit aborts the transaction, and logs a warning.
+
+    With ``acks=0`` the broker sends no response, so the client cannot know of errors. ``buffer_memory`` then limits the
+    bytes that wait for the socket.
+
+    A logging handler may send and wait for the result, because the client's thread hands its log records to another
+    thread. Your own callbacks do run in the event loop of the client's thread. A call in them that would wait for the
+    client raises CallbackWaitError. They must not log to a handler that waits for a send either: put that handler
+    behind ``logging.handlers.QueueHandler``. Do the same for a handler that waits for an asyncio producer.
     """
 
     _own_cluster: Cluster | None
@@ -320,6 +337,9 @@ class Producer:
         Raises TypeError for a value of the wrong type, TypeError or ValueError for invalid headers, partition or
         timestamp, and ClosedError after ``close``.
         An error raised by your own partitioner becomes the future's error.
+
+        ``headers`` is a dict, or a list of ``(name, value)``. A header's value is bytes, or text that is sent as UTF-8.
+        Consumers get bytes.
         """
         name: str
         data: bytes | None
@@ -422,6 +442,9 @@ class Producer:
         The transaction also commits the offsets of all records that ``consumers`` have handed out. After an abort the
         consumers hand out these records again. Raises TransactionFailedError (aborted: repeat the work),
         TransactionPendingError (call ``commit_transaction``) and TransactionFatalError (close the producer).
+
+        The transaction fails if the group has evicted a consumer, even if no offset has moved. Consumers commit past
+        markers and aborted records.
         """
         self.begin_transaction(*consumers)
         try:
@@ -450,6 +473,9 @@ class Producer:
         """Commits these offsets of ``group`` with the open transaction. Raises TransactionError.
 
         For programs that assign partitions themselves. Pass a member of a group to ``transaction`` instead.
+
+        A later ``transaction(consumer)`` in the same process keeps such an offset until the consumer reads or seeks in
+        that partition.
         """
         self.background.run(self._core.transactions.send_offsets(offsets, group))
 

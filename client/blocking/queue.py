@@ -24,6 +24,21 @@ class Queue(Generic[K, V]):
     The worker joins its group when it is first asked for a job. It holds at most ``max_jobs`` jobs, so the loop waits
     while so many are not ended. Several threads may iterate over one queue. Leaving its ``with``, ``close`` or the end
     of its client closes the queue.
+
+    In a loop of your own, ``with job:`` releases the job on an exception, and raises it again. Unless you catch it,
+    each attempt ends the process, and a few bad jobs use up the restarts of ``logeion run``. So do jobs that kill their
+    process; raise ``--max-restarts`` for these. If a worker loses a lock again on a retry, the loop raises
+    LockLostError.
+
+    A record that cannot be decoded follows its topic's ``on_decode_error``. "raise" releases the record and raises
+    DecodeError, which ``run`` only logs. "skip" rejects the record. ``"dead-letter:<topic>"`` accepts it once it is
+    copied.
+
+    A job that is released at ``close``, or because its worker has died, has used an attempt. With Logeion's broker, a
+    job that was only fetched ahead is released at ``stop`` or ``close``, and keeps its attempts.
+
+    A larger ``max_jobs`` also fetches many short jobs in one request. A broker sends a job's whole batch, so with
+    ``max_jobs=1`` a small ``batch_size`` of the producer saves traffic.
     """
 
     def __init__(

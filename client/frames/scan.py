@@ -44,6 +44,22 @@ class TopicScan:
 
     Each reading fetches the records again, in batches of a few MiB, so the scan's client must still be open.
     ``schema`` is the ``pyarrow.Schema``. ``spans`` are the offsets that are read in each partition.
+
+    A class gives columns by the names of its attributes. A value without fields is the column ``value``. A tombstone
+    has null in the value's columns. The types of the columns follow these rules:
+
+    - Numbers have 64 bits, and times have microseconds. A ``datetime`` without a zone counts as UTC, unless its type
+      says that it has none. Enums and UUIDs are their plain values.
+    - In pandas, integer columns are ``Int64``, so a null loses no precision.
+    - Nested classes, lists and dicts stay nested. A union of classes has the fields of all. An Avro union of several
+      types has a field for each type.
+    - A value without a fixed type is JSON text: ``Any``, ``int | str``, a recursive class, a field whose versions
+      disagree.
+    - A JSON property that neither class nor schema names has no column.
+    - A value that does not fit its column is a decode error, such as a ``Decimal`` with more decimal places than its
+      type has: 9 by default. A Topic's own "skip" does not leave such a record out.
+    - In a Protobuf file, only messages that are not a field of another message give columns. For another message, give
+      the class.
     """
 
     def __init__(

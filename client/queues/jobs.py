@@ -72,6 +72,10 @@ class Job(Generic[K, V]):
 
     ``with job:`` (or ``async with``) accepts the job at the end of the block. An exception releases the job, and is
     raised on. Any thread may end a job, and no call waits for the broker. ``delivery_count`` is 1 at the first attempt.
+
+    A failed acknowledgement is logged as a warning, and the job may run again. That happens if the connection breaks,
+    or if the partition's leader moves or restarts while the job runs. To be sure, wait for the receipt:
+    ``job.accept().result()``, or ``await job.accept()``.
     """
 
     def __init__(self, home: Home, lock: Lock, record: Record[K, V]) -> None:

@@ -1,6 +1,27 @@
 """Traces and metrics of clients and processors, by OpenTelemetry. Needs the extra "otel".
 
 ``opentelemetry-instrument`` turns them on, and so does ``LogeionInstrumentor().instrument()``.
+
+A record without a valid ``traceparent`` begins a new trace. If you send a record with a valid one, it stays in that
+trace. The header counts towards the record's size limit. Mirrors and backups copy it unchanged. A queue's dead letter
+without a copy has no trace context, but a redrive sends the original record, which has one.
+
+Traces cross to and from OpenTelemetry's instrumentation of confluent-kafka. Its consumer begins a new trace, with a
+link to the record's ``send``.
+
+A counter keeps 10,000 sets of labels. It counts further ones without their group and topic.
+
+In a processor, the handlers of a record run in its ``process`` span, also after a repartition. Each ``task.send`` makes
+a ``send`` span, which lasts until the commit. If the call or the commit fails, that span has the error ``uncommitted``.
+Repeated work makes new spans in the same trace. Dead letters and late records stay in their trace. An output that is
+too large for the header goes without it. Sampling does not remove the whole cost of the spans.
+
+State keeps no trace context. So a timer or a closing window begins a new trace, with a ``process`` span that is named
+after its changelog. The records of a ``table_of`` get no span.
+
+In metrics, a processor's name is its group. Consumed, late and failed records count at their commit, so repeated work
+counts once. The time in handlers includes decoding and lookups. Sent records and lag also cover the processor's own
+topics.
 """
 
 from __future__ import annotations

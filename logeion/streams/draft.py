@@ -179,7 +179,17 @@ class Task:
 
     @property
     def stream_time_ms(self) -> int:
-        """The time by which this task closes windows and fires timers."""
+        """The time by which this task closes windows and fires timers.
+
+        It is the task's highest event time, but never later than the wall clock. A task takes the input with the oldest
+        next record, tables first, and waits for an input that lags. The records of a ``table_of`` do not move the time.
+        With ``idle=None`` a replay gives the same results, unless a record was ahead of the clock or the inputs arrived
+        out of step.
+
+        A record that is more than 5 seconds ahead of the clock is handled, but does not move the time. If all records
+        have been ahead for a minute, the time follows the clock. A record whose ``time=`` is ahead also holds its input
+        back until the task's other inputs are drained.
+        """
         return self._draft.time.now_ms
 
     @property

@@ -6,7 +6,16 @@ from logeion.client.errors import ClientError
 
 
 class StreamsError(ClientError):
-    """The processor cannot go on, and another start will not help. ``hint`` says what will."""
+    """The processor cannot go on, and another start will not help. ``hint`` says what will.
+
+    The usual causes:
+
+    - Retention has deleted unread input, or a changelog was deleted.
+    - A processor with state has more partitions, or its offsets were moved back.
+    - A changed class does not fit the stored rows.
+    - The type of a key, the settings of a window or the first input have changed.
+    - A broker refuses an output, for example for lack of an ACL.
+    """
 
 
 class ProcessingError(StreamsError):

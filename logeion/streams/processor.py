@@ -68,6 +68,33 @@ class Processor:
     never does. With ``check_keys`` it stops when a sample shows equal keys that do not meet.
 
     All methods raise ConfigError.
+
+    A topic's own ``on_decode_error`` overrides ``on_error``. A value or output of more than 1,048,000 bytes raises in
+    its call.
+
+    ``check_keys`` notes which inputs use which state mostly by the record's key. Only these inputs must be partitioned
+    alike, by any partitioner. The processor raises StreamsError if the sample shows:
+
+    - an equal key in two partitions of such inputs, or of one;
+    - one such input partitioned by murmur2 or CRC32, and another not in the same way;
+    - equal keys that would be two rows, such as ``Decimal("1.0")`` and ``Decimal("1.00")``;
+    - a lookup by another key that misses, while another partition of the ``table_of`` has that key.
+
+    Any other use of a key that belongs to another task gets one warning. Results from before the error stay committed.
+    Turn the check off if keys lie in several partitions on purpose: for partial sums, or for a table that was written
+    to every partition, or written again after its topic grew.
+
+    Each process samples up to 500 of the newest records in every partition, at its start and then at least once a
+    minute. It also samples a task's first 300 calls for each input, and then one in 211. It keeps 10,000 keys for each
+    input. So the check can miss:
+
+    - a few misplaced keys among many, a rare path of a handler, and keys of more than 1,000 bytes;
+    - two partitioners in one input, or two unknown partitioners, if no key comes twice in the sample;
+    - a key that handlers derive, if the tasks that use it are in different processes;
+    - keys of the type ``bytes`` that mean the same but differ.
+
+    All records of a ``table_of`` count. A stream's records do not count if they lie before the processor's first start
+    or a reset of its offsets, or if a release without this check has processed them.
     """
 
     @checks_arguments
@@ -115,7 +142,12 @@ class Processor:
     def table(self, name: str, *, key: TypeForm[K], value: TypeForm[V], ttl: int | None = None) -> Table[K, V]: ...
 
     def table(self, name: str, *, key: Any, value: Any, ttl: int | None = None) -> Table[Any, Any]:
-        """A table of the handlers. A key is deleted ``ttl`` milliseconds of stream time after its last assignment."""
+        """A table of the handlers. A key is deleted ``ttl`` milliseconds of stream time after its last assignment.
+
+        A changed ``ttl`` applies to each key only with its next write. Tables, windows and timers raise TypeError for a
+        key or value that would not come back equal, also where no type is stated. So ``{200: 1}`` needs
+        ``value=dict[int, int]``: a bare ``dict`` would return ``{"200": 1}``.
+        """
         if ttl is not None:
             check_span("ttl", ttl)
         table = Table(name, Topic(self._changelog(name), key=key, value=value), ttl)
@@ -135,6 +167,23 @@ class Processor:
 
         With ``history``, a look-up gets the value at the time of its record, which may be so many milliseconds behind
         stream time. ``time`` gives the time from which a value holds; default: its timestamp.
+
+        A table that is ``everywhere`` is loaded first, and then follows the topic regardless of time.
+
+        A task does not wait for records that have not reached the broker. So without ``history``, a stream that arrives
+        seconds behind its table sees later values than a replay does, also with ``idle=None``. Timers and out-of-order
+        records can see later values too.
+
+        With ``history``, the table's records may be in any order and arbitrarily far ahead. Tombstones always go by
+        their timestamp. A value is deleted once it has been outdated for ``history`` of stream time, and a lookup from
+        before that raises ValueError. Tombstones expire too, so an older value that arrives after that brings its key
+        back. Views and ``Driver.table`` show the values that were read last. When you add ``history``, the topic is
+        read again; for a repartitioned table that is refused.
+
+        The table keeps its input's payloads, and with Avro their writers' schemas. A changed class therefore gets what
+        a consumer would get, also the fields that the old class lacked. The input is not read again, so its retention
+        does no harm. Avro and Protobuf follow their own rules, such as an Enum's ``UNKNOWN``. In all codecs, new
+        validators apply to old rows, and may change their values.
         """
         name = f"of-{_typed(topic).name}"
         changelog = self._changelog(name)
@@ -166,7 +215,11 @@ class Processor:
     def timer(
         self, name: str, *, key: type[K], clock: Literal["event", "wall"] = "event"
     ) -> Callable[[Callable[[K, Task], object]], Timer[K]]:
-        """Turns a function into a Timer, which fires by stream time or by the wall clock."""
+        """Turns a function into a Timer, which fires by stream time or by the wall clock.
+
+        A timer fires before the record that has moved the stream time. Timers and windows that are due at the same time
+        come in the order of their definition.
+        """
         if clock not in ("event", "wall"):
             raise ConfigError(f"clock={clock!r}: must be 'event' or 'wall'")
 
@@ -195,6 +248,20 @@ class Processor:
         A total begins as ``start``, and has the type ``value``; default: that of ``start``. A closed window goes
         ``to`` a topic or a function. Sessions need ``merge``, which adds two totals. ``late`` gets the records whose
         windows are all closed.
+
+        A topic gets the key and the total, with the timestamp end - 1 and the headers ``logeion.window.start`` and
+        ``logeion.window.end``. A total that is a list or a dict needs its type in ``value``.
+
+        The log warns of late records, at most once a minute. Late records and dead letters get the current time, so
+        retention keeps them as long as new records. Their own timestamps are in the headers ``logeion.late.timestamp``
+        and ``logeion.dead-letter.timestamp``.
+
+        Without a ``zone``, days are those of UTC. With one, a day may have 23 or 25 hours, and windows need whole days,
+        which count from Thursday, 1 January 1970. A session ends 1 ms after its last record.
+
+        The windows equal the final results of Kafka Streams 4.3.1, with two differences in sessions. There a session
+        ends at its last record. And with its default retention, Kafka Streams adds no record to a session in the last
+        millisecond before the session closes.
         """
         if value is None and (start is None or isinstance(start, list | dict | set | frozenset | tuple)):
             raise ConfigError(f"window {name!r}: start={start!r} does not tell its type; add value=, such as list[int]")
@@ -238,6 +305,26 @@ class Processor:
 
         ``by`` gives each record a new key, of the type ``key``; default: that of the topic. A second repartition of
         one topic needs a ``name``.
+
+        A task takes the records of all partitions in timestamp order, so a slow partition makes no record late. The
+        tasks therefore wait for any stopped task that has unread input. Processes with ``until="end"`` each stop at the
+        end that they saw, and the records between their ends can be out of order.
+
+        A record keeps its topic, partition, offset, timestamp and headers. With the key None it stays in its task. Its
+        size limit is about 1,046,000 bytes. For a table, ``by`` also gets the tombstones, and a row whose new key
+        changes leaves its old row. The new keys of a table must fit the topic's codec.
+
+        Keys are partitioned by murmur2 of their text or JSON. Repartition each input of a join that is partitioned
+        differently, also one with Avro or MessagePack keys. All inputs still need the same number of partitions, which
+        cannot grow.
+
+        The records pass through ``<name>-repartition`` exactly once, and the tasks delete what they have processed. In
+        a replay that topic can grow as large as the backlog. Never reset its offsets; ``on_error`` can skip a bad
+        record. When a record stops the processor, the records before it may still wait in that topic.
+
+        When you add a repartition, a stream continues at its offsets, and a table is read again. The processor refuses
+        to start if keys could be separated from their state, and if a repartition is removed. It cannot see a changed
+        ``by``, or a handler that moves to a repartition while another stays: give their state a new name.
         """
         if isinstance(_typed(topic), Repartitioned):
             raise ConfigError(f"{topic.name} is repartitioned already: give repartition(…) the topic itself")
@@ -255,6 +342,13 @@ class Processor:
         """Says that the handlers send to ``topic`` under new keys, for another processor.
 
         Each task then also sends its stream time there, and the other processor's time waits for the slowest task.
+
+        The stream time travels in records without key and value. The other processor does not wait for an idle task.
+        With ``until="end"`` no task becomes idle, but the other processor does not wait for a partition that has never
+        had a record. If that partition gets old records later, they are late.
+
+        The other processor's time stops while this one is down, and its log names the task for which it waits. So if
+        you give this processor a new name, give it a new topic too.
         """
         self._check_unused(_typed(topic).name)
         self.fed.append(topic.name)

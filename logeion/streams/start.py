@@ -51,6 +51,21 @@ def run(
 
     Raises ProcessingError and StreamsError; under ``logeion run`` these end the process as failed. After other errors,
     such as StoreError and TransactionError, another start may succeed.
+
+    A process commits when its inputs are drained, at least every 100 ms, and before it ends. With ``until="end"``, open
+    windows and timers wait for the next run.
+
+    ``state_dir`` defaults to ``./logeion-state``. A lost, corrupt or stale file is rebuilt from the compacted topics
+    ``<name>-checkpoints`` and ``<name>-<table>-changelog``, one for each table, timer and window. A restart reads only
+    the changelogs' tail, and a task that moves to a new host reads them in full. Memory does not grow with the number
+    of keys, but by a few MiB with each task.
+
+    Without ``instance_id``, the process keeps an id in ``state_dir``. A process with the id of a dead one takes its
+    tasks over at once. A lost host holds its tasks for ``session_timeout_ms``, and its open transaction for
+    ``transaction_timeout_ms``.
+
+    A handler call may take up to five minutes, and may use ``multiprocessing``. A single call into C that holds the GIL
+    stops the heartbeats, so it must end within ``session_timeout_ms``.
     """
     if until not in (None, "end"):
         raise ConfigError(f"until={until!r}: must be 'end' or None")

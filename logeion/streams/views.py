@@ -213,5 +213,12 @@ class View(Lookup[K, V]):
 
 
 def view(client: Client, table: Lookup[K, V]) -> View[K, V]:
-    """Follows a table of a processor that runs elsewhere. Its ``with`` waits until it has caught up, and closes it."""
+    """Follows a table of a processor that runs elsewhere. Its ``with`` waits until it has caught up, and closes it.
+
+    Make the view after a fork. It takes a blocking client; under asyncio, make it in ``asyncio.to_thread``.
+
+    A view may have an older or newer class than the processor. A read that would be wrong raises StreamsError. For that
+    the view needs Read on ``<name>-checkpoints``. Without it, the view warns, checks nothing, and cannot read the Avro
+    rows of a second schema. If a process dies in a commit, a view may pause for all tasks until that transaction ends.
+    """
     return View(client, table)

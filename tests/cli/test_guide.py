@@ -7,10 +7,14 @@ import re
 import sys
 from pathlib import Path
 
+import click
 import pytest
 
+import logeion
+from logeion.cli.main import cli
 from tests.cli.terminals import Session
 from tests.harness.broker import running_broker
+from tests.harness.polling import until
 
 PAGE = Path(__file__).parents[2] / "docs/use/cli.md"
 ANSI = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
@@ -60,6 +64,18 @@ def test_every_example_prints_what_the_page_says(tmp_path: Path) -> None:
         check_examples(found, work, {"LOGEION_BOOTSTRAP": broker.bootstrap})
 
 
+@pytest.mark.second_tier
+def test_a_job_of_the_page_on_queues_dies_and_is_sent_again(tmp_path: Path) -> None:
+    page = PAGE.with_name("queues.md").read_text(encoding="utf-8")
+    programs = re.findall(r"^```python\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
+    (retries,) = (program for program in programs if "share.retry.delay.ms" in program)
+    assert len(examples(page)) >= 2
+    with running_broker(tmp_path / "broker") as broker, logeion.connect(broker.bootstrap) as client:
+        exec(compile(retries, "queues.md", "exec"), {"bootstrap": broker.bootstrap})
+        until(lambda: client.admin.dead_letters("resize"), 60)
+        check_examples(examples(page), tmp_path, {"LOGEION_BOOTSTRAP": broker.bootstrap})
+
+
 def test_no_page_sends_its_reader_to_a_java_tool() -> None:
     """Only the page about Kafka's clients and tools names them, as things that work."""
     tool = re.compile(r"\bkafka-(?!python|clients|peer)[a-z-]+(`|[.]sh\b| --)|\bkeytool -|--entity-(type|name)")
@@ -69,15 +85,16 @@ def test_no_page_sends_its_reader_to_a_java_tool() -> None:
     assert found == {"kafka.md"}
 
 
-def test_every_command_is_on_the_page() -> None:
-    import click
-
-    from logeion.cli.main import cli
-
-    text = PAGE.read_text(encoding="utf-8")
-    context = click.Context(cli)
-    for name in cli.list_commands(context):
-        command = cli.get_command(context, name)
-        names = [f"{name} {inner}" for inner in command.commands] if isinstance(command, click.Group) else [name]
-        for word in names:
-            assert f"`{word}" in text or f"logeion {word}" in text, f"docs/use/cli.md says nothing of {word}"
+def test_each_command_and_flag_that_a_guide_names_exists() -> None:
+    """Not all of them can run in a test, as those with a host of the reader's."""
+    pages = [*PAGE.parent.glob("*.md"), *PAGE.parents[1].glob("recipes/*.md")]
+    text = "\n".join(page.read_text(encoding="utf-8") for page in pages)
+    lines = re.findall(r"(?:`|^|[$|] )logeion ([a-z][^`|#;>\n]*)", text, re.MULTILINE)
+    assert len(lines) > 50
+    for line in lines:
+        command, words = cli, line.replace("generate systemd run", "run").partition(" -- ")[0].split()
+        while isinstance(command, click.Group) and words:
+            command = command.get_command(click.Context(command), words.pop(0))
+            assert command, line
+        flags = {flag for parameter in command.params for flag in (*parameter.opts, *parameter.secondary_opts)}
+        assert {word for word in words if re.match(r"--?[a-zA-Z]", word)} <= flags, line

@@ -105,7 +105,7 @@ def test_the_final_windows_equal_those_of_kafka_streams(kind: str, tmp_path: Pat
 
 @pytest.mark.oracle
 def test_by_default_kafka_streams_forgets_a_session_in_the_last_millisecond_before_it_closes(tmp_path: Path) -> None:
-    """The one difference, which docs/use/streams.md names."""
+    """The one difference, which the docstring of ``Processor.window`` names."""
     case = Case("session", 5, 5, 0, [("a", 1000), ("b", 1005), ("a", 1001), ("closes-all", 2000)])
     assert our_windows(case) == ([("a", 1000, 1001, (0, 2)), ("b", 1005, 1005, (1,))], [])
     (kafkas,) = kafkas_windows([case], tmp_path, longer_retention_ms=0)

@@ -690,6 +690,7 @@ streams.run(shop, {scene.bootstrap!r})
 def test_the_examples_of_the_page_run(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(scene.folder)
     names: dict[str, Any] = {"bootstrap": scene.bootstrap}
-    for example in re.findall(r"^```python\n(.*?)^```", (ROOT / "docs/use/streams.md").read_text(), re.M | re.S):
-        exec(compile(example, "streams.md", "exec", dont_inherit=True), names)
+    for page in ("streams.md", "streams-state.md"):
+        for example in re.findall(r"^```python\n(.*?)^```", (ROOT / "docs/use" / page).read_text(), re.M | re.S):
+            exec(compile(example, page, "exec", dont_inherit=True), names)
     assert names["counts"].records == 1

@@ -192,7 +192,10 @@ def _partition_object(partition: PartitionState) -> dict[str, Any]:
 @output_option
 @connection_options
 def nodes(output: str, bootstrap: str, timeout_s: float) -> None:
-    """Show each node's address, role and number of partitions."""
+    """Show each node's address, role and number of partitions.
+
+    A silent node has not reported whether it is drained.
+    """
     rows = run_client(bootstrap, timeout_s, _node_rows)
     if output == "json":
         print_json(rows)

@@ -104,7 +104,10 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
 @output_option
 @connection_options
 def lag(names: tuple[str, ...], watch: bool, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Show how far the groups are behind. The default is all groups."""
+    """Show how far the groups are behind. The default is all groups.
+
+    Markers and aborted records count, unless they are at the end of a partition.
+    """
 
     async def work(cluster: Cluster) -> list[tuple[str, str, int, int, int]]:
         from logeion.cli.admin.lag import all_rows
@@ -211,7 +214,10 @@ def reset(
     bootstrap: str,
     timeout_s: float,
 ) -> None:
-    """Move the committed positions of group NAME. The group must have no members."""
+    """Move the committed positions of group NAME. The group must have no members.
+
+    --shift-by reads the records that it counts.
+    """
     if [to_earliest, to_latest, to_offset is not None, to_time is not None, shift_by is not None].count(True) != 1:
         raise click.UsageError("give exactly one of --to-earliest, --to-latest, --to-offset, --to-time and --shift-by")
     when = time_of(to_time)

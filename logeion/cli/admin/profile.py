@@ -56,7 +56,15 @@ def profile() -> None:
 @click.option("--ask", multiple=True, metavar="KEY", help="Ask for this value, or read it from stdin.")
 @click.option("--unset", multiple=True, metavar="KEY", help="Remove this property.")
 def set_(name: str, pairs: tuple[str, ...], file: str | None, ask: tuple[str, ...], unset: tuple[str, ...]) -> None:
-    """Create or change profile NAME. The keys are those of Kafka's clients, and admin.token."""
+    """Create or change profile NAME. The keys are those of Kafka's clients, and admin.token.
+
+    The commands read the address, client.id, and the settings of TLS, SASL and a schema registry. A key may also be
+    written as bootstrap_servers or KAFKA_BOOTSTRAP_SERVERS. admin.token is for the admin API, and
+    sasl.oauthbearer.token.file names a file with a token. Paths may begin with ~.
+
+    Other keys of a file, such as acks, are ignored. But a command refuses a profile whose address or security settings
+    are misspelt, unsupported or contradictory, and names the key.
+    """
     from logeion.client.profile_keys import dotted
 
     typed = key_values(pairs, "property") | {key: _asked(key) for key in ask}
@@ -97,6 +105,8 @@ def use(name: str | None, none: bool) -> None:
     """Use profile NAME for all commands that name no cluster by an option or in the environment.
 
     A command that destroys data then says which cluster it changes.
+
+    A shell stays with the cluster of its start.
     """
     if none == (name is not None):
         raise click.UsageError("give either the name of a profile or --none")

@@ -116,7 +116,11 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
 @output_option
 @connection_options
 def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Show queue NAME: its workers, and the unfinished jobs of each partition."""
+    """Show queue NAME: its workers, and the unfinished jobs of each partition.
+
+    "dead" counts all jobs that have ever died. A job whose dead letter cannot be written stays in the lag. A count that
+    the broker does not report within a second is shown as unknown.
+    """
 
     async def work(admin: Admin) -> tuple[GroupInfo, dict[TopicPartition, Backlog]]:
         return await _existing(admin, name), await admin.queue_backlog(name)
@@ -235,7 +239,11 @@ def _agreed(yes: bool, output: str, question: str, action: str) -> bool:
 def delete(
     names: tuple[str, ...], topics: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeout_s: float
 ) -> None:
-    """Delete queues without workers, and their progress. The topics stay. Asks first on a terminal."""
+    """Delete queues without workers, and their progress. The topics stay. Asks first on a terminal.
+
+    Start no worker meanwhile. The progress is erased last, so a worker that joins in that moment loses its new progress
+    too.
+    """
     where = f" in {', '.join(topics)}" if topics else ""
     confirm(f"Forget which jobs{where} are finished for {', '.join(names)}?", yes, unattended=True)
 

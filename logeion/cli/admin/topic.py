@@ -78,7 +78,10 @@ def create(
     bootstrap: str,
     timeout_s: float,
 ) -> None:
-    """Create topics, all with the same settings. If one is refused, the others are still created."""
+    """Create topics, all with the same settings. If one is refused, the others are still created.
+
+    With several names, -o json prints a list.
+    """
     for number in filter(str.isdecimal, names[1:]):
         raise click.UsageError(f"write -p {number} for the partitions; a topic named {number} must stand first")
     settings = setting_values(configs, "--config")

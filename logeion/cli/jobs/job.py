@@ -71,7 +71,11 @@ async def _opened(cluster: Cluster, name: str) -> AsyncIterator[JobTopics]:
 @output_option
 @connection_options
 def ls(name: str | None, output: str, bootstrap: str, timeout_s: float) -> None:
-    """List the programs, or the instances of the program NAME."""
+    """List the programs, or the instances of the program NAME.
+
+    Rates cover the last 5 seconds. The failures of an instance outlive its restarts, but not its removal by
+    `program scale`.
+    """
 
     async def work(cluster: Cluster) -> list[Job]:
         from logeion.client.admin.admin import Admin

@@ -64,6 +64,8 @@ def up(
 
     A second Ctrl-C kills what is left. With several nodes, SIGTERM to one node's command restarts that node, and moves
     its leaders away first.
+
+    With several nodes, one that exits is restarted. Without --ready-file, their start logs only warnings and errors.
     """
     check_system()
     load_build()

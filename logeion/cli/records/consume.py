@@ -113,6 +113,10 @@ def consume(
 
     Keys and values that name a schema of the registry are printed as JSON. The command fails if no record comes
     within --timeout. With --follow or --group it waits without a limit, unless you give --timeout.
+
+    After a timeout, a member of a group commits and leaves, which takes up to 5 seconds more in an outage. --from N
+    begins at that offset in each partition that has it. With --committed, --from -N counts committed records. A format
+    also takes %s for the value, and %%. The length of a missing key or value is -1.
     """
     start = parse_start(begin if begin is not None else "end" if follow and group is None else "start")
     if group is not None and (partitions or start.kind not in ("start", "end")):

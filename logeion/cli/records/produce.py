@@ -139,6 +139,11 @@ def produce(
 
     Each line is sent as soon as it is read. Ctrl-C ends the command, which says how many records are published.
     With --input csv, files are checked first, so that a bad row stops the command before anything is published.
+
+    Files may end their lines in LF or CR LF, and begin with a byte-order mark. UTF-16 and UTF-32 with a mark are
+    published as UTF-8. Other bytes are published unchanged. An empty line is an empty record; with -K and with --input
+    json it is skipped. In -K, \\x1f is the byte of that number and \\\\ a backslash. With --subject, the JSON null is a
+    record without a value.
     """
     from asyncio import CancelledError
 

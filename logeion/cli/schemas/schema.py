@@ -74,7 +74,11 @@ def _version_option(text: str) -> Callable[[F], F]:
 
 @click.group()
 def schema() -> None:
-    """List, show, register, check, compare, delete and import the schemas of a registry."""
+    """List, show, register, check, compare, delete and import the schemas of a registry.
+
+    A schema's FILE may be - for stdin. MODULE may also be a path, and the command imports it. With --registry, no
+    broker is needed.
+    """
 
 
 @schema.command()

@@ -1,6 +1,13 @@
 """kafka-python's names on top of this client: ``from logeion.compat.kafka import KafkaProducer, KafkaConsumer``.
 
-docs/use/migrating.md lists the differences. The same test file runs with ``import kafka`` and with this package.
+These differ from kafka-python 3 in all classes:
+
+- If no broker answers, NoBrokersAvailable is raised at once, and not after ``bootstrap_timeout_ms``.
+- Errors have ``error.retriable`` in place of base classes such as ``RetriableError``.
+- Kerberos, AWS IAM and proxies raise KafkaConfigurationError. So do certificates or passwords without
+  ``security_protocol``, which kafka-python ignores. TLS and the other SASL mechanisms work.
+- ``retries`` and the settings of sockets, metadata, metrics and backoff are accepted, but have no effect.
+  ``delivery_timeout_ms`` limits the retries.
 """
 
 from __future__ import annotations

@@ -137,7 +137,7 @@ class NewPartitions:
 
 
 class KafkaAdminClient(AccessCalls, TransactionCalls):
-    """The most used calls of kafka-python's admin client. docs/use/migrating.md lists the missing ones."""
+    """The most used calls of kafka-python's admin client, which has about 45."""
 
     def __init__(self, **configs: Any) -> None:
         settings = taken("KafkaAdminClient", set(), configs)

@@ -95,7 +95,20 @@ class _Raw(Topic[Any, Any]):
 
 
 class KafkaConsumer(Iterator[ConsumerRecord]):
-    """kafka-python's consumer, with its settings. Use it in one thread. Heartbeats do not depend on ``poll``."""
+    """kafka-python's consumer, with its settings. Use it in one thread. Heartbeats do not depend on ``poll``.
+
+    These differ from kafka-python 3:
+
+    - An automatic commit covers what ``poll`` had returned before it was called again. At ``close`` it covers all that
+      was returned.
+    - Rebalances run in the background, too.
+    - ``next()`` without a subscription raises IllegalStateError, and does not wait.
+    - A topic that is deleted and recreated is read from its start, also with ``auto_offset_reset="latest"``.
+    - The assignors are ``range`` and ``cooperative-sticky``, given as names or as classes with these names. The default
+      is both. ``group_protocol="consumer"`` (KIP-848) works.
+    - A subscription by pattern is checked every 5 seconds while the consumer is polled. When its topics change, the
+      consumer leaves the group and joins it again.
+    """
 
     @checks_arguments
     def __init__(self, *topics: TopicName | Iterable[TopicName], **configs: Any) -> None:

@@ -99,7 +99,12 @@ class FutureRecordMetadata:
 
 
 class KafkaProducer:
-    """kafka-python's producer, with its settings. The default of ``buffer_memory`` is this client's own."""
+    """kafka-python's producer, with its settings. The default of ``buffer_memory`` is this client's own.
+
+    Unlike in kafka-python 3, records without a key stay in one partition for a whole batch. ``init_transactions`` is
+    optional, and a commit raises KafkaTimeoutError after ``max_block_ms``. Failed records are logged or raised as by
+    ``logeion.Producer``.
+    """
 
     def __init__(self, **configs: Any) -> None:
         settings = taken("KafkaProducer", KNOWN, configs)
