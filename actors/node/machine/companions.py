@@ -18,6 +18,7 @@ from ...messages.groups import CROWDED, IDLE, KAFKA_FORMAT, UPKEEP
 from ...metadata.features import writes_kafka_format
 from ...metadata.image import Key
 from .adoption import ActorTable
+from .deadlines import Deadlines
 from .events import Start, ToGateways
 from .local import Backoff, RunningActor
 from .outbox import Outbox
@@ -64,15 +65,17 @@ class Companions:
         self.all: dict[str, Companion] = {}
         self.processes: ActorTable = ActorTable(self, outbox, {})
         self._queue: dict[str, None] = {}
+        # Thousands of Coordinators may come and go within a minute. So no start or exit looks at all companions.
+        self._retries: Deadlines[Companion] = Deadlines(lambda companion: companion.retry_at)
+        self._share_queues: set[str] = set()
         # The partitions led here that may have Queues.
         self._shared: set[Key] = set()
 
     @property
     def deadlines(self) -> Iterable[float]:
         """When something is due."""
-        for companion in self.all.values():
-            if companion.retry_at is not None:
-                yield companion.retry_at
+        earliest = self._retries.next
+        return [] if earliest is None else [earliest]
 
     # The companions that should run
 
@@ -84,13 +87,14 @@ class Companions:
         actor = f"coordinator/{wish.group}"
         companion = self.all.get(actor)
         if companion is None:
-            if len(self.all) >= self.coordinators_max and (count := self._count(queues=False)) >= self.coordinators_max:
+            if (count := self._count(queues=False)) >= self.coordinators_max:
                 # Clients may name any number of groups. Idle Coordinators make room before long.
                 cause = f"{count} coordinators run on this node (groups.coordinators_max)"
                 stopped = m.CoordinatorStopped(group=wish.group, incarnation=0, cause=cause)
                 self._outbox.emit(ToGateways(message=stopped, actor=asker))
                 return
-            companion = self.all[actor] = Companion(actor=actor, upkeep=wish.upkeep)
+            companion = self._of(actor)
+            companion.upkeep = wish.upkeep
         companion.key = (wish.topic_id, wish.partition)
         companion.wanted = True
         companion.upkeep = companion.upkeep and wish.upkeep
@@ -122,10 +126,10 @@ class Companions:
 
     def _count(self, *, queues: bool) -> int:
         """Queues and the other companions each have the limit for themselves."""
-        return sum(actor.startswith("queue/") == queues for actor in self.all)
+        return len(self._share_queues) if queues else len(self.all) - len(self._share_queues)
 
-    def follow(self, key: Key, now: float) -> None:
-        """The leader of this partition has come, gone or changed its epoch."""
+    def follow(self, key: Key, now: float, only: Companion | None = None) -> None:
+        """The leader of this partition has come, gone or changed its epoch. Or ``only`` this companion has changed."""
         topic = self._state.image.topic_by_id(key[0])
         if topic is not None and topic.name not in TOPICS and key not in self._shared:
             return
@@ -139,7 +143,8 @@ class Companions:
                     standing = self._of(f"{kind}/{topic.name}-{key[1]}")
                     # The leadership may have come back before the earlier companion has ended.
                     standing.key, standing.wanted = key, True
-        for companion in [companion for companion in self.all.values() if companion.key == key]:
+        companions = [only] if only else [companion for companion in self.all.values() if companion.key == key]
+        for companion in companions:
             if not here:
                 companion.wanted = False
             process = self.processes.all.get(companion.actor)
@@ -157,8 +162,8 @@ class Companions:
                 self.processes.stop(process, now, force=True)
                 self._tell_stopped(companion, process.incarnation)
         if epoch is not None:
-            for actor in [actor for actor, companion in self.all.items() if companion.key == key and companion.wanted]:
-                self._try(self.all[actor])
+            for companion in companions:
+                self._try(companion)
 
     def _try(self, companion: Companion) -> None:
         """Queue this companion's start, if the companion may start now."""
@@ -190,7 +195,7 @@ class Companions:
         flags = {UPKEEP: companion.upkeep, KAFKA_FORMAT: writes_kafka_format(self._state.image)}
         # Otherwise single commits for thousands of groups would fill all places, and each would keep its own for long.
         half = self.coordinators_max // 2
-        flags[CROWDED] = companion.group is not None and len(self.all) > half and self._count(queues=False) > half
+        flags[CROWDED] = companion.group is not None and self._count(queues=False) > half
         start = Start(
             actor=companion.actor,
             kind=companion.kind.name,
@@ -209,12 +214,18 @@ class Companions:
     def _drop(self, companion: Companion) -> None:
         self.all.pop(companion.actor, None)
         self._queue.pop(companion.actor, None)
+        self._share_queues.discard(companion.actor)
+        companion.retry_at = None
 
     # The companions that run
 
     def _of(self, actor: str) -> Companion:
         """The companion of this id. An actor that an earlier Node has started names its partition by ``Hello``."""
-        return self.all.setdefault(actor, Companion(actor=actor))
+        if actor not in self.all:
+            self.all[actor] = Companion(actor=actor, retries=self._retries)
+            if actor.startswith("queue/"):
+                self._share_queues.add(actor)
+        return self.all[actor]
 
     def listed(self) -> None:
         """The Supervisor's list has come: the missing companions may start."""
@@ -237,10 +248,10 @@ class Companions:
         """A companion has connected (again)."""
         if process.topic_id is not None and process.partition is not None:
             companion, key = self._of(process.actor), (process.topic_id, process.partition)
-            companion.key = key
+            is_known, companion.key = companion.key == key and companion.group is not None, key
             if companion.share_group is not None:
                 self._shared.add(key)
-            self.follow(key, now)
+            self.follow(key, now, companion if is_known else None)
 
     def on_reported(self, process: RunningActor, change: m.StateChanged, now: float) -> None:
         """A companion reports its state."""
@@ -309,8 +320,7 @@ class Companions:
 
     def elapsed(self, now: float) -> None:
         """Start the companions whose back-off is over, and deal with overdue companions."""
-        for companion in list(self.all.values()):
-            if companion.retry_at is not None and companion.retry_at <= now:
-                companion.retry_at = None
-                self._try(companion)
+        for companion in self._retries.due(now):
+            companion.retry_at = None
+            self._try(companion)
         self.processes.elapsed(now)
