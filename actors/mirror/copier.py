@@ -350,8 +350,8 @@ class Copier:
 
 
 def source_error(error: errors.LogeionError) -> str:
-    """The client's own advice for a broker that it cannot reach is about this cluster."""
-    if isinstance(error, ConnectError):
+    """The client's own advice for a broker that it cannot reach is about this cluster. That about TLS holds."""
+    if isinstance(error, ConnectError) and not any(word in error.hint for word in ("TLS", "ssl_cafile")):
         return f"{said(error)}; check that this broker runs, and that all nodes here reach this address"
     return str(error)
 

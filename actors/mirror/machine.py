@@ -39,9 +39,10 @@ STORES, STORE_MS = 16, 60_000
 
 
 class Assigned(NamedTuple):
-    """A partition that this node leads. ``delete_retention_ms`` is None unless its topic is compacted.
+    """A partition that this node leads. ``delete_retention_ms`` is None unless the source may compact its topic.
 
-    ``stored`` is None while the cluster has nodes that would not keep a progress.
+    ``compacted`` is false if that is in doubt. ``stored`` is None while the cluster has nodes that would not keep a
+    progress.
     """
 
     topic: str
@@ -49,6 +50,7 @@ class Assigned(NamedTuple):
     partition: int
     source_id: str
     delete_retention_ms: int | None = None
+    compacted: bool = True
     follow_start: bool = False
     stored: CopyProgress | None = None
 
@@ -315,9 +317,12 @@ class Copy:
 
         It keeps those for ``delete.retention.ms`` after the compaction that removes their records. That compaction came
         after we read such a record, and after the batch before the gap was written.
+
+        An old gap looks like one that had such a tombstone, so a first copy stops too. Only a second read of all that
+        is copied could tell them apart. A source that may not compact at all can have old gaps, but gets no new ones.
         """
         retention_ms = self.assigned.delete_retention_ms
-        if retention_ms is None or self._empty:
+        if retention_ms is None or self._empty or (self._first and not self.assigned.compacted):
             return False
         offset, written_ms = self.position, -1 if self._last is None else self._last.header.max_timestamp
         for header in headers:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from logeion.client.admin.mirror_rules import left_out_note
+from logeion.client.admin.mirror_rules import POLICY, left_out_note
 from logeion.wire.copies import MARK, SOURCE_ID
 from logeion.wire.mirrors import STARTING, UNKNOWN, MirrorDescription, PartitionStatus
 
@@ -24,13 +24,16 @@ def syncing_node(image: MetadataImage) -> int | None:
 def partitions(image: MetadataImage, name: str) -> Iterator[tuple[int, Assigned]]:
     """Each partition of a mirror, with its leader. A topic without a source id is not yet known to be empty."""
     for topic in copies_of(image, name):
-        if source_id := image.configs_of("topic", topic.name).get(SOURCE_ID):
-            # A copy gets an empty policy if the source compacts, and the operator's retention here does not.
-            policy = image.topic_config(topic.name, "cleanup.policy")
+        own = image.configs_of("topic", topic.name)
+        if source_id := own.get(SOURCE_ID):
+            # If the operator's retention here does not compact, the source's "compact" becomes an empty policy. Its
+            # "compact,delete" becomes "delete", which the source may also have set itself.
+            policy = image.topic_config(topic.name, POLICY)
             compacted = "compact" in policy or not policy
-            retention_ms = int(image.topic_config(topic.name, "delete.retention.ms")) if compacted else None
+            may_be = compacted or POLICY in own
+            retention_ms = int(image.topic_config(topic.name, "delete.retention.ms")) if may_be else None
             for number, state in topic.partitions.items():
-                yield state.leader, Assigned(topic.name, topic.topic_id, number, source_id, retention_ms)
+                yield state.leader, Assigned(topic.name, topic.topic_id, number, source_id, retention_ms, compacted)
 
 
 def stopped(image: MetadataImage) -> set[tuple[str, int]]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 import logeion
@@ -9,6 +11,7 @@ from logeion.actors.metadata.features import OFFERED, SUPPORTED
 from logeion.actors.metadata.image import BrokerRegistered, MetadataImage
 from logeion.actors.mirror.copier import source_error
 from logeion.actors.rules.mirrors import check_options
+from logeion.client.admin.mirror_source import source_cluster
 from logeion.client.errors import ClientError, ConnectError
 from logeion.testing import broker
 from logeion.wire import apis
@@ -59,6 +62,23 @@ def test_only_the_advice_for_a_broker_that_is_down_is_replaced():
     said = source_error(ConnectError("kafka-2:9092", "metadata", "refused", "start a node here"))
     assert said == f"cannot connect to kafka-2:9092 (known from metadata): refused; {ADVICE}"
     assert "the hint" in source_error(ClientError("another fault", "the hint"))
+
+
+def test_the_advice_for_a_source_without_tls_is_kept():
+    async def connect():
+        async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1") as server:
+            address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            source = source_cluster(Source(address, security_protocol="SSL"), Secrets())
+            try:
+                await source.start()
+            finally:
+                await source.close()
+
+    with pytest.raises(ConnectError) as raised:
+        asyncio.run(connect())
+    assert "listener with TLS is at this port" in source_error(raised.value)
+    untrusted = ConnectError("kafka-2:9092", "metadata", "its certificate is not trusted", "check ssl_cafile")
+    assert "check ssl_cafile" in source_error(untrusted)
 
 
 @pytest.mark.second_tier

@@ -1,5 +1,7 @@
 """How the nodes' reports make the description of a mirror."""
 
+import pytest
+
 from logeion.actors.metadata.image import ConfigChanged, MetadataImage, PartitionChanged, TopicCreated
 from logeion.actors.metadata.mirrors import MirrorChanged, MirrorStop
 from logeion.actors.mirror import shares
@@ -44,8 +46,10 @@ def test_a_topic_is_copied_only_with_its_sources_id_and_has_a_tombstone_limit_on
     assert seen == [[], [None], [5]]
 
 
-def test_a_copy_that_keeps_all_records_of_a_compacted_source_has_the_tombstone_limit_too():
-    kept = longer_retention({"cleanup.policy": "compact"}, {"cleanup.policy": "delete"})
+@pytest.mark.parametrize(("policy", "is_known"), [("compact", True), ("compact,delete", False)])
+def test_a_copy_that_keeps_all_records_of_a_compacted_source_has_the_tombstone_limit_too(policy, is_known):
+    kept = longer_retention({"cleanup.policy": policy}, {"cleanup.policy": "delete"})
     image = led_by(1)
     image.apply_all(setting(*each) for each in (("delete.retention.ms", "5"), (SOURCE_ID, "theirs"), *kept.items()))
-    assert [assigned.delete_retention_ms for _, assigned in shares.partitions(image, "old")] == [5]
+    [(_, assigned)] = shares.partitions(image, "old")
+    assert (assigned.delete_retention_ms, assigned.compacted) == (5, is_known)

@@ -223,6 +223,22 @@ def test_a_gap_stops_a_copy_that_may_have_missed_a_tombstone(restart, away_ms, m
     assert pair.run() == (state, 0, 20 if state == mirrors.COPYING else 10)
 
 
+@pytest.mark.parametrize(("compacted", "state"), [(True, mirrors.COMPACTED), (False, mirrors.COPYING)])
+def test_a_gap_stops_a_slow_first_copy_only_if_the_source_is_known_to_compact(compacted, state):
+    pair = Pair(batch(0, 9), batch(15, 19), retention_ms=DAY_MS)
+    pair.assigned = pair.assigned._replace(compacted=compacted)
+    pair.restart()
+    pair.copy.found_end(PartitionCopied(start=0, end=0, padded_to=0))
+    pair.write(pair.answer(batch(0, 9), 20))
+    pair.copy.appended(10)
+    pair.now_ms += DAY_MS + 1
+    assert pair.run()[0] == state
+    # Once the copy has caught up, a gap shows that the source compacts.
+    pair.now_ms += DAY_MS + 1
+    pair.source.batches.append(batch(25, 29))
+    assert pair.run() == (mirrors.COMPACTED, 0, 10 if compacted else 20)
+
+
 def test_old_records_with_gaps_do_not_stop_a_copy_that_keeps_up():
     pair = Pair(retention_ms=DAY_MS)
     pair.now_ms = 100 * DAY_MS
