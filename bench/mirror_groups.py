@@ -1,6 +1,7 @@
-"""Mirrors thousands of groups between two nodes, and promotes them with the default timeout.
+"""Mirrors thousands of groups between two nodes, and promotes them with the command's default timeout.
 
-It fails if their offsets take more than a minute to follow, or if the promotion is refused.
+Each group commits once more just before the promotion. The run fails if the first offsets take more than a minute to
+follow, if the promotion is refused, or if an offset differs afterwards.
 """
 
 from __future__ import annotations
@@ -11,32 +12,50 @@ import sys
 import time
 
 from logeion.client.admin.admin import Admin
-from logeion.client.consumer.group_offsets import GroupOffsets
-from logeion.client.consumer.scan import for_each
+from logeion.client.consumer.group_offsets import CommittedOffset, GroupOffsets
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.testing import broker
 from logeion.wire.mirrors import MirrorDefinition, Source
 
-TOPIC, FOLLOW_S, WITHIN_S = "load", 60.0, 240.0
+TOPIC, FOLLOW_S, WITHIN_S, CLIENTS = "load", 60.0, 240.0, 16
+PROMOTE = ("mirror", "promote", "old", "--yes")
 
 
-async def measure(source: Cluster, target: Cluster, address: str, groups: int, partitions: int) -> str | None:
+async def commit(address: str, wanted: dict[str, dict[TopicPartition, int]], metadata: str) -> None:
+    """The partitions are empty, so only the metadata tells two commits apart."""
+
+    async def client(groups: list[str]) -> None:
+        cluster = Cluster(address)
+        try:
+            for group in groups:
+                await GroupOffsets(cluster).commit(group, wanted[group], dict.fromkeys(wanted[group], metadata))
+        finally:
+            await cluster.close()
+
+    await asyncio.gather(*(client(list(wanted)[number::CLIENTS]) for number in range(CLIENTS)))
+
+
+async def measure(target: Cluster, address: str, new: str, groups: int, partitions: int) -> str | None:
     wanted = {f"group-{number}": {TopicPartition(TOPIC, number % partitions): 0} for number in range(groups)}
-    calls, admin = GroupOffsets(source), Admin(target)
-    await for_each(wanted, lambda group: calls.commit(group, wanted[group]), at_once=32)
+    admin = Admin(target)
+    await commit(address, wanted, "first")
     began = time.monotonic()
     await admin.create_mirror(MirrorDefinition(name="old", source=Source(address)))
     async with asyncio.timeout(WITHIN_S):
         while len(await admin.groups()) < groups:
             await asyncio.sleep(1)
-    followed_s, began = time.monotonic() - began, time.monotonic()
+    followed_s = time.monotonic() - began
     print(f"{groups} groups on {partitions} partitions followed in {followed_s:.1f} s", flush=True)
-    await admin.promote_mirror("old")
+    await commit(address, wanted, "last")
+    began = time.monotonic()
+    command = await asyncio.create_subprocess_exec(sys.executable, "-m", "logeion", *PROMOTE, "-b", new)
+    if await command.wait():
+        return "the promotion is refused"
     print(f"the promotion took {time.monotonic() - began:.1f} s")
     found = await GroupOffsets(target).committed_of(wanted)
-    if any(not isinstance(offsets, dict) or offsets.keys() != wanted[group].keys() for group, offsets in found.items()):
-        return "a group lacks its offset"
+    if found != {group: dict.fromkeys(offsets, CommittedOffset(0, "last")) for group, offsets in wanted.items()}:
+        return "a group lacks its last commit"
     return f"the groups took more than {FOLLOW_S:.0f} s" if followed_s > FOLLOW_S else None
 
 
@@ -47,11 +66,10 @@ def main() -> str | None:
     options = parser.parse_args()
 
     async def run(old: str, new: str) -> str | None:
-        source, target = Cluster(old), Cluster(new)
+        target = Cluster(new)
         try:
-            return await measure(source, target, old, options.groups, options.partitions)
+            return await measure(target, old, new, options.groups, options.partitions)
         finally:
-            await source.close()
             await target.close()
 
     with broker() as old, broker() as new:

@@ -11,6 +11,7 @@ import contextlib
 import heapq
 import logging
 import math
+import zlib
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 
 from logeion.client.acls import Acl
@@ -40,7 +41,8 @@ log: logging.Logger = logging.getLogger(__name__)
 ROUND_S, ROUND_MAX_S, PAUSE_FACTOR = 2.0, 30.0, 4
 # How long one group may hold up a round.
 GROUP_S = 5.0
-GROUPS_AT_ONCE = 32
+# A node handles a connection's requests one by one, and a commit waits for its Coordinator's start and for the disk.
+GROUPS_AT_ONCE, CONNECTIONS = 64, 16
 PROBLEMS_MAX = 50
 # Unchanged offsets are committed again after this time, so that they do not expire right after a promotion. One round
 # does that for so many groups.
@@ -54,7 +56,10 @@ NO_WRITE = (
 )
 DENIED = "the source denies these users to write, and so does this cluster"
 ONLY_HERE = "ACLs that the source lacks are kept"
-HANDED = "the source's ACLs of applications that have moved here no longer follow, and these are missing here"
+HANDED = (
+    "these ACLs of the source are missing here, because they may belong to applications that have moved; "
+    "those on topics are set on each copy by its name"
+)
 LISTED = (UNREADY, NO_WRITE, DENIED, ONLY_HERE, HANDED)
 
 Offsets = dict[TopicPartition, CommittedOffset]
@@ -71,10 +76,13 @@ class _CheckedOffsets(GroupOffsets):
         if api_key in (OFFSET_COMMIT, ALTER_OFFSETS):
             # All that may take long comes before the check.
             node = self.coordinators.pop(group) if group in self.coordinators else await self._find(group)
-            await self._cluster.connection(node)
+            await self._cluster.connection(node, self._purpose(group))
             self.coordinators[group] = node
             await self._check()
         return await super().ask_once(group, api_key, request, kind)
+
+    def _purpose(self, group: str) -> str:
+        return f"groups {zlib.crc32(group.encode()) % CONNECTIONS}"
 
 
 class Sync:
@@ -425,16 +433,21 @@ class Sync:
     async def _deny_first(self, topics: Mapping[str, TopicState]) -> set[Acl]:
         """Returns the source's ACLs. Without this step, an ACL with * would open a new topic before its denial."""
         theirs, ours = set(await Admin(self._source).acls()), set(await self._admin.acls())
-        handed = rules.handed_over(theirs | ours, self._promoted())
-        denials = {acl for acl in rules.wanted_acls(theirs, ours, handed, topics) if acl.deny}
-        self._check_active()
+        await self._check_current()
+        promoted = self._promoted()
+        # A mirror may select a topic that another one has promoted. The source's denials must not lock its users out.
+        copies = topics.keys() - promoted
+        handed = rules.handed_over(theirs, ours, promoted, copies)
+        denials = {acl for acl in rules.wanted_acls(theirs, ours, handed, copies) if acl.deny}
         self._memory.acls |= denials
         await self._admin.create_acls(sorted(denials - ours))
         return theirs
 
     async def _follow_acls(self, theirs: set[Acl], copies: Mapping[str, TopicState]) -> None:
         ours, memory = set(await self._admin.acls()), self._memory
-        handed = rules.handed_over(theirs | ours, self._promoted())
+        # A promotion that came before these ACLs were read must be known.
+        await self._check_current()
+        handed = rules.handed_over(theirs, ours, self._promoted(), copies)
         wanted = rules.wanted_acls(theirs, ours, handed, copies)
         # This has the ACLs that stand for one with a prefix, too.
         granted = theirs | rules.wanted_acls(theirs, set(), handed, copies)
@@ -442,13 +455,18 @@ class Sync:
         # A copy outlives its source's topic. Without its denials, an ACL with * would open it.
         kept = {acl for acl in memory.acls & ours if acl.deny and not rules.is_followed(acl, copies)}
         new, revoked = sorted(wanted - ours), sorted((memory.acls & ours) - granted - kept)
-        self._check_active()
         memory.writers = (memory.writers - ours - wanted) | {
             acl for acl in revoked if not acl.deny and acl.operation in ("write", "all")
         }
-        # Denials go last, so that they outlive the permissions which they limit.
-        await self._admin.delete_acls(acl for acl in revoked if not acl.deny)
-        await self._admin.create_acls(new)
+        # New ACLs come first, because ``acls.allow_if_no_acl`` opens a resource that has none. Their failure holds up
+        # no revocation. Denials go last, so that they outlive the permissions which they limit.
+        allowed = [acl for acl in revoked if not acl.deny]
+        try:
+            await self._admin.create_acls(new)
+        except errors.LogeionError:
+            await self._admin.delete_acls(allowed)
+            raise
+        await self._admin.delete_acls(allowed)
         await self._admin.delete_acls(acl for acl in revoked if acl.deny)
         if new or revoked:
             log.info("mirror %s: created %d ACLs, and deleted %d", self._name, len(new), len(revoked))

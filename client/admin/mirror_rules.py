@@ -154,7 +154,10 @@ def with_settings(topic: TopicState, values: Mapping[str, str]) -> TopicState:
 def retention_note(name: str, source: TopicState, kept: Mapping[str, str]) -> str:
     """Says that one value of ``longer_retention`` stays."""
     ours = f"{name}={kept[name]}" if kept[name] else f"an empty {name}"
-    return f"the copy has {ours}, because the source's {name}={source.settings[name]} would delete more"
+    text = f"the copy has {ours}, because the source's {name}={source.settings[name]} would delete more"
+    if name == POLICY and kept[name] == "delete":
+        text += "; its first copy can miss tombstones if it takes longer than delete.retention.ms"
+    return text
 
 
 def _same(theirs: str, ours: str) -> bool:
@@ -223,20 +226,28 @@ def is_followed(acl: Acl, topics: Collection[str]) -> bool:
     return acl.name == WILDCARD or acl.name in topics
 
 
-def handed_over(acls: Collection[Acl], promoted: Collection[str]) -> set[Acl]:
-    """Those of these ACLs that belong to applications which have moved here, so that no mirror may change them.
+def handed_over(theirs: set[Acl], ours: set[Acl], promoted: Collection[str], topics: Collection[str]) -> set[Acl]:
+    """The ACLs of applications which have moved here, so that a mirror of ``topics`` may not change them.
 
     These are the ACLs that apply to a promoted topic, and those of the same users on groups and transactional ids.
+    Nothing tells that a user has moved once both clusters have revoked its permissions on topics. So only the users of
+    ``topics`` get new permissions on groups and transactional ids.
     """
-    of_topics = {acl for acl in acls if promoted and acl.resource == "topic" and is_followed(acl, promoted)}
-    users = {acl.principal for acl in of_topics if not acl.deny}
+    if not promoted:
+        return set()
+    acls = theirs | ours
+    of_topics = {acl for acl in acls if acl.resource == "topic" and is_followed(acl, promoted)}
+    moved = {acl.principal for acl in of_topics if not acl.deny}
+    staying = {acl.principal for acl in theirs if acl.resource == "topic" and not acl.deny and is_followed(acl, topics)}
     return of_topics | {
         acl
         for acl in acls
-        if users
-        and acl.resource != "topic"
-        and (acl.principal in users or EVERYBODY in users or acl.principal == EVERYBODY)
+        if acl.resource != "topic" and (_is_of(acl, moved) or not (acl.deny or acl in ours or _is_of(acl, staying)))
     }
+
+
+def _is_of(acl: Acl, users: Collection[str]) -> bool:
+    return acl.principal in users or EVERYBODY in users or (acl.principal == EVERYBODY and bool(users))
 
 
 def wanted_acls(theirs: set[Acl], ours: set[Acl], handed: set[Acl], topics: Collection[str]) -> set[Acl]:

@@ -166,7 +166,8 @@ class GroupOffsets:
         if group not in self.coordinators:
             self.coordinators[group] = await self._find(group)
         try:
-            answer = await self._cluster.call(api_key, request, node=self.coordinators[group])
+            node, purpose = self.coordinators[group], self._purpose(group)
+            answer = await self._cluster.call(api_key, request, node=node, purpose=purpose)
         except ClientError:
             # The coordinator may be gone: the next attempt asks the other brokers for the new one.
             self.coordinators.pop(group, None)
@@ -182,6 +183,10 @@ class GroupOffsets:
     async def coordinator(self, group: str) -> int:
         """The node id of the group's current coordinator."""
         return await self._cluster.retrying(lambda: self._find(group), what=f"the coordinator of group {group!r}")
+
+    def _purpose(self, group: str) -> str:
+        """Names the connection for this group's requests. By default that is the shared one."""
+        return ""
 
     async def _find(self, group: str) -> int:
         return await find(self._cluster, GROUP, group)

@@ -309,6 +309,74 @@ def test_the_acls_of_a_promoted_topic_and_of_its_users_are_left_alone(pair: Pair
     assert after_round() == after_round() == {Acl(user, "read", "topic", name)}
 
 
+def test_a_mirror_that_selects_a_promoted_topic_does_not_copy_its_denials(pair: Pair) -> None:
+    name, moved = pair.name, f"{pair.name}-moved"
+    for topic in (name, moved):
+        pair.source.topic(name=topic)
+    pair.target.produce(pair.target.topic(name=moved), "ours")
+    fences = [Acl(name, "write", "topic", moved, deny=True), Acl(name, "all", "topic", name, prefixed=True, deny=True)]
+    pair.run(Admin(pair.there).create_acls(fences))
+    pair.definition = replace(pair.definition, acls=True)
+    assert "has records here" in pair.round(promoted=lambda: [moved]).problems[0]
+    found = [acl for acl in pair.run(Admin(pair.here).acls()) if name in acl.principal]
+    assert found == [Acl(name, "all", "topic", name, deny=True)]
+
+
+def test_a_revoked_user_does_not_get_its_group_back_after_the_source_has_dropped_its_topic(pair: Pair) -> None:
+    name, moved = pair.name, f"moved-{pair.name}"
+    pair.source.topic(name=name)
+    staying = {Acl(f"stays-{name}", "read", resource, name) for resource in ("topic", "group")}
+    left_over = [Acl(name, "read", "group", moved), Acl(name, "write", "transactional_id", moved)]
+    pair.run(Admin(pair.there).create_acls([*staying, *left_over]))
+    pair.definition = replace(pair.definition, acls=True)
+    notes = pair.round(promoted=lambda: [moved]).notes
+    assert {acl for acl in pair.run(Admin(pair.here).acls()) if name in acl.principal} == staying
+    assert any("are missing here" in note and f"User:{name} read group {moved}" in note for note in notes)
+
+
+def test_a_round_that_learns_of_a_promotion_late_does_not_undo_a_revocation(pair: Pair) -> None:
+    name, promoted = pair.name, []
+    pair.source.topic(name=name)
+    wide = Acl(name, "read", "topic", name, prefixed=True)
+    pair.run(Admin(pair.there).create_acls([wide]))
+    pair.definition = replace(pair.definition, acls=True)
+
+    async def confirm() -> bool:
+        promoted.append(f"{name}-moved")
+        return True
+
+    assert pair.round(promoted=lambda: promoted, confirm=confirm).problems == []
+    assert wide not in pair.run(Admin(pair.here).acls())
+
+
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_a_topic_gets_its_new_acl_before_its_last_one_goes(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch, is_refused: bool
+) -> None:
+    source, create, seen = Admin(pair.there), Admin.create_acls, []
+    pair.source.topic(name=pair.name)
+    old, new = (Acl(user, "read", "topic", pair.name) for user in ("ada", "bob"))
+    pair.run(source.create_acls([old]))
+    pair.definition = replace(pair.definition, acls=True)
+    pair.round()
+    pair.run(source.create_acls([new]))
+    pair.run(source.delete_acls([old]))
+
+    async def watch(admin: Admin, acls: list[Acl]) -> None:
+        if new in acls:
+            seen.append(old in await admin.acls())
+            if is_refused:
+                raise ClientError("too many ACLs")
+        await create(admin, acls)
+
+    monkeypatch.setattr(Admin, "create_acls", watch)
+    assert bool(pair.round().problems) == is_refused
+    assert (seen, {old, new}.intersection(pair.run(Admin(pair.here).acls()))) == (
+        [True],
+        set() if is_refused else {new},
+    )
+
+
 def test_a_copy_that_outlives_its_source_keeps_its_denials(pair: Pair) -> None:
     source, gone = Admin(pair.there), pair.source.topic(name=f"{pair.name}-gone")
     kept, lifted = (Acl("eve", "read", "topic", name, deny=True) for name in (gone, pair.source.topic(name=pair.name)))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from logeion.cli.kit import profiles
 from logeion.cli.kit.common import (
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
 
 FROM_HELP = "The source: HOST:PORT, a profile, or a client.properties file."
 FOLLOW_START_HELP = "Delete here what the source deletes, by its retention or by request."
+PROMOTION_S = 120.0
 
 _name = click.argument("name")
 _throttle = click.option("--throttle", metavar="RATE", help="The limit for all nodes together, such as 50MB/s, or off.")
@@ -313,8 +315,11 @@ def promote(name: str, force: bool, yes: bool, output: str, bootstrap: str, time
     """End a mirror, and make its topics writable. This cannot be undone.
 
     Stop the source's producers and consumers first. The command refuses until all is copied, the source's ends stand
-    still, no transaction is open, and each group and queue can go on where it was.
+    still, no transaction is open, and each group and queue can go on where it was. Without --force and
+    --timeout it may take 120 seconds, in which the last commits of thousands of groups follow.
     """
+    if not force and click.get_current_context().get_parameter_source("timeout_s") is ParameterSource.DEFAULT:
+        timeout_s = PROMOTION_S
     risk = ", and give up what is not copied yet" if force else ""
     confirm(f"End the mirror {name}{risk}?", yes, unattended=True)
     report = run_admin(bootstrap, timeout_s, lambda admin: admin.promote_mirror(name, force=force))
