@@ -6,14 +6,21 @@ import os
 import re
 import shutil
 import signal
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import httpx
 import pytest
+from msgspec.structs import replace
 
 import logeion
 from logeion.cli.records import consume
-from logeion.log.formats import names
+from logeion.log.formats import names, producer_snapshot
+from logeion.log.formats.producer_snapshot import REMEMBERED, Producer, ProducerBatch
+from logeion.tiering import objects
+from logeion.tiering.manifest import Manifest, SetAside
+from logeion.tiering.names import ASIDE, Stem
 from tests.harness.in_process import run, values
 from tests.harness.minio import Minio
 from tests.harness.polling import until
@@ -123,6 +130,47 @@ def test_an_old_snapshot_of_the_disk_is_recovered_and_the_newer_records_are_rest
     [aside] = [line.split()[1] for line in run("tiering", "list", *store).splitlines() if "set aside" in line]
     run("tiering", "restore", "t=newer", "--id", aside, *store, "-b", node.bootstrap)
     assert values(node.bootstrap, "newer") == VALUES[3:6]
+
+
+def test_health_and_the_console_warn_of_records_that_the_store_has_set_aside(node: Served, store: Path) -> None:
+    node.stop(1)
+    [path] = store.rglob("manifest")
+    whole = objects.decode(path.read_bytes(), Manifest, "")
+    data = objects.encode(replace(whole, spans=whole.spans[-1:], log_start=1))
+    ref = objects.Ref.to(f"{Stem(1, 2, 0, 9, 1)}{ASIDE}", data)
+    path.with_name(ref.name).write_bytes(data)
+    aside = SetAside(1, 2, whole.spans[-1].size, whole.writer, ref)
+    path.write_bytes(objects.encode(replace(whole, set_aside=[aside])))
+    node.start(1)
+    warning = "records of t-0 are set aside in the store: see `logeion tiering list`"
+    await_problem(node, f"warning: {warning}")
+    node.wait_healthy()
+    port = (node.folder_of(1) / "run/admin-port").read_text().split()[0]
+    assert httpx.get(f"http://127.0.0.1:{port}/api/overview", timeout=WAIT_S).json()["set_aside"] == [warning]
+
+
+def test_a_replica_is_added_to_a_partition_with_75_000_producer_ids(tmp_path: Path, store: Path) -> None:
+    batches = tuple(ProducerBatch(sequence, sequence, 0, 0) for sequence in range(REMEMBERED))
+    producers = dict.fromkeys(range(75_000), Producer(0, batches, int(time.time() * 1000)))
+    snapshot = producer_snapshot.encode(producers)
+    assert len(snapshot) > 2**24, "no message between actors may be as large"
+    settings = f'{PATIENT}[tiering]\nurl = "file://{store}"\n'
+    with served(tmp_path, "ab", settings) as site:
+        run("topic", "create", "t", "-r", 1, "-c", f"segment.bytes={2**20}", "-b", site.bootstrap)
+        send(site, VALUES[:2])
+        old = site.partition("t").leader
+        # Writing the batches of so many producers would take minutes.
+        site.stop(old)
+        (site.folder_of(old, "t-0") / f"{1:020}{names.SNAPSHOT}").write_bytes(snapshot)
+        site.start(old)
+        with logeion.connect(site.bootstrap) as client:
+            client.admin.alter_topic("t", set_values={"remote.storage.enable": "true", "local.retention.bytes": "1"})
+            until(lambda: not (site.folder_of(old, "t-0") / f"{0:020}.log").exists(), WAIT_S, lambda: site.tail(old))
+        run("cluster", "reassign", "t:0", "--to", f"{old},{3 - old}", "-b", site.bootstrap)
+        until(lambda: len(site.partition("t").isr) == 2, WAIT_S, lambda: site.tail(3 - old))
+        site.stop(3 - old)
+        newest = max(site.folder_of(3 - old, "t-0").glob(f"*{names.SNAPSHOT}"))
+        assert producer_snapshot.decode(newest.read_bytes()).keys() >= producers.keys()
 
 
 def test_the_log_commands_keep_the_remote_records(node: Served) -> None:
