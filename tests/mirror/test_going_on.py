@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import httpx
 import pytest
 
 import logeion
@@ -15,7 +17,7 @@ from logeion import Acl, TopicPartition
 from logeion.testing import Broker, broker
 from logeion.wire.apis import FindCoordinatorRequest
 from tests.harness.command import run_logeion
-from tests.harness.in_process import run
+from tests.harness.in_process import run, values
 from tests.harness.polling import until
 from tests.harness.wire_client import ask
 from tests.mirror.harness import WITHIN_S, await_copy
@@ -58,6 +60,20 @@ def move(nodes: tuple[Broker, Broker]) -> Iterator[Move]:
         yield Move(*nodes, there, here)
         for mirror in here.admin.mirrors():
             here.admin.delete_mirror(mirror.definition.name)
+
+
+def test_the_steps_of_the_manual_move_a_topic_and_its_group() -> None:
+    steps = (Path(__file__).parents[2] / "docs/operate/mirrors.md").read_text().split("\n## ")[1]
+    with broker() as old, broker() as new, logeion.connect(old.bootstrap) as there:
+        first = TopicPartition(old.topic(), 0)
+        old.produce(first.topic, "old")
+        there.admin.commit_group_offsets("billing", {first: 1})
+        for line in re.findall(r"^logeion (mirror .*)", steps, re.MULTILINE):
+            run(*line.replace("--from kafka", f"--from {old.bootstrap}").split(), "-b", new.bootstrap)
+        new.produce(first.topic, "new")
+        assert values(new.bootstrap, first.topic) == [b"old", b"new"]
+        with logeion.connect(new.bootstrap) as here:
+            assert (here.admin.group_offsets("billing"), here.admin.mirrors()) == ({first: 1}, [])
 
 
 def test_a_group_without_its_offsets_prevents_the_promotion_and_force_lists_it(move: Move) -> None:
@@ -162,6 +178,9 @@ def test_health_shows_a_stopped_mirror(move: Move) -> None:
     for command, words in ((("mirror", "describe", move.name), "is stopped"), (("cluster", "health"), "(recreated)")):
         done = run_logeion(*command, *at)
         assert (done.returncode, words in done.stdout) == (10, True)
+    url = f"{move.new.details['nodes'][0]['console']}/api/overview"
+    overview = until(lambda: (found := httpx.get(url, timeout=WITHIN_S).json())["mirror_problems"] and found, WITHIN_S)
+    assert overview["healthy"] is False and "(recreated)" in overview["mirror_problems"][0]
 
 
 def test_health_shows_a_directory_that_was_set_aside(move: Move) -> None:
