@@ -12,7 +12,6 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from typing import Any
 from unittest.mock import Mock
 
@@ -144,7 +143,7 @@ def test_a_sigterm_right_after_the_fork_ends_the_child() -> None:
 
     def child() -> None:
         thespian_traps._enter("test child")
-        time.sleep(10)
+        signal.pause()
 
     def create(kind: type, **_: Any) -> object:
         children[:] = [Mock(childProc=multiprocessing.get_context("fork").Process(target=child))]
@@ -157,9 +156,10 @@ def test_a_sigterm_right_after_the_fork_ends_the_child() -> None:
         for _ in range(10):
             process, _ = thespian_traps.create_child(parent, object, {})
             process.terminate()
-            process.join()
+            process.join(10)
             assert process.exitcode == -signal.SIGTERM
     finally:
+        children[0].childProc.kill()
         signal.signal(signal.SIGTERM, before)
     assert signal.SIGTERM not in signal.pthread_sigmask(signal.SIG_BLOCK, [])
 
