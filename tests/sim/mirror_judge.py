@@ -266,10 +266,10 @@ class MirrorJudge:
         if not self.report.topics or any("not listed" in problem for problem in self.report.problems):
             return
         for index, ledger in self.ledgers.items():
-            for producer, (first, *_) in outcomes(ledger.copied)[1].items():
-                if producer in ledger.unended:
+            for producer, records in outcomes(ledger.copied)[1].items():
+                if producer in ledger.unended or records[-1].offset < ledger.trimmed:
                     continue
-                base = _by_offset(ledger.copied)[first.offset][0].base
+                base = _by_offset(ledger.copied)[records[0].offset][0].base
                 if (index, base) not in listed:
                     raise Violated(f"M6: the transaction at {base} of partition {index} is not in {self.report}")
                 self.world.count("abort listed")
@@ -278,8 +278,11 @@ class MirrorJudge:
         """A read_committed reader has got these records after the promotion, and after the last write."""
         ledger = self.ledgers[index]
         committed, pending = outcomes(ledger.copied + ledger.own)
+        # A restart may forget a transaction whose records are all deleted. If it hung, ``kept`` would lack records.
         for producer, records in pending.items():
-            raise Violated(f"M6: a transaction of {producer} hangs at offset {records[0].offset} of partition {index}")
+            if records[-1].offset >= start:
+                where = f"offset {records[0].offset} of partition {index}"
+                raise Violated(f"M6: a transaction of {producer} hangs at {where}")
         wanted = [record for record in committed if record.offset >= start]
         same = table_of(kept) == table_of(wanted) if self.world.plan.compacted else kept == wanted
         if not same or any(record not in wanted for record in kept):
