@@ -16,7 +16,7 @@ from logeion.tiering.stores import ConflictError, MissingObjectError, StoreError
 from ..messages import LocalTier
 from . import histories, machine
 from .context import Context
-from .uploads import Uploader, repeated
+from .uploads import ATTEMPTS, Uploader, repeated
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -45,7 +45,10 @@ class Claim:
         """Write a manifest that fits the log. Raises ``StoreError`` and ``StorageError``."""
         context, found = self._context, self.stored
         await context.proof.require()
-        await self.write(replace(await histories.fitted(context, self.uploader, found, local), source=source), local)
+        fitted = await histories.fitted(context, self.uploader, found, local)
+        # The next claim would write its objects again. A throttled store would then never take the manifest.
+        has_objects = (fitted.spans, fitted.set_aside) != (self.manifest.spans, self.manifest.set_aside)
+        await self.write(replace(fitted, source=source), local, ATTEMPTS if has_objects else 1)
         for aside in self.manifest.set_aside[len(found.set_aside) :]:
             log.error(
                 "the leader's log differs from the store: remote offsets %d to %d are set aside partition=%s-%d "

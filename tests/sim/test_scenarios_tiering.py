@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any
 
+import pytest
+
 from logeion.tiering.names import CHUNK
 from tests.sim.clients.clients import Producer
 from tests.sim.stage import FAR
@@ -165,11 +167,13 @@ def test_a_remote_segment_lists_a_transaction_that_was_aborted_segments_later() 
     assert "aborted batch dropped" in stage.gateway_judge.counts
 
 
-def test_an_unclean_leader_sets_the_other_history_aside_though_its_own_log_is_longer() -> None:
+@pytest.mark.parametrize("throttle", [None, (1, 0.15)], ids=["fast store", "no two writes in a row"])
+def test_an_unclean_leader_sets_the_other_history_aside_though_its_own_log_is_longer(throttle: Any) -> None:
     with tiered(unclean="on", **APART) as stage:
         stage.offload()
         stage.down(3)
         stage.offload(4)
+        stage.bucket.throttle = throttle
         with stage.store(REFUSED, "get"):
             stage.down(2)
             stage.hosts[3].start()
