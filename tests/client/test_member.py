@@ -130,6 +130,23 @@ def test_a_seek_in_on_assigned_comes_before_the_first_record() -> None:
     run(work())
 
 
+def test_without_a_reset_a_slow_on_assigned_may_seek_before_an_error_is_raised() -> None:
+    async def work() -> None:
+        cluster = FakeCluster(a=1)
+        cluster.write("a", 0, [b"%d" % n for n in range(10)])
+        cluster.committed = {A0: 99}
+
+        async def assigned(partitions: list[TopicPartition]) -> None:
+            await asyncio.sleep(0.1)  # nothing may happen: no error, though the partition has no valid position
+            await records.seek(A0, 7)
+
+        records = reader(cluster, on_assigned=assigned, auto_offset_reset="none", **QUICK)
+        async with records:
+            assert (await next_record(records)).value == b"7"
+
+    run(work())
+
+
 def test_what_is_finished_after_its_partition_was_lost_is_not_committed() -> None:
     async def work() -> None:
         cluster = FakeCluster(a=1)
