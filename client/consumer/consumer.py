@@ -346,6 +346,8 @@ class Consumer:
             error = position.error
             if error is None or position.batches or position.paused or now < position.quiet_until:
                 continue
+            if position.tp in self.held:
+                continue  # ``on_assigned`` may still seek
             position.quiet_until = now + QUIET_S
             clock.Timer(position.quiet_until, self._look_again)
             if not isinstance(error, OffsetOutOfRangeError):
