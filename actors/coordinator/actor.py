@@ -1,4 +1,4 @@
-"""Coordinator: one consumer group, or the index of all groups of one offsets partition, as a process."""
+"""Coordinator: one consumer group, or the index of all groups of one offsets partition."""
 
 from __future__ import annotations
 
@@ -210,7 +210,7 @@ class CoordinatorShell(StateLogShell):
             self.node_lane.tell(GroupChanged(group=self.spec.group, state=state))
 
     def _went_idle(self) -> None:
-        """Report it before the process ends: from then on Node sends no new gateways here."""
+        """Report it before the actor ends: from then on Node sends no new gateways here."""
         self.report("stopping", IDLE)
         self._goodbye(self.loop.time() + GOODBYE_S)
 

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, assert_never
 
 from msgspec.structs import replace
 
@@ -325,6 +325,8 @@ class FollowerService:
             case Hangup(dial=dial):
                 if dial == self._dialled:
                     self._hang_up()
+            case _:
+                assert_never(effect)
 
     def _fetch(self, effect: Fetch) -> None:
         message = effect.message

@@ -60,7 +60,7 @@ class CompanionShell(Shell):
     async def dial(self, name: str, on_message: OnMessage | None = None) -> Lane:
         """A lane to the actor behind that socket, once that actor has this leader epoch.
 
-        The process ends when that lane closes.
+        This actor ends when that lane closes.
         """
         path = socket_path(self.spec.run_dir, name)
         dial = partial(self.system.dial, path, on_message=on_message, on_closed=self._lost)
@@ -71,7 +71,7 @@ class CompanionShell(Shell):
             self.lost(f"{name} of epoch {self.spec.epoch} does not answer", error)
 
     def _is_ours(self, lane: Lane) -> bool:
-        """Whether the actor at the other end has the epoch of this start. A later one ends this process."""
+        """Whether the actor at the other end has the epoch of this start. A later one ends this actor."""
         peer = lane.peer
         assert peer is not None
         if peer.epoch == self.spec.epoch:
@@ -85,7 +85,7 @@ class CompanionShell(Shell):
         self.lost(f"the lane to {lane.peer.actor if lane.peer is not None else 'nobody yet'} closed: {reason}")
 
     def lost(self, reason: str, cause: object = None) -> NoReturn:
-        """End the process, because its partition or index is in doubt. Node starts the next incarnation.
+        """End the actor, because its partition or index is in doubt. Node starts the next incarnation.
 
         ``cause`` is the error or the wrong answer, if any. A peer that ends or resigns logs its own failure.
         """
@@ -101,7 +101,7 @@ class CompanionShell(Shell):
         super().fail(error, starting=starting)
 
     async def ask(self, lane: Lane, message: Message, expected: type[Reply]) -> Reply:
-        """The answer to a request of the start. The process ends if no answer comes."""
+        """The answer to a request of the start. The actor ends if no answer comes."""
         try:
             reply = await lane.request(message, timeout_s=max(0.1, self.start_deadline - self.loop.time()))
         except LaneError as error:
