@@ -119,6 +119,8 @@ class NodeShell(Shell):
         hung_s = self.config.node.disk_hung_ms / 1000 if voters else 0.0
         self._disk = DiskWatch(self.system, spec.run_dir, hung_s, needed=lambda: bool(self.machine.beats.voters))
         self._pinger = Pinger(self.system, self._step)
+        for table in (self.workers.processes, self.machine.replicas.actors, self.machine.companions.processes):
+            table.activity = self._pinger.activity
         self.monitor: Monitor = Monitor(self, self.machine.state, self._lanes)
         self.repairs: Repairs = Repairs(self, self.monitor, self._step)
         self._inspector = Inspector(self, self.machine, self.workers, self._lanes)
@@ -218,6 +220,8 @@ class NodeShell(Shell):
         for order in self.workers.orders():
             match order:
                 case ToSupervisor():
+                    if isinstance(order.message, m.StopActor) and order.message.force:
+                        log.warning("killing %s: %s", order.message.actor, order.reason)
                     self.tell_supervisor(order.message)
                 case StartWorker():
                     self.tell_supervisor(start_worker(self.spec, order))
@@ -287,6 +291,7 @@ class NodeShell(Shell):
         self._alarm.move(min(moments, default=None))
 
     def _elapsed(self) -> None:
+        self._pinger.catch_up()
         self.workers.elapsed(self.loop.time())
         self._step(events.Elapsed())
 
@@ -348,10 +353,14 @@ class NodeShell(Shell):
         if isinstance(what, m.InjectActorFault):
             lane.tell(what)
             return
+        usual = logging.INFO if len(self.machine.state.locals) <= NAMED_MAX else logging.DEBUG
         if isinstance(what, events.Stop):
+            if what.force:
+                wanted = self._inspector.is_stopping(what.actor)
+                log.log(usual if wanted else logging.WARNING, "killing %s: %s", what.actor, what.reason)
             lane.tell(m.StopActor(actor=what.actor, incarnation=what.incarnation, force=what.force))
             return
-        level = logging.INFO if what.restarts or len(self.machine.state.locals) <= NAMED_MAX else logging.DEBUG
+        level = logging.INFO if what.restarts else usual
         log.log(
             level, "starting %s epoch=%s incarnation=%d in %s", what.actor, what.epoch, what.incarnation, order.worker
         )

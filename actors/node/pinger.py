@@ -10,13 +10,11 @@ import msgspec
 from .. import messages as m
 from ..lanes.lane import Lane, LaneError
 from ..runtime.system import System
-from .machine.events import AnyEvent, AtWork, Ponged, SendPing
+from .machine.events import AnyEvent, Looked, Ponged, SendPing
+from .machine.pings import LOOK_S
 
-# The machine decides how long a ping may take; after this time the lane gives the ping up.
-PING_S = 10.0
-# How often Node looks at a process that owes an answer, and the kernel's letters for "runs" and "waits for a disk".
-LOOK_S = 0.2
-WORKING = "RD"
+# The machine decides how long a ping may take, and a starved process may need minutes. The lane waits longer.
+PING_S = 3600.0
 
 
 class Pinger:
@@ -28,6 +26,8 @@ class Pinger:
         self._step = step
         # What the processes did at the last look, by their pids.
         self._activities: dict[int, tuple[str, int]] = {}
+        # For each ping without an answer: the pid, and when and by which timer that process is looked at next.
+        self._looks: dict[SendPing, tuple[int, float, asyncio.TimerHandle]] = {}
 
     def ping(self, lane: Lane | None, effect: SendPing) -> None:
         """Ping an actor, unless its lane has just closed: such an actor ends, or dials again by itself."""
@@ -36,27 +36,35 @@ class Pinger:
             self._loop.call_soon(self._step, alive)
             return
 
-        pid = lane.peer.pid if lane.peer is not None else 0
-        watch: asyncio.TimerHandle
-
-        def look(ticks: int) -> None:
-            """See whether the process that owes the answer is at work."""
-            nonlocal watch
-            states, used = self._activity(pid)
-            watch = self._loop.call_later(LOOK_S, look, used)
-            if set(states) & set(WORKING) or (ticks >= 0 and used != ticks):
-                self._step(AtWork(actor=effect.actor, incarnation=effect.incarnation))
-
-        watch = self._loop.call_later(LOOK_S, look, -1)
-
         def on_reply(reply: m.AnyMessage | LaneError) -> None:
-            watch.cancel()
+            self._cancel(effect)
             if isinstance(reply, m.Pong):
                 self._step(alive)
 
+        self._look_later(effect, lane.peer.pid if lane.peer is not None else 0)
         lane.call(m.Ping(), on_reply=on_reply, timeout_s=PING_S)
 
-    def _activity(self, pid: int) -> tuple[str, int]:
+    def catch_up(self) -> None:
+        """Take the looks that are overdue, so that the machine judges no deadline by an old one."""
+        now = self._loop.time()
+        for ping, (pid, due, _) in list(self._looks.items()):
+            if due <= now:
+                self._look(ping, pid)
+
+    def _cancel(self, ping: SendPing) -> None:
+        if ping in self._looks:
+            self._looks.pop(ping)[2].cancel()
+
+    def _look_later(self, ping: SendPing, pid: int) -> None:
+        self._cancel(ping)
+        self._looks[ping] = pid, self._loop.time() + LOOK_S, self._loop.call_later(LOOK_S, self._look, ping, pid)
+
+    def _look(self, ping: SendPing, pid: int) -> None:
+        states, ticks = self.activity(pid)
+        self._look_later(ping, pid)
+        self._step(Looked(actor=ping.actor, incarnation=ping.incarnation, states=states, ticks=ticks))
+
+    def activity(self, pid: int) -> tuple[str, int]:
         """What a process does. Thousands of its actors may owe an answer: one look counts for all of them."""
         if not self._activities:
             self._loop.call_later(LOOK_S / 2, self._activities.clear)

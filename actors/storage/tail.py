@@ -78,13 +78,16 @@ class Tail:
             await self.reach(state.epoch_start, timeout_s)
 
     async def reach(self, end: int, timeout_s: float) -> None:
-        """Read up to ``end`` once that is committed; raises ``RequestTimedOutError``."""
-        deadline = self._lane.loop.time() + timeout_s
+        """Read up to ``end`` once that is committed; raises ``RequestTimedOutError``.
+
+        Only the wait for the leader counts against ``timeout_s``. Reading a long log may take much longer.
+        """
+        left = timeout_s
         async with self._reading:
             if self.read_to < end:
                 await self._read(await self._ask(-1, STATE_S))
             while self.read_to < end:
-                left = deadline - self._lane.loop.time()
+                asked = self._lane.loop.time()
                 try:
                     # The leader answers only once the offset is committed, so a missing answer does not mean that the
                     # leader is gone.
@@ -93,6 +96,7 @@ class Tail:
                     state = None
                 if state is None:
                     raise RequestTimedOutError(f"offset {end} of the partition is not committed in time")
+                left -= self._lane.loop.time() - asked
                 await self._read(state)
 
     async def follow(self) -> None:

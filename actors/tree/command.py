@@ -472,7 +472,8 @@ class Command:
         hangs = Hangs(self.directory / "run", self._root.supervisor, hung_s, poll, now, node=False)
         readable: set[int] = set()
         while self._stop_signals < 2 and now < deadline and not supervisor & readable:
-            if hangs.turn(readable, now):
+            if cause := hangs.turn(readable, now):
+                log.warning("the stop kills the tree: %s", cause)
                 break
             readable = {descriptor for descriptor, _ in poll.poll(hangs.wait_ms(now))}
             with contextlib.suppress(BlockingIOError):

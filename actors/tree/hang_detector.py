@@ -2,25 +2,27 @@
 
 Silence alone proves little: on an overloaded machine all processes are silent. So the state of the process in the
 kernel counts as well. A process hangs if it is suspended, or if it sleeps and uses no CPU at all though a question
-waits in its socket. A process that computes, or waits for a CPU or a disk, gets ten times as long; after that it is of
-no use to its clients either. If the watching process itself was late (the machine slept, or is overloaded), the clock
-begins again: the answer may have come, but not been read.
+waits in its socket. A process that computes, or waits for a disk, gets ten times as long; after that it is of no use to
+its clients either. Waiting for a CPU does not count. If the watching process itself was late (the machine slept, or is
+overloaded), the clock begins again: the answer may have come, but not been read.
 """
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
+from ..run_time import DISK, RunTime
+
 # How often a process is asked for a sign of life, and how often it is checked while it owes one.
 PING_S = 1.0
 LOOK_S = 0.25
 # If a check comes later than this, the watching process itself did not run.
 LATE_S = 0.5
-# How many times longer a process may take that computes, or waits for a CPU or a disk.
+# How many times longer a process may take that computes, or waits for a disk.
 PATIENCE = 10
 
-STOPPED, BUSY, DISK = "Tt", "RD", "D"
-# How long a stop may wait for one process that waits for a disk.
+STOPPED, BUSY = "Tt", "RD"
+# How long a stop may wait for one process that waits for a disk or a CPU.
 DISK_MAX_S = 600.0
 
 
@@ -42,6 +44,7 @@ class HangDetector:
         self._asked: float | None = None
         self._still = now
         self._ticks = -1
+        self._had = RunTime(now)
 
     @property
     def owed(self) -> bool:
@@ -52,6 +55,7 @@ class HangDetector:
         """The process was asked for a sign of life."""
         self._asked = self._still = now
         self._ticks = -1
+        self._had = RunTime(now)
         self.due = now + LOOK_S
 
     def answered(self, now: float) -> None:
@@ -64,6 +68,8 @@ class HangDetector:
         assert self._asked is not None, "nothing is owed"
         if now - self.due > LATE_S:
             self._asked = self._still = now
+            self._had = RunTime(now)
+        self._had.look(now, *look, most_s=LOOK_S + LATE_S)
         self.due = now + LOOK_S
         silent = f"no sign of life for {now - self._asked:.1f} s"
         stopped = bool(look.states) and all(state in STOPPED for state in look.states)
@@ -74,7 +80,7 @@ class HangDetector:
             return f"{silent}: the process is stopped"
         if now - self._still >= self._hung_s:
             return f"{silent}: the process sleeps"
-        if now - self._asked >= PATIENCE * self._hung_s:
+        if self._had.seconds >= PATIENCE * self._hung_s:
             return f"{silent}, though the process runs"
         return ""
 
@@ -90,12 +96,14 @@ class Farewell:
         self._quiet_s = quiet_s
         self._told = self._still = now
         self._ticks = -1
+        self._had = RunTime(now)
         # Whether the process has taken longer than an idle one may.
         self.waited: bool = False
 
     def looked(self, now: float, look: Look) -> str:
         """Check the process. Returns why it must be killed, or an empty text."""
         self.waited = now - self._told >= self._quiet_s
+        self._had.look(now, *look, most_s=self._quiet_s)
         if DISK in look.states:
             self._still = now
             return (
@@ -105,7 +113,7 @@ class Farewell:
             )
         stopped = bool(look.states) and all(state in STOPPED for state in look.states)
         works = not stopped and (look.ticks != self._ticks or any(state in BUSY for state in look.states))
-        if works and now - self._told < PATIENCE * self._quiet_s:
+        if works and self._had.seconds < PATIENCE * self._quiet_s and now - self._told < DISK_MAX_S:
             self._still = now
         self._ticks = look.ticks
         quiet = now - self._still

@@ -8,6 +8,7 @@ everything acknowledged readable.
     python -m tests.sim.cluster_world --seeds 1000 --start 0 [--jobs 2]
     python -m tests.sim.cluster_world --seeds 1000 --start 15 --step 16      (those in which clients talk to gateways)
     python -m tests.sim.cluster_world --seeds 1000 --start 11 --step 16                 (those with consumer groups)
+    python -m tests.sim.cluster_world --seeds 1000 --start 52 --step 64           (those in which processes lack CPU)
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from logeion.actors.node.machine import local, removal
 from logeion.log.disk import journal
 from logeion.log.writer import journal_links
 from tests.sim.clients.population import PopulatedWorld
-from tests.sim.faults import hangs, unclean
+from tests.sim.faults import hangs, starvation, unclean
 from tests.sim.faults.faults import Faults
 from tests.sim.faults.unclean import CLASS, UNCLEAN
 from tests.sim.world.cluster_judge import Key, Truth
@@ -66,6 +67,8 @@ GROUPS = 16
 BAD_DISK = 8
 # In one of so many, a host, a disk or a process hangs for long.
 HANGS = 16
+# In one of so many, workers and Nodes get little CPU.
+STARVES = 64
 # Nodes and voters. The nodes with the highest numbers have no vote.
 SHAPES = ((3, 1), (3, 1), (3, 3), (3, 3), (3, 3), (4, 1), (4, 3), (4, 3), (5, 3), (5, 5), (6, 5))
 
@@ -86,6 +89,8 @@ def drawn(seed: int) -> Settings:
     chance = random.Random(seed * 7919 + 1)
     if seed % HANGS == 12:
         return hangs.drawn(chance)
+    if seed % STARVES == 52:
+        return starvation.drawn(chance)
     if seed % SEESAW == 5:
         return Settings(
             voters=1,
@@ -212,6 +217,8 @@ class ClusterWorld(PopulatedWorld):
             self.faulty_s, self.pace = chance.choice((3.0, 6.0)), chance.choice((0.1, 0.2, 0.5))
         if self.settings.hangs:
             self.faulty_s = hangs.OVER_S
+        if self.settings.starves:
+            self.faulty_s = starvation.OVER_S
         self.faults: Faults | None = None
 
     def live(self) -> None:
@@ -240,7 +247,7 @@ class ClusterWorld(PopulatedWorld):
         if self.groups is not None:
             self.groups.begin(until)
         for key in self.keys() if self.groups is None else ():
-            if self.settings.hangs:
+            if self.settings.hangs or self.settings.starves:
                 # These worlds are long, so they have few records. Some partitions are idle when the hang begins.
                 self.add_producer(key, pace=chance.choice((0.4, 3.0)), until=until)
                 continue
@@ -254,7 +261,8 @@ class ClusterWorld(PopulatedWorld):
                 self.add_careless(key, pace=chance.choice((0.05, 0.3)), until=until)
             for _ in range(3 if self.settings.stranded else 1):
                 self.add_consumer(key)
-        self.faults = (hangs.Hangs if self.settings.hangs else Faults)(self, until, self.pace)
+        faults = hangs.Hangs if self.settings.hangs else starvation.Starvation if self.settings.starves else Faults
+        self.faults = faults(self, until, self.pace)
         self.faults.begin()
         self.run(until + 1e-6)
         self.run(max(until, self.faults.stops_until) + 1e-6)

@@ -6,13 +6,15 @@ only asked for may appear later, or never.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from ... import messages as m
+from ...run_time import RUNNABLE, RunTime
 from .deadlines import Deadlines
 from .events import AnyEffect, Greeted, Reported, Start, Stop
 from .local import RunningActor
+from .pings import AT_WORK_S, LATE_S
 
 # How long an actor may take to end before it is killed, and before it is killed again.
 STOP_GRACE_S = 0.2
@@ -27,6 +29,7 @@ START_S = 5.0
 QUEUED_MAX = 10
 # From so many actors on their way out, leaders that give way are not closed cleanly: each close takes several syncs.
 CROWD = 32
+IN_THE_WAY = "Node has asked for another incarnation"
 
 
 class Orders(Protocol):
@@ -66,6 +69,8 @@ class ActorTable:
         self._owner, self._orders = owner, orders
         self.all: dict[str, RunningActor] = actors
         self.listed: bool = False
+        # The states of the threads of the process with a pid, and its CPU time. The shell lets the kernel answer.
+        self.activity: Callable[[int], tuple[str, int]] = lambda pid: ("", 0)
         # The ids of the actors that are starting, and of those that are ending.
         self._starting: set[str] = set()
         self._stopping: set[str] = set()
@@ -118,13 +123,13 @@ class ActorTable:
         self.all[process.actor] = process
         self._note(process)
 
-    def stop(self, process: RunningActor, now: float, *, force: bool) -> None:
+    def stop(self, process: RunningActor, now: float, *, force: bool, reason: str = "") -> None:
         """End this actor. An actor that does not end in time is killed, again and again."""
         process.state = "stopping"
         process.deadline = now + (STOP_GRACE_S if not force else KILL_AGAIN_S if process.killed else KILLED_S)
-        process.killed = force
+        process.killed, process.had = force, None
         self._note(process)
-        self._orders.emit(Stop(actor=process.actor, incarnation=process.incarnation, force=force))
+        self._orders.emit(Stop(actor=process.actor, incarnation=process.incarnation, force=force, reason=reason))
 
     def ends(self, process: RunningActor, now: float) -> None:
         """The actor says that it ends by itself."""
@@ -150,8 +155,7 @@ class ActorTable:
             elif known.incarnation == entry.incarnation:
                 self._forked(known, entry.pid, entry.restarts, now)
             else:
-                # This Node has not asked for that incarnation, which is in the way.
-                self._orders.emit(Stop(actor=entry.actor, incarnation=entry.incarnation, force=True))
+                self._orders.emit(Stop(actor=entry.actor, incarnation=entry.incarnation, force=True, reason=IN_THE_WAY))
         for process in list(self.all.values()):
             entry_of = alive.get(process.actor)
             if number > process.since and (entry_of is None or entry_of.incarnation != process.incarnation):
@@ -191,7 +195,7 @@ class ActorTable:
         elif process.incarnation == event.incarnation:
             self._forked(process, event.pid, event.restarts, now)
         else:
-            self._orders.emit(Stop(actor=event.actor, incarnation=event.incarnation, force=True))
+            self._orders.emit(Stop(actor=event.actor, incarnation=event.incarnation, force=True, reason=IN_THE_WAY))
 
     def exited(self, event: m.ActorExited, now: float) -> None:
         """The actor is gone."""
@@ -270,6 +274,9 @@ class ActorTable:
                 process.overdue += 1
                 if process.overdue >= FORKS_MAX:
                     self._owner.on_late(process, now)
+            elif self._is_only_slow(process, now, late=now - process.deadline > LATE_S):
+                process.deadline = now + FORK_S
+                self._note(process)
             elif process.state == "starting" and process.topic_id is not None:
                 process.deadline = None
                 self._owner.on_late(process, now)
@@ -283,7 +290,24 @@ class ActorTable:
                     # The actor does not end, or its exit was not told.
                     self._owner.on_late(process, now)
                     self._ask_list(now)
-                self.stop(process, now, force=True)
+                missed = "end" if process.state == "stopping" else "start"
+                self.stop(process, now, force=True, reason=f"it did not {missed} in time")
+
+    def _is_only_slow(self, process: RunningActor, now: float, *, late: bool) -> bool:
+        """Whether an overdue hello, or a worker's overdue start or end, may be for its or Node's lack of CPU.
+
+        An actor that is told to end gets no more time, because its successor waits for the log.
+        """
+        unheard = process.state == "starting" and not process.connected
+        if process.killed or not (unheard or process.kind == "worker"):
+            return False
+        states, ticks = self.activity(process.pid)
+        if process.had is None:
+            if not late and RUNNABLE not in states:
+                return False
+            process.had = RunTime(now)
+        process.had.look(now, states, ticks, most_s=FORK_S)
+        return process.had.seconds < AT_WORK_S
 
     def _ask_list(self, now: float) -> None:
         """Ask for one list for all actors that are overdue at about this time: each list costs a pass over all."""

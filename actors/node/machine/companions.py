@@ -158,8 +158,7 @@ class Companions:
                 and process.state != "stopping"
                 and (not here or epoch not in (None, process.epoch))
             ):
-                # The companion's leader epoch is over, so its further work is of no use.
-                self.processes.stop(process, now, force=True)
+                self.processes.stop(process, now, force=True, reason="its leader epoch is over")
                 self._tell_stopped(companion, process.incarnation)
         if epoch is not None:
             for companion in companions:
@@ -275,7 +274,7 @@ class Companions:
         A connected companion is reading a long log, and pings would find a hang.
         """
         if process.state == "starting" and not process.connected:
-            self.processes.stop(process, now, force=True)
+            self.processes.stop(process, now, force=True, reason="it did not start in time")
 
     def greeted_gateway(self, gateway: str) -> None:
         """Tell a new gateway which companions run."""

@@ -102,11 +102,13 @@ class Ponged(Event, frozen=True, kw_only=True):
     incarnation: int
 
 
-class AtWork(Event, frozen=True, kw_only=True):
-    """An actor has not answered its ping, but its process computes, or waits for a CPU or a disk."""
+class Looked(Event, frozen=True, kw_only=True):
+    """An actor has not answered its ping yet: the states of its process's threads, and the CPU time used so far."""
 
     actor: str
     incarnation: int
+    states: str
+    ticks: int
 
 
 class DrainAsked(Event, frozen=True, kw_only=True):
@@ -174,7 +176,7 @@ AnyEvent = (
     | BeatFailed
     | Suspected
     | Ponged
-    | AtWork
+    | Looked
     | DrainAsked
     | Wanted
     | Several
@@ -210,11 +212,12 @@ class Start(Effect, frozen=True, kw_only=True):
 
 
 class Stop(Effect, frozen=True, kw_only=True):
-    """Have that incarnation ended; ``force`` ends it as SIGKILL ends a process."""
+    """Have that incarnation ended; ``force`` ends it as SIGKILL ends a process. ``reason`` is for the log."""
 
     actor: str
     incarnation: int
     force: bool
+    reason: str = ""
 
 
 class List(Effect, frozen=True, kw_only=True):

@@ -10,6 +10,7 @@ from logeion.wire.errors import KafkaStorageError
 
 from ... import messages as m
 from ...kinds import kind_of
+from ...run_time import RunTime
 from .deadlines import Deadlines
 
 # The kinds of actor that hold a partition's directory, one at a time.
@@ -54,6 +55,8 @@ class RunningActor(msgspec.Struct, kw_only=True):
     since: int = 0
     # How often the actor's deadline was extended.
     overdue: int = 0
+    # The time that its process has had since it was found to be slow.
+    had: RunTime | None = None
     # When something must have happened: started, said hello, or died.
     deadline: float | None = None
     configs: dict[str, str] | None = None

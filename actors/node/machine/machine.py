@@ -119,8 +119,9 @@ class NodeMachine:
                 self.companions.want(event.actor, event.wish, now)
             case events.Suspected():
                 self.pings.suspect(event.actor, event.incarnation, now)
-            case events.AtWork():
-                self.pings.at_work(event.actor, event.incarnation, now)
+            case events.Looked():
+                self.pings.looked(event, now)
+                return self.outbox.take()
             case events.DrainAsked():
                 self.beats.drain(event.request, event.timeout_s, now)
             case events.Elapsed():

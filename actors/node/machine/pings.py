@@ -1,9 +1,9 @@
 """Which actors of this host are asked for a sign of life, and which have not given one in time. Pure.
 
 A suspected actor is pinged at once. The actors that the owner names for a routine round are pinged now and then, spread
-evenly. Only running actors are pinged: a long recovery is no hang. If this Node itself was late (the machine slept, or
-is overloaded), the answers may lie unread in its sockets: then every actor gets more time. An actor whose process
-computes, or waits for a CPU or a disk, gets ten times as long.
+evenly. Only running actors are pinged: a long recovery is no hang. An actor whose process is at work gets more time,
+until the process has had ``AT_WORK_S``; waiting for a CPU does not count. If this Node itself was late (the machine
+slept, or is overloaded), the answers may lie unread in its sockets: then every actor gets more time.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from ...run_time import RunTime
 from .deadlines import Deadlines
-from .events import AnyEffect, SendPing, Stop
+from .events import AnyEffect, Looked, SendPing, Stop
 
 # Each process is pinged about once in this time, by steps of no less than TICK_S.
 ROUND_S = 10.0
@@ -25,7 +26,8 @@ ROUTINE_S = 1.0
 # A timer that is later than this shows that Node itself did not run.
 LATE_S = 0.1
 KILL_AGAIN_S = 5.0
-# How long an actor whose process is at work may owe an answer.
+# How often Node looks at a process that owes an answer, and how much time that process may have had.
+LOOK_S = 0.2
 AT_WORK_S = 5.0
 
 
@@ -36,6 +38,7 @@ class Waiting(msgspec.Struct):
     incarnation: int
     asked: float
     deadline: float | None
+    had: RunTime
     killed: bool = False
 
 
@@ -91,12 +94,14 @@ class Pings:
         if ping is not None and ping.incarnation == incarnation and not ping.killed:
             self._forget(ping)
 
-    def at_work(self, actor: str, incarnation: int, now: float) -> None:
-        """Give the actor more time: its process computes, or waits for a CPU or a disk."""
-        ping = self._waiting.get(actor)
-        if ping is None or ping.incarnation != incarnation or ping.killed or ping.deadline is None:
+    def looked(self, look: Looked, now: float) -> None:
+        """Give the actor more time if its process is at work, or if this look is late."""
+        ping = self._waiting.get(look.actor)
+        if ping is None or ping.incarnation != look.incarnation or ping.killed or ping.deadline is None:
             return
-        if now < ping.asked + AT_WORK_S:
+        late = now - ping.had.looked > LOOK_S + LATE_S
+        at_work = ping.had.look(now, look.states, look.ticks, most_s=LOOK_S + LATE_S)
+        if (at_work or late) and ping.had.seconds < AT_WORK_S:
             self._wait(ping, max(ping.deadline, now + SUSPECT_S))
 
     def gone(self, actor: str, incarnation: int) -> None:
@@ -117,7 +122,7 @@ class Pings:
         before = self._waiting.get(actor)
         if before is not None:
             self._forget(before)
-        ping = self._waiting[actor] = Waiting(actor, incarnation, now, now + patience_s)
+        ping = self._waiting[actor] = Waiting(actor, incarnation, now, now + patience_s, RunTime(now))
         self._deadlines.note(ping)
         self._emit(SendPing(actor=actor, incarnation=incarnation))
 
@@ -125,14 +130,18 @@ class Pings:
         """Ping the next actors, and kill hung actors. Returns the killed actors that have still not ended."""
         stuck = []
         for ping in self._deadlines.due(now):
-            if not ping.killed and ping.deadline is not None and now - ping.deadline > LATE_S:
+            late = ping.deadline is not None and now - ping.deadline > LATE_S
+            if late and not ping.killed and ping.had.seconds < AT_WORK_S:
                 self._wait(ping, now + SUSPECT_S)
                 continue
             if ping.killed:
                 stuck.append(ping.actor)
             self._wait(ping, now + (KILL_AGAIN_S if ping.killed else SUSPECT_S))
             ping.killed = True
-            self._emit(Stop(actor=ping.actor, incarnation=ping.incarnation, force=True))
+            reason = f"no sign of life for {now - ping.asked:.1f} s"
+            if ping.had.seconds >= AT_WORK_S:
+                reason += f", though its process has had {ping.had.seconds:.1f} s to answer"
+            self._emit(Stop(actor=ping.actor, incarnation=ping.incarnation, force=True, reason=reason))
         if self._next_at is not None and self._next_at <= now:
             self._go_round(now)
         return stuck

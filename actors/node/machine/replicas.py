@@ -71,7 +71,9 @@ class Replicas:
             if mine and process.state != "stopping" and not self._state.right(process, local):
                 hurry = self.actors.crowded and not self._beats.stopping and not self._gateways.leaving
                 hurry = hurry or bool(local.damage)
-                self.actors.stop(process, now, force=hurry or partition is None or process.kind == FOLLOWER)
+                force = hurry or partition is None or process.kind == FOLLOWER
+                reason = "its log is damaged" if local.damage else "its role or epoch is over"
+                self.actors.stop(process, now, force=force, reason=reason)
                 if process.epoch is not None:
                     self._outbox.emit(ToGateways(message=local.stopped(process.epoch)))
         if holders or local.removing or local.mending:
@@ -94,7 +96,7 @@ class Replicas:
         """Kill an actor whose partition no longer exists, or no longer belongs on this node."""
         runs = process.connected and process.state != "stopping"
         if self._state.caught_up and runs and self._local_of(process) is None:
-            self.actors.stop(process, now, force=True)
+            self.actors.stop(process, now, force=True, reason="its partition is not on this node any more")
 
     def removed(self, event: DirectoryRemoved, now: float) -> None:
         """A partition's directory is out of the way, or its rename has failed."""

@@ -27,9 +27,10 @@ WORKER_KINDS = placed(*IN_WORKER)
 
 
 class ToSupervisor(msgspec.Struct, frozen=True):
-    """Say this to the Supervisor."""
+    """Say this to the Supervisor. ``reason``: why a process is killed."""
 
     message: m.StopActor | m.ListActors
+    reason: str = ""
 
 
 class StartWorker(msgspec.Struct, frozen=True):
@@ -174,7 +175,7 @@ class Workers:
         if kind_of(actor) not in WORKER_KINDS:
             process = self.processes.all.get(actor)
             if process is not None and process.incarnation == incarnation:
-                self.processes.stop(process, now, force=effect.force)
+                self.processes.stop(process, now, force=effect.force, reason=effect.reason)
             else:
                 self.emit(effect)
             return
@@ -262,7 +263,7 @@ class Workers:
         """Have the Supervisor end a process."""
         assert isinstance(effect, Stop)
         message = m.StopActor(actor=effect.actor, incarnation=effect.incarnation, force=effect.force)
-        self._orders.append(ToSupervisor(message))
+        self._orders.append(ToSupervisor(message, effect.reason))
 
     def on_exited(self, process: RunningActor, event: m.ActorExited, now: float) -> None:
         """A worker's process is gone, and so are its actors."""

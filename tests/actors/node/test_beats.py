@@ -6,9 +6,19 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.metadata.features import SUPPORTED
-from logeion.actors.node.machine.events import AnyEffect, Beat, DrainAsked, Drained, Elapsed, SendPing, Stop, Suspected
+from logeion.actors.node.machine.events import (
+    AnyEffect,
+    Beat,
+    DrainAsked,
+    Drained,
+    Elapsed,
+    Looked,
+    SendPing,
+    Stop,
+    Suspected,
+)
 from logeion.actors.node.machine.heartbeats import AGAIN_S, DETOUR_S, PATIENCE_S, Heartbeats
-from logeion.actors.node.machine.pings import LATE_S, ROUTINE_S, SUSPECT_S
+from logeion.actors.node.machine.pings import AT_WORK_S, LATE_S, LOOK_S, ROUTINE_S, SUSPECT_S
 
 from .host_world import GATEWAY, Host
 
@@ -266,6 +276,25 @@ def test_a_node_that_was_late_itself_gives_everybody_more_time(host: Host) -> No
     host.answer(SendPing(actor=LEADER, incarnation=incarnation))
     host.elapse(ROUTINE_S)
     assert not kills(host)
+
+
+@pytest.mark.parametrize(
+    ("states", "share", "seconds"),
+    [("R", 1.0, AT_WORK_S), ("SR", 0.05, 20 * AT_WORK_S), ("D", 0.0, AT_WORK_S), ("S", 0.1, AT_WORK_S), ("T", 0.0, 0)],
+    ids=["spins", "starved", "waits for the disk", "only its neighbours work", "stopped"],
+)
+def test_a_silent_actor_is_killed_once_its_process_has_had_the_time(
+    host: Host, states: str, share: float, seconds: float
+) -> None:
+    host.hung.add(LEADER)
+    incarnation, began = suspect(host, LEADER), host.now
+    while not kills(host) and host.now < began + seconds + 2:
+        host.elapse(LOOK_S)
+        ticks = round(100 * share * (host.now - began))
+        host.step(Looked(actor=LEADER, incarnation=incarnation, states=states, ticks=ticks))
+    assert seconds <= host.now - began < seconds + 1
+    [kill] = [message for message in host.to_supervisor if isinstance(message, Stop)]
+    assert kill.reason.startswith("no sign of life for")
 
 
 def test_one_that_will_not_die_is_reported(host: Host) -> None:

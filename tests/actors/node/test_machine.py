@@ -9,7 +9,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.metadata.image import ClusterCreated
-from logeion.actors.node.machine.events import AtWork, Greeted, Parted, Reported, Start, Stop, Tell
+from logeion.actors.node.machine.events import Greeted, Looked, Parted, Reported, Start, Stop, Tell
 from logeion.actors.node.machine.local import BACKOFF_MAX_S, FAILED_STARTS_MAX, OFFLINE_RETRY_S
 
 from .host_world import GATEWAY, Host
@@ -532,7 +532,7 @@ def test_exits_reported_twice_or_late_change_nothing(host: Host) -> None:
     host.settle()
     host.told.clear()
     host.step(m.ActorExited(actor=old.actor, incarnation=old.incarnation))
-    assert not host.node.step(AtWork(actor=old.actor, incarnation=old.incarnation), host.now)
+    assert not host.node.step(Looked(actor=old.actor, incarnation=old.incarnation, states="R", ticks=1), host.now)
     assert not host.told
     assert host.node.readiness.ready
 

@@ -110,3 +110,31 @@ def test_what_a_former_leader_has_acknowledged_is_waited_for(tmp_path: Path) -> 
         leader.log.close()
 
     asyncio.run(asyncio.wait_for(run(), 10))
+
+
+def test_the_time_of_reading_does_not_count_against_the_wait_for_a_commit(tmp_path: Path) -> None:
+    async def run() -> None:
+        leader = Leader(tmp_path, a_log(tmp_path / "offsets-0", watermark=1))
+        loop = asyncio.get_running_loop()
+        lane = await dial(loop, leader.listener.path)
+        clock, read = loop.time, []
+
+        def takes_a_minute(key: bytes, value: bytes | None) -> None:
+            read.append(value)
+            loop.time = lambda: clock() + 60.0
+
+        line = Line(System(loop).pacer, loop)
+        view = LogView(tmp_path / "offsets-0")
+        tail = Tail(lane, epoch=EPOCH, view=view, line=line, on_record=takes_a_minute, suspicion=Suspicion(loop))
+        reach = loop.create_task(tail.reach(3, 30.0))
+        while not leader.watches and not reach.done():
+            await asyncio.sleep(0.005)
+        leader.advance(3)
+        await reach
+        assert read == [b"0", b"1", b"2"]
+        tail.close()
+        lane.close()
+        leader.listener.close()
+        leader.log.close()
+
+    asyncio.run(asyncio.wait_for(run(), 100))

@@ -33,16 +33,23 @@ def test_one_that_sleeps_though_it_was_asked_hangs() -> None:
     assert HUNG_S <= found[0] <= HUNG_S + 2 * LOOK_S
 
 
-def test_one_that_computes_or_waits_for_a_cpu_or_a_disk_gets_ten_times_as_long() -> None:
+def test_one_that_computes_or_waits_for_a_disk_gets_ten_times_as_long() -> None:
     for look in (
         lambda now: Look("SS", int(100 * now)),
-        lambda now: Look("SR", 100),
+        lambda now: Look("SR", int(100 * now)),
         lambda now: Look("DS", 100),
-        lambda now: Look("TR", 100),
+        lambda now: Look("TR", int(100 * now)),
     ):
         found = watched(look)
         assert found is not None and "though the process runs" in found[1]
-        assert PATIENCE * HUNG_S <= found[0] <= PATIENCE * HUNG_S + LOOK_S
+        assert PATIENCE * HUNG_S <= found[0] <= PATIENCE * HUNG_S + 2 * LOOK_S
+
+
+def test_waiting_for_a_cpu_does_not_count() -> None:
+    assert watched(lambda now: Look("SR", 100), seconds=600.0) is None
+    a_tenth = watched(lambda now: Look("SR", int(10 * now)), seconds=600.0)
+    assert a_tenth is not None and abs(a_tenth[0] - 10 * PATIENCE * HUNG_S) < 1.0
+    assert DISK_MAX_S <= left(lambda now: Look("SR", int(now)))[0] <= DISK_MAX_S + 3.0
 
 
 def test_a_little_cpu_now_and_then_is_a_sign_that_it_comes_to_its_turn() -> None:

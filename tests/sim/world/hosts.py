@@ -13,7 +13,8 @@ from logeion.actors.settings.config import Config
 from logeion.actors.storage import identity
 from tests.sim.world.configs import DATA, config_of
 from tests.sim.world.disk import HostDisk, ProcessFiles
-from tests.sim.world.process import Process
+from tests.sim.world.engine import Violated
+from tests.sim.world.process import Process, throw
 from tests.sim.world.virtual_loop import AsyncProcess
 
 if TYPE_CHECKING:
@@ -95,6 +96,20 @@ class Host:
     def reached(self, name: str) -> Process | None:
         """The same, for another host."""
         return self.listening("node" if name == m.REPAIR else name) if self.serves_hosts else None
+
+    def worker_with(self, pid: int) -> Process | None:
+        """The worker that has this pid, in its Hello or in the Supervisor's list."""
+        for listed, actor in enumerate(self.incarnations, 1):
+            process = self.processes.get(actor)
+            if kind_of(actor) == "worker" and process is not None and pid in (listed, process.hello.pid):
+                return process
+        return None
+
+    def judge_kill(self, actor: str, incarnation: int) -> None:
+        """Where CPU is all that processes lack, Node kills only those that are stopped."""
+        process = self.processes.get(actor)
+        if self.world.settings.starves and process and process.hello.incarnation == incarnation and not process.frozen:
+            self.world.engine.after(0, throw, Violated(f"needless kill: {process.name} was only slow"))
 
     # The tree
 
@@ -190,6 +205,7 @@ class Host:
             return
         self.world.note(f"{process.name} is told to end" + " at once" * force)
         if force:
+            self.judge_kill(actor, incarnation)
             process.kill()
         else:
             process.run(process.terminate)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
 from logeion.actors.node.actor import NodeShell
-from logeion.actors.node.machine.events import AnyEvent, Bound, Greeted
+from logeion.actors.node.machine.events import AnyEffect, AnyEvent, Bound, Greeted, Stop
 from logeion.actors.node.machine.machine import NodeMachine
 from tests.sim.world.shells import ShellProcess, spec_of
 from tests.sim.world.system import SimSystem
@@ -43,6 +43,11 @@ class _Node(NodeShell):
     def open_cluster_port(self) -> Any:
         self.host.serves_hosts = True
         return NoPort(f"host-{self.spec.node}:9093")
+
+    def _do(self, effect: AnyEffect) -> None:
+        if isinstance(effect, Stop) and effect.force and not self._inspector.is_stopping(effect.actor):
+            self.host.judge_kill(effect.actor, effect.incarnation)
+        super()._do(effect)
 
     def _on_lane(self, lane: Any) -> None:
         """A simulated process has one socket. Other Nodes dial it only for repairs."""

@@ -33,6 +33,9 @@ class Process:
         self.hello = hello or Hello(actor=name, kind="client", node=self.host, pid=0)
         self.alive = True
         self.frozen = False
+        # Whether it waits for a CPU, and the CPU time that it has got while it was starved, in ticks.
+        self.starved = False
+        self.ticks = 0
         # Set for an actor in a worker.
         self.resident: SimResident | None = None
         # Whether a system call takes its time, and until when: what comes meanwhile has to wait.
@@ -59,7 +62,7 @@ class Process:
         """One step of this process; one that is stopped takes it when it goes on."""
         if not self.alive:
             return
-        if self.frozen or self.waits:
+        if self.frozen or self.waits or self.starved:
             self._inbox.append((what, arguments))
             return
         try:
@@ -90,7 +93,7 @@ class Process:
 
     def _catch_up(self) -> None:
         """Take what has come meanwhile, in its order."""
-        while self._inbox and self.alive and not self.frozen and not self.waits:
+        while self._inbox and self.alive and not (self.frozen or self.waits or self.starved):
             what, arguments = self._inbox.popleft()
             self.run(what, *arguments)
 
@@ -98,7 +101,7 @@ class Process:
         """An exception nobody caught ends the process; none of the product's may."""
         if isinstance(error, Violated):
             # A shell has caught a judge's verdict. The process would start again, and again.
-            self.engine.after(0, _throw, error)
+            self.engine.after(0, throw, error)
         self.world.crashed(self, "".join(traceback.format_exception(error)))
         self.die(1)
 
@@ -125,6 +128,18 @@ class Process:
 
     def on_closed(self, port: Port) -> None:
         """A lane that was dialled by another is closed."""
+
+    # CPU
+
+    def starve(self) -> None:
+        """It could run, but gets no CPU."""
+        self.starved = True
+
+    def schedule(self) -> None:
+        """It gets the CPU again."""
+        self.starved = False
+        self.ticks += 1
+        self._catch_up()
 
     # Ending
 
@@ -162,5 +177,5 @@ class Process:
             self.on.exited(self, status)
 
 
-def _throw(error: Exception) -> None:
+def throw(error: Exception) -> None:
     raise error

@@ -26,6 +26,7 @@ class SimResident:
         self.worker = worker
         self.process: Any = worker.world.make_actor(worker.on, spec, worker.hello.pid)
         self.process.resident = self
+        self.process.starved = worker.starved
         worker.on.processes[spec.actor] = self.process
 
     def stop(self) -> None:
@@ -70,6 +71,16 @@ class WorkerProcess(ShellProcess):
         super().thaw()
         for process in self.inside:
             process.thaw()
+
+    def starve(self) -> None:
+        for process in self.inside:
+            process.starve()
+        super().starve()
+
+    def schedule(self) -> None:
+        super().schedule()
+        for process in self.inside:
+            process.schedule()
 
     def die(self, status: int, *, power: bool = False) -> None:
         inside = self.inside if self.alive else []

@@ -81,6 +81,8 @@ class Settings(msgspec.Struct, kw_only=True):
     bad_disk: bool = False
     # A host, a disk or a process hangs, and writing must go on meanwhile.
     hangs: bool = False
+    # Workers and Nodes get little CPU, and none of them may be killed for it.
+    starves: bool = False
     disk_hung_ms: int = NodeSection().disk_hung_ms
     # The quorum's voters come and go, and their disks fail.
     moves_voters: bool = False

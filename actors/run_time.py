@@ -1,0 +1,25 @@
+"""How much time a watched process has had for its work. Time in which it waited for a CPU does not count. Pure."""
+
+from __future__ import annotations
+
+# The kernel's letters for a thread that runs or waits for a CPU, and for one that waits for a disk.
+RUNNABLE, DISK = "R", "D"
+# The unit of CPU time in ``host.activity``.
+TICK_S = 0.01
+
+
+class RunTime:
+    """Adds up the time between the looks at one process. While it is runnable, only the CPU time that it got counts."""
+
+    def __init__(self, now: float) -> None:
+        self.seconds: float = 0.0
+        self.looked: float = now
+        self._ticks = -1
+
+    def look(self, now: float, states: str, ticks: int, *, most_s: float) -> bool:
+        """Add the time since the last look, but at most ``most_s``. Returns whether the process is at work."""
+        used = max(0, ticks - self._ticks) if self._ticks >= 0 else 0
+        passed = min(now - self.looked, most_s)
+        self.seconds += min(passed, used * TICK_S) if RUNNABLE in states else passed
+        self.looked, self._ticks = now, ticks
+        return used > 0 or RUNNABLE in states or DISK in states
