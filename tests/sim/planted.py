@@ -378,7 +378,7 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     tiers.test_a_remote_segment_lists_a_transaction_that_was_aborted_segments_later: [
         Plant(tiering.later_aborts_unlisted, "T1: a reader", TIERS),
     ],
-    tiers.test_an_unclean_leader_sets_the_other_history_aside_though_its_own_log_is_longer: [
+    partial(tiers.test_an_unclean_leader_sets_the_other_history_aside_though_its_own_log_is_longer, None): [
         Plant(tiering.histories_not_compared, "S2: .* the committed batch", TIERS_UNCLEAN),
     ],
     tiers.test_a_follower_sends_its_reader_back_for_remote_records_and_when_it_is_cut_off: [
