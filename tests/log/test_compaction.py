@@ -187,3 +187,36 @@ def test_compact_and_delete_together_remove_old_segments_too() -> None:
     log.apply_retention(NOW)
     assert records_of(log) == {1: b"b"}
     assert log.start_offset == 1
+
+
+def _snapshots(disk: MemoryDisk) -> dict[int, str]:
+    return {int(name[-29:-9]): name for name in disk.names if name.endswith(".snapshot")}
+
+
+def _with_a_producer_in_each_segment(disk: MemoryDisk) -> Log:
+    log = _log(disk)
+    for number in range(20):
+        append(log, b"v", key=b"x", producer=(number, 0, 0))
+        settle(log)
+    return log
+
+
+def test_the_producer_snapshots_of_merged_segments_are_removed() -> None:
+    disk = MemoryDisk()
+    log = _with_a_producer_in_each_segment(disk)
+    compact(log, NOW)
+    assert 2 < len(log.segments) < 10
+    assert sorted(_snapshots(disk)) == log.snapshots.offsets == list(log.segments)[1:]
+
+
+def test_a_start_removes_the_snapshots_that_a_compaction_has_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    disk = MemoryDisk()
+    log = _with_a_producer_in_each_segment(disk)
+    monkeypatch.setattr("logeion.log.cleaner.compaction.drop_merged", lambda *arguments: None)
+    compact(log, NOW)
+    append(log, b"v", key=b"x", producer=(20, 0, 0))
+    log.close()
+    assert len(_snapshots(disk)) == 21
+    again = _log(disk)
+    assert sorted(_snapshots(disk)) == [*list(again.segments)[1:], again.end_offset]
+    assert len(again.producers) == 21

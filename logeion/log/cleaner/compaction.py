@@ -9,6 +9,7 @@ leaves either the old segments or the new one:
    renamed to ``.log.swap``: from this rename on the new segment counts.
 2. The new log replaces that of the first old segment, then the new indexes do. The other old segments are removed.
 3. ``.log.swap`` is removed. While it exists, each start repeats steps 2 and 3.
+4. The producer snapshots of the removed segments are removed. Each start does that too.
 
 A reader never misses a record: the new segment is in place before the old ones are removed.
 
@@ -34,6 +35,7 @@ from ..formats import checkpoints, names
 from ..formats import index as indexes
 from ..log import Log
 from ..reading.lookup import read_batch
+from ..restart.snapshots import drop_merged
 from ..steps import Steps, T
 from .compacted_batch import emptied, map_keys, rebuilt, thinned
 from .compacted_transactions import CompactedTransactions
@@ -354,6 +356,7 @@ class _Cleaner:
         # ``finish_swap`` removes old segments only up to the last offset kept. Later ones have no record left.
         log.segment_files.replace(self._group, new)
         log.watermark.forget_positions()
+        drop_merged(store, log.snapshots.offsets, log.segments)
 
     def discard(self) -> None:
         """Close and remove an unfinished output file."""

@@ -35,6 +35,7 @@ from ..formats import index as indexes
 from ..formats.epochs import EpochCache
 from ..formats.tier_state import TierState
 from .replay import Replayed, replay
+from .snapshots import drop_merged
 from .tier import restore_snapshot, with_remote_epochs
 
 
@@ -144,6 +145,8 @@ class Recovery:
             epochs = with_remote_epochs(epochs, tier, log_start)
             restore_snapshot(store, tier, first, snapshots)
         replayed = replay(store, segments, snapshots, next_offset, state.high_watermark if state else 0, self._now_ms)
+        # A crash in a compaction leaves such snapshots, as earlier releases did. The replay has checked the newest one.
+        drop_merged(store, snapshots, segments)
         return Recovered(
             segments=segments,
             next_offset=next_offset,

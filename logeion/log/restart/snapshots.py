@@ -64,3 +64,14 @@ class Snapshots:
 
     def _remove(self, offset: int) -> None:
         self._store.unlink(names.stem(offset) + names.SNAPSHOT)
+
+
+def drop_merged(store: Store, offsets: list[int], bases: Container[int]) -> None:
+    """Remove the snapshots at which no segment begins any more, from ``offsets`` too. Raises ``StorageError``.
+
+    The newest one stays, because a start replays from it. A truncation replays from the base of its segment.
+    """
+    for offset in offsets[:-1]:
+        if offset not in bases:
+            offsets.remove(offset)
+            store.unlink(names.stem(offset) + names.SNAPSHOT)
