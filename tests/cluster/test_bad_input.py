@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import re
+import resource
 import socket
 import ssl
 import struct
@@ -453,6 +454,24 @@ def test_one_address_cannot_take_all_connections(tmp_path: Path) -> None:
         assert sum(served(sock) for sock in mine) == 20
         others = [stack.enter_context(connect(broker, source="127.0.0.2")) for _ in range(15)]
         assert sum(served(sock) for sock in others) == 10
+
+
+@pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="needs prlimit")
+def test_idle_connections_leave_files_for_connected_clients(tmp_path: Path) -> None:
+    settings = tmp_path / "logeion.toml"
+    settings.write_text("[node]\ngateways = 1\n")
+    with (
+        running_broker(tmp_path, "--config", str(settings)) as broker,
+        wire_client.WireClient(broker.bootstrap) as client,
+    ):
+        client.create("orders", 10)
+        resource.prlimit(broker.pid_of("gateway"), resource.RLIMIT_NOFILE, (256, 256))
+        with contextlib.ExitStack() as stack:
+            accepted = sum(served(stack.enter_context(connect(broker))) for _ in range(260))
+            assert 90 <= accepted < 96
+            assert [client.produce("orders", partition) for partition in range(10)] == [0] * 10
+        until(broker.serves, 30, "room for a new connection")
+    assert broker.log.read_text().count("limit of 256 open files") == 1
 
 
 @pytest.mark.second_tier

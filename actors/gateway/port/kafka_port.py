@@ -12,6 +12,7 @@ from ...settings.config import show_address
 from ...settings.listeners import ANONYMOUS, Listener
 from ...settings.resources import ip_of, limits_by_address
 from ..core.log_limit import LogLimit
+from ..core.open_files import file_shares
 from ..core.rights import EVERYTHING
 from .clients import Clients
 from .connection import Connection
@@ -41,6 +42,8 @@ class Port:
         self._sockets = sockets
         self._node = clients.limits
         self.connections: set[Connection] = set()
+        # The clients' sockets in this process, also those that wait for a claim or are in their handshakes.
+        self._held = 0
         self._refuses_until = 0.0
         self._log_limit = LogLimit(cluster.loop.time)
         self._authentication: Authentication | None = None
@@ -92,20 +95,37 @@ class Port:
             most_each = limits_by_address(overrides).get(ip_of(host), most_each)
         if self._node.count(CONNECTIONS) >= most or self._node.count(host) >= most_each:
             self._too_many(sock, host)
-        elif self._cluster.loop.time() < self._refuses_until or self._too_fast(host):
+        elif self._cluster.loop.time() < self._refuses_until or self._lacks_files() or self._too_fast(host):
             sock.close()
         else:
+            self._held += 1
             # During its handshakes a client counts only for its address.
             limits = {host: most_each, CONNECTIONS: most} if listener.protocol == "PLAINTEXT" else {host: most_each}
             self._node.claim(limits, partial(self._open, listener, sock, peer))
 
     def _too_many(self, sock: socket.socket, host: str) -> None:
         counts = self._node.count(CONNECTIONS), self._node.count(host)
-        log.warning("connection from %s refused: %d connections are open, %d of them from this address", host, *counts)
+        if self._log_limit.due(host, "too many"):
+            log.warning("connection from %s refused: %d connections are open, %d from this address", host, *counts)
         sock.close()
+
+    def _lacks_files(self) -> bool:
+        """Whether a further connection would take a file that logs and connected clients may need."""
+        shares = file_shares()
+        if self._held < shares.connections:
+            return False
+        if self._log_limit.due("", "open files"):
+            log.warning(
+                "new connections are refused: this gateway has %d, the most that its limit of %d open files allows; "
+                "raise the hard limit (LimitNOFILE in systemd, --ulimit in Docker), and restart the node",
+                self._held,
+                shares.limit,
+            )
+        return True
 
     def _open(self, listener: Listener, sock: socket.socket, peer: tuple[str, int], granted: bool) -> None:
         if not granted:
+            self._held -= 1
             self._too_many(sock, peer[0])
         elif listener.protocol == "PLAINTEXT":
             self.connections.add(Connection(self._clients, sock, peer, self._ended))
@@ -134,6 +154,7 @@ class Port:
         connection = Connection(self._clients, sock, peer, self._ended, client.principal or ANONYMOUS, local=local)
         if client.principal is None:
             connection.rights = EVERYTHING
+        self._held += 1
         self._node.add(client.host, 1)
         self._node.add(CONNECTIONS, 1)
         self.connections.add(connection)
@@ -159,6 +180,7 @@ class Port:
         host = connection.peer[0]
         if connection.complaint and self._log_limit.due(host, connection.complaint):
             log.warning("a client at %s was refused: %s", show_address(*connection.peer), connection.complaint)
+        self._held -= 1
         self._node.add(host, -1)
 
     def _sweep(self) -> None:

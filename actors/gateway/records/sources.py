@@ -8,7 +8,6 @@ If that file cannot tell, it asks the leader.
 from __future__ import annotations
 
 import asyncio
-import resource
 from collections import OrderedDict
 from collections.abc import Callable
 from enum import Enum
@@ -23,6 +22,7 @@ from ...storage.bell import BellReader, salt_of, slot_of, stamp_of
 from ...storage.leader_state import StateReader
 from ...storage.remote_view import RemoteReads, RemoteView
 from ..core.cluster_view import ClusterView
+from ..core.open_files import file_shares
 from .leader_lane import LeaderLane
 from .tails import BATCH_MAX, REFILL_MAX, Tail, Tails
 from .wait_lists import WaitList
@@ -57,7 +57,10 @@ class Sources:
 
     def __init__(self, cluster: ClusterView) -> None:
         self.cluster: ClusterView = cluster
-        self.descriptors: Descriptors = Descriptors(cluster.system.files, later=cluster.loop.call_later)
+        shares = file_shares()
+        self.descriptors: Descriptors = Descriptors(
+            cluster.system.files, limit=shares.logs, later=cluster.loop.call_later
+        )
         self.bell: BellReader = BellReader(cluster.system.files, cluster.data_dir / "run", cluster.system.chance)
         self.tails: Tails = Tails(cluster.loop.call_later)
         self.remote: RemoteReads = RemoteReads(cluster.system, cluster.data_dir / "run")
@@ -66,7 +69,7 @@ class Sources:
         self.live: dict[int, dict[Source, None]] = {}
         # The sources that may have their leader's state file open, the oldest first. Clients need descriptors too.
         self.open_states: OrderedDict[Source, None] = OrderedDict()
-        self.open_states_max: int = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2
+        self.open_states_max: int = shares.states
 
     def listen(self) -> None:
         """After this call, each source that is live has all that any client knew to be committed before it."""
