@@ -20,7 +20,7 @@ from logeion.tiering.stores import ObjectStore
 from ..lanes import cluster_port
 from ..lanes.cluster_tls import ClusterTls
 from ..lanes.handshake import key_of
-from ..lanes.lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, dial, lane_over
+from ..lanes.lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, dial, lane_over, run_as
 from ..lanes.lane_table import LaneTable
 from ..lanes.stream import FrameStream
 from ..lanes.tls_stream import stream_over
@@ -28,6 +28,7 @@ from ..settings.config import Config
 from . import reserve
 from .large_files import LargeFiles
 from .pacer import Pacer
+from .shared_metadata import SharedMetadata
 
 # All actors share this generator, which has no state but takes 2.5 KB.
 _chance = random.SystemRandom()
@@ -139,6 +140,15 @@ class System:
     def pacer(self) -> Pacer:
         """The turns for long work. The actors of a worker share one pacer."""
         return Pacer(self.loop, self.threads)
+
+    @cached_property
+    def metadata(self) -> SharedMetadata:
+        """The image of the metadata. The actors of a worker share one."""
+        return SharedMetadata(self.loop, self.pacer, self.dial)
+
+    def enter(self, callback: Callable[[], None]) -> None:
+        """Run the callback as this system's actor: now, or when its pause ends. An exception is the actor's."""
+        run_as(self.loop, callback)
 
     def tree(self) -> str:
         """The id of the Supervisor that this process runs under. The id changes with each start of the node."""

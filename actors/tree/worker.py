@@ -182,7 +182,12 @@ class WorkerShell(Shell):
             on_hung=self._hangs,
         )
 
+    def share_metadata(self, system: System) -> None:
+        """Let the actor of this system read the worker's image of the metadata, until ``ended``."""
+        system.metadata = self.system.metadata
+
     def _make(self, spec: ActorSpec, system: System) -> Shell:
+        self.share_metadata(system)
         shared = Shared(self._syncs, self._open_logs, self._rounds)
         match spec:
             case LeaderSpec():
@@ -209,6 +214,7 @@ class WorkerShell(Shell):
         spec = resident.spec
         del self.residents[spec.actor]
         self._paused.discard(resident)
+        self.system.metadata.end(resident.loop)
         restarts = self._restarts.pop(spec.actor, 0) + 1
         self._tell(m.ActorExited(actor=spec.actor, incarnation=spec.incarnation, restarts=restarts, status=status))
         log.log(

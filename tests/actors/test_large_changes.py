@@ -17,7 +17,6 @@ from logeion.actors.lanes.metadata_lane import pack_records
 from logeion.actors.metadata.image import TopicCreated
 from logeion.actors.metadata.security import Acl, AclChanged
 from logeion.actors.rules import topic_patterns
-from logeion.actors.runtime.topics import Topics
 from logeion.actors.settings.config import Config
 from logeion.wire.batch import read_header
 from logeion.wire.records import batch_records
@@ -30,7 +29,7 @@ async def test_many_acls_are_applied_in_steps_and_before_the_next_commit(tmp_pat
     gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
     gateway.cluster.system.pacer.turn_s = 0
     acls = [AclChanged(acl=Acl(2, 3, f"t{number}", "User:u", "*", 3, 3)) for number in range(1_000)]
-    topics = Topics(gateway.cluster.system, tmp_path, lambda: None)
+    topics = gateway.cluster.system.metadata
     for take, follower in ((Dialler(gateway, tmp_path)._take, gateway.cluster), (topics._take, topics)):
         take(m.Committed(offset=0, next_offset=1_000, records=acls))
         take(m.Committed(offset=1_000, next_offset=1_001, records=[AclChanged(acl=acls[-1].acl, removed=True)]))
@@ -50,7 +49,7 @@ async def test_a_large_topic_is_decoded_in_steps_and_shown_whole(tmp_path: Path,
     message = pack_records(m.Committed(offset=0, next_offset=len(records), records=records, snapshot=snapshot))
     message = m.decode(m.encode(message))
     assert len(message.records) == 500 and len(message.packed) == 3
-    topics = Topics(gateway.cluster.system, tmp_path, lambda: None)
+    topics = gateway.cluster.system.metadata
     topics._take(message)
     Dialler(gateway, tmp_path)._take(message)
     seen = []

@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
+import weakref
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.lanes.stream import Frame
-from logeion.actors.runtime import topics as module
+from logeion.actors.runtime import shared_metadata as module
+from logeion.actors.runtime.shell import Shell
 from logeion.actors.runtime.system import System
 from logeion.actors.runtime.topics import Topics
+from logeion.actors.tree.worker import WorkerShell
 from tests.actors.gateway.gateway_world import RECORDS
+from tests.actors.tree.test_worker import start, worker_in
 
 
 class Controller:
@@ -95,3 +102,78 @@ def test_a_snapshot_that_leads_back_makes_no_topic_disappear(tmp_path: Path) -> 
         controller.listener.close()
 
     asyncio.run(asyncio.wait_for(run(), 10))
+
+
+class Reader(Shell):
+    """An actor that notes how far the metadata was applied at each change."""
+
+    tells_node = False
+
+    async def start(self) -> None:
+        self.told: list[int] = []
+        self.crashes = False
+        self.topics = Topics(self.system, Path(self.spec.data_dir), self._changed)
+        self.topics.start()
+
+    def _changed(self) -> None:
+        assert asyncio.get_running_loop() is self.loop and not self.crashes
+        self.told.append(self.topics.applied)
+
+
+async def until(condition: Callable[[], object]) -> None:
+    async with asyncio.timeout(30):
+        while not condition():
+            await asyncio.sleep(0.002)
+
+
+async def reader_in(worker: WorkerShell, incarnation: int) -> Any:
+    resident = worker.residents[start(worker, incarnation)]
+    await until(lambda: resident.serves)
+    return resident.shell
+
+
+@pytest.mark.anyio
+async def test_the_actors_of_a_worker_share_one_image_and_none_harms_another(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Reader)
+    controller, worker, end = Controller(tmp_path), worker_in(tmp_path), len(RECORDS)
+    controller.end = controller.committed = end - 2
+    crashing, paused, other = [await reader_in(worker, number) for number in (1, 2, 3)]
+    await until(lambda: crashing.told and paused.told and other.told)
+    assert len(controller.lanes) == 1 and paused.topics.partitions is other.topics.partitions
+
+    crashing.crashes = True
+    paused.loop.pause()
+    controller.learn(end - 1)
+    controller.learn(end)
+    await until(lambda: len(other.told) == 3 and len(worker.residents) == 2)
+    assert other.told == [end - 2, end - 1, end] and paused.told == [end - 2]
+    paused.loop.resume()
+    assert paused.told == [end - 2, end]
+
+    # A new one, because pytest keeps the traceback of the crash, and with it the readers of that moment.
+    ended = weakref.ref((await reader_in(worker, 4)).topics)
+    await until(lambda: ended().known.is_set())
+    worker.residents["partition/orders-4"].crash()
+    await until(lambda: gc.collect() >= 0 and ended() is None)
+    controller.listener.close()
+
+
+@pytest.mark.anyio
+async def test_a_later_actor_does_not_trust_an_image_that_has_fallen_behind(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Reader)
+    controller, worker, end = Controller(tmp_path), worker_in(tmp_path), len(RECORDS)
+    controller.end = controller.committed = end - 2
+    first = await reader_in(worker, 1)
+    await until(lambda: first.told)
+    controller.committed = end
+    later = await reader_in(worker, 2)
+    await until(lambda: controller.asked == 2)
+    controller.learn(end - 1)
+    controller.learn(end)
+    await until(lambda: later.told)
+    assert later.told == [end]
+    controller.listener.close()

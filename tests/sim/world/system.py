@@ -51,6 +51,9 @@ class SimSystem(System):
     def new_id(self) -> str:
         return self.process.world.fresh_id()
 
+    def enter(self, callback: Callable[[], None]) -> None:
+        self.process.run(callback)
+
     def tree(self) -> str:
         return str(self.on.tree)
 

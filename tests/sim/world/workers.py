@@ -27,6 +27,8 @@ class SimResident:
         self.process: Any = worker.world.make_actor(worker.on, spec, worker.hello.pid)
         self.process.resident = self
         self.process.starved = worker.starved
+        self.loop = self.process.loop
+        worker.shell.share_metadata(self.process.shell.system)
         worker.on.processes[spec.actor] = self.process
 
     def stop(self) -> None:

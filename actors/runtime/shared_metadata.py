@@ -1,0 +1,134 @@
+"""One image of the metadata for all actors of a worker. Each actor reads it through its own ``topics.Topics``.
+
+The lane and the image belong to the process, so an actor that crashes or is paused holds up no other actor.
+
+A topic that is missing in the image counts as deleted, and positions in it are removed. So an actor must not use the
+image before it is certain that the image is not just old: this host's Controller may have started a moment ago, or be
+cut off. The quorum's leader says how far the log is committed. It is asked anew for each actor that begins to read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import cached_property, partial
+from itertools import islice
+from pathlib import Path
+
+from logeion.log.steps import Steps
+
+from ..lanes.lane import Lane, LaneError
+from ..lanes.metadata_lane import MetadataLane, records_of
+from ..messages import AnyMessage, Committed, DescribeQuorum, QuorumDescribed
+from ..metadata.image import MetadataImage
+from .pacer import Line, Pacer
+
+# The longest pause between two attempts to dial the Controller.
+LONGEST_S = 0.2
+# How long the leader of the quorum may take to say how far the log is committed, and when it is asked again.
+COMMITTED_S, COMMITTED_AGAIN_S = 10.0, 0.2
+
+
+@dataclass(slots=True, eq=False)
+class _Reader:
+    notify: Callable[[], None]
+    # How far the log was committed after this reader began; None until the quorum's leader has said so.
+    committed: int | None = None
+
+
+class SharedMetadata:
+    """Follows the Controller from its first reader on, on the loop of the process."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, pacer: Pacer, dial: Callable[..., Awaitable[Lane]]) -> None:
+        self.image: MetadataImage = MetadataImage(indexed=False)
+        self.applied: int = 0
+        """The offset of the metadata log below which the image has all records."""
+        # The records between ``applied`` and this offset wait in the line.
+        self._heard = 0
+        self._known_end = 0
+        self._loop = loop
+        self._dial = dial
+        self._line = Line(pacer, loop)
+        self._lane: MetadataLane | None = None
+        self._readers: dict[asyncio.AbstractEventLoop, list[_Reader]] = {}
+        self._asking = False
+
+    @cached_property
+    def partitions(self) -> dict[str, tuple[str, int]]:
+        """Name to (id, number of partitions) of every topic that is not internal. No reader may change it."""
+        return {
+            topic.name: (topic.topic_id, len(topic.partitions))
+            for topic in self.image.topics.values()
+            if not topic.internal
+        }
+
+    def follow(self, path: Path) -> None:
+        """Begin to follow the Controller at this socket; the second time does nothing."""
+        if self._lane is None:
+            self._lane = MetadataLane(
+                self._loop,
+                partial(self._dial, path),
+                image=lambda: self.image,
+                applied=lambda: self._heard,
+                take=self._take,
+                on_open=lambda lane: self._ask_committed(),
+                longest_s=LONGEST_S,
+                packed=True,
+            )
+
+    def add_reader(self, loop: asyncio.AbstractEventLoop, notify: Callable[[], None]) -> None:
+        """Call ``notify`` once the image is certain for the actor of this loop, and then after each change."""
+        self._readers.setdefault(loop, []).append(_Reader(notify))
+        self._loop.call_soon(self._ask_committed)
+
+    def end(self, loop: asyncio.AbstractEventLoop) -> None:
+        """The actor of this loop has ended: forget it."""
+        self._readers.pop(loop, None)
+
+    def _all_readers(self) -> list[_Reader]:
+        return [reader for readers in self._readers.values() for reader in readers]
+
+    def _ask_committed(self) -> None:
+        """One question at a time. Its answer holds only for the readers that began before it was asked."""
+        lane = self._lane.lane if self._lane is not None else None
+        if self._asking or lane is None or lane.closed:
+            return
+        waiting = [reader for reader in self._all_readers() if reader.committed is None]
+
+        def on_reply(reply: AnyMessage | LaneError) -> None:
+            self._asking = False
+            if isinstance(reply, QuorumDescribed):
+                for reader in waiting:
+                    reader.committed = reply.committed
+                self._line.keep_up(self._notify(waiting))
+                self._ask_committed()
+            else:
+                self._loop.call_later(COMMITTED_AGAIN_S, self._ask_committed)
+
+        if waiting:
+            self._asking = True
+            lane.call(DescribeQuorum(), on_reply=on_reply, timeout_s=COMMITTED_S)
+
+    def _take(self, message: Committed) -> None:
+        self._heard = max(self._heard, message.next_offset)
+        self._line.keep_up(self._apply(message))
+
+    def _apply(self, message: Committed) -> Steps[None]:
+        if message.known_end >= 0:
+            self._known_end = message.known_end
+        image = self.image.restored(()) if message.snapshot else self.image
+        for record in islice(records_of(message), 0 if message.snapshot else self.applied - message.offset, None):
+            image.apply(record)
+            yield None
+        self.image = image
+        self.applied = max(self.applied, message.next_offset)
+        vars(self).pop("partitions", None)
+        yield from self._notify(self._all_readers())
+
+    def _notify(self, readers: list[_Reader]) -> Steps[None]:
+        """A job of the line, so that the readers see the image between two commits."""
+        for reader in readers:
+            if reader.committed is not None and self.applied >= max(self._known_end, reader.committed):
+                reader.notify()
+                yield None
