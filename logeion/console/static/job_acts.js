@@ -12,7 +12,7 @@ function order(verb, name, intro, form = {}) {
     command: (logeion) => logeion(`program ${word}`, [name]),
     async send(values) {
       await post(`job/${word}`, { name, ...values });
-      return `Sent the command to ${word} ${name}.`;
+      return `Sent "${word}" to ${name}.`;
     },
     ...form,
   });
