@@ -232,16 +232,16 @@ def test_health_tells_of_a_node_that_is_away_and_of_what_it_costs(cluster: Clust
     cluster.wait_healthy()
     assert logeion(cluster, "cluster", "health", "--wait", "20").returncode == 0
 
-    def one_controller() -> list[dict[str, float]] | None:
-        """The nodes are asked in turn, and an election may come in between."""
+    def one_leader_each() -> list[dict[str, float]] | None:
+        """The nodes are asked in turn. An election, or the return of a preferred leader, may come in between."""
         told = [metrics(cluster, node) for node in cluster.nodes]
         active = sum(row["kafka_controller_kafkacontroller_activecontrollercount"] for row in told)
-        return told if active == 1 else None
+        led = sum(row["kafka_server_replicamanager_leadercount"] for row in told)
+        replicas = sum(row["kafka_server_replicamanager_partitioncount"] for row in told)
+        return told if active == 1 and replicas == 3 * led else None
 
-    told = until(one_controller, 30, "one active controller")
+    told = until(one_leader_each, 30, "one active controller, and one leader for each three replicas")
     assert sum(row["kafka_server_replicamanager_underreplicatedpartitions"] for row in told) == 0
-    led = sum(row["kafka_server_replicamanager_leadercount"] for row in told)
-    assert led == sum(row["kafka_server_replicamanager_partitioncount"] for row in told) / 3
     victim = 3
     cluster.pause_node(victim)
     try:
