@@ -122,6 +122,7 @@ class TestACompiledWheel:
         assert "from the cache" in compiled(tmp_path, XDG_CACHE_HOME=str(wheel.parent.parent / "cache"))
         assert loaded(tmp_path) == COMPILED
 
+    @pytest.mark.release
     def test_is_compiled_from_c_again_only_if_the_c_files_or_the_flags_differ(self, wheel, tmp_path):
         shutil.copytree(wheel.parent.parent / "cache", unpacked(wheel, tmp_path) / "cache")
         cold = tmp_path / "logeion/actors/cold.py"
@@ -130,6 +131,7 @@ class TestACompiledWheel:
         assert "C files" in compiled(tmp_path, CFLAGS="-O0 -g")
         assert compiled(tmp_path) == CACHED
 
+    @pytest.mark.release
     def test_is_replaced_by_two_builds_at_once_beside_a_process_that_runs_it(self, wheel, tmp_path):
         script = f"{LOAD}; {CALL}; input(); {CALL}"
         command, cold = [sys.executable, "-BSuc", script], unpacked(wheel, tmp_path) / "logeion/actors/cold.py"
