@@ -8,9 +8,9 @@ import pytest
 
 from tests.sim.cluster_world import MOVING, Report, chunks, run_chunk, run_seed, trace_of, worlds_with
 
-# Sixteen of each class.
-SEEDS = 256
-# One class has all faults of voters, and sixteen of its seeds may draw one of these only once.
+# Eight of each class. `make sim` runs thousands.
+SEEDS = 128
+# One class has all faults of voters, and a few of its seeds may draw one of these only once.
 MORE_OF_VOTERS = 32
 # Some faults come in bursts, from few seeds. Further seeds run until each fault has come often enough.
 FURTHER_MAX = 512
