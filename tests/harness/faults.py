@@ -172,7 +172,10 @@ class Faults:
     def _order(self, order: Order) -> Injected:
         """As ``logeion chaos`` does it."""
         began = time.monotonic()
-        refusal = steer(self.cluster.folder_of(self.chance.choice(self.cluster.nodes)), order, FOUND_S)
+        folder = self.cluster.folder_of(self.chance.choice(self.cluster.nodes))
+        # This node, or the target, may still be starting after the fault before.
+        while (refusal := steer(folder, order, FOUND_S)) and time.monotonic() < began + FOUND_S:
+            time.sleep(0.1)
         assert not refusal, refusal
         return Injected(began, None, note=f"node {' '.join(order.targets)}")
 
