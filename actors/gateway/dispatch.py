@@ -12,6 +12,8 @@ from typing import Any, NamedTuple
 
 from logeion.wire.apis import APIS
 
+from ..runtime.cluster_view import ClusterView
+from ..runtime.rights import ALTER, ALTER_CONFIGS, DESCRIBE, DESCRIBE_CONFIGS, READ, WRITE
 from .access import cluster_refusals as refusals
 from .access import group_rules, queue_rules, topic_rules, transaction_rules
 from .access.acls import create_acls, delete_acls, describe_acls
@@ -28,8 +30,6 @@ from .admin.quorum import add_raft_voter, describe_quorum, remove_raft_voter, un
 from .admin.tiers import describe_tiers
 from .admin.topics import create_partitions, create_topics, delete_topics
 from .admin.topics_metadata import describe_topic_partitions, metadata
-from .core.cluster_view import ClusterView
-from .core.rights import ALTER, ALTER_CONFIGS, DESCRIBE, DESCRIBE_CONFIGS, READ, WRITE
 from .groups.admin import consumer_group_describe, delete_groups, describe_groups, list_groups
 from .groups.membership import consumer_group_heartbeat, heartbeat, join_group, leave_group, sync_group
 from .groups.offsets import offset_commit, offset_delete, offset_fetch

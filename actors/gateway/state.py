@@ -6,9 +6,9 @@ import asyncio
 from pathlib import Path
 
 from ..metadata.image import MetadataRecord
+from ..runtime.cluster_view import ClusterView
 from ..runtime.system import System
 from ..settings.config import Config
-from .core.cluster_view import ClusterView
 from .dispatch import api_rows, served
 from .groups.routing import Groups
 from .port.clients import Clients

@@ -14,13 +14,13 @@ from msgspec.structs import replace
 from logeion.wire.errors import InvalidRequestError, KafkaError, RequestTimedOutError
 
 from .. import messages as m
-from ..gateway.core.cluster_view import ClusterView
 from ..gateway.core.lane_errors import MIRROR, as_kafka
 from ..gateway.core.requests import Deadline, until_applied
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, socket_path
 from ..lanes.stream import Frame
 from ..node.monitor.peers import Peers
+from ..runtime.cluster_view import ClusterView
 from ..runtime.shell import Shell
 from . import promotion, shares
 from .service import REPORT_S, Mirrors

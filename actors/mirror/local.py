@@ -17,12 +17,12 @@ from logeion.wire.errors import ConfigError, KafkaError, LogeionError
 from logeion.wire.mirrors import PAUSED, RUNNING, MirrorDescription, PartitionStatus
 
 from .. import messages as m
-from ..gateway.core.cluster_view import ClusterView
 from ..gateway.core.requests import Deadline, ask_applied
 from ..metadata.features import MIRROR_OPTIONS, all_support
 from ..metadata.mirrors import CopyProgress, MirrorChanged, MirrorStop
 from ..node.admin.connections import UserCluster
 from ..node.monitor.peers import Peers
+from ..runtime.cluster_view import ClusterView
 from . import shares, starts
 from .copier import Copier, source_error
 from .ends import Place, ends_of

@@ -9,10 +9,10 @@ from logeion.wire.errors import RequestTimedOutError
 from logeion.wire.mirrors import PROMOTED, MirrorDescription
 
 from .. import messages as m
-from ..gateway.core.cluster_view import ClusterView
 from ..lanes.kept_lane import raise_errors
 from ..node.monitor.peers import Peers
 from ..rules.mirrors import mirror_named
+from ..runtime.cluster_view import ClusterView
 from . import shares
 from .local import LocalMirror
 from .memory import Memory

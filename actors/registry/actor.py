@@ -9,13 +9,13 @@ from pathlib import Path
 from logeion.wire.errors import InvalidRequestError, LogeionError, RequestTimedOutError
 
 from .. import messages as m
-from ..gateway.core.cluster_view import ClusterView
-from ..gateway.core.rights import EVERYTHING, Rights
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, socket_path
 from ..lanes.stream import Frame
 from ..lanes.tls import registry_context
 from ..node.http.server import HttpPort
+from ..runtime.cluster_view import ClusterView
+from ..runtime.rights import EVERYTHING, Rights
 from ..runtime.shell import Shell
 from . import console, rest
 from .checkers import Checkers

@@ -17,7 +17,7 @@ from logeion.schemas.errors import shortened
 from logeion.schemas.limits import REFERENCES_MAX, check_size, is_deeper
 from logeion.wire.acls import Operation
 
-from ..gateway.core.rights import CLUSTER, DESCRIBE, EVERYTHING, TOPIC, Rights
+from ..runtime.rights import CLUSTER, DESCRIBE, EVERYTHING, TOPIC, Rights
 from .errors import Code, RegistryError
 from .records import ID_MAX, Content, SchemaFields
 from .store import CONTEXT, LATEST

@@ -8,7 +8,7 @@ from logeion.schemas import PayloadError
 from logeion.schemas.framing import Framed, unframe
 
 from .. import messages as m
-from ..gateway.core.rights import Rights
+from ..runtime.rights import Rights
 from .calls import may_read
 from .checkers import Checkers
 from .errors import Code, RegistryError

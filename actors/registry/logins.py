@@ -12,12 +12,12 @@ import logging
 from logeion.wire.errors import SaslAuthenticationFailedError
 from logeion.wire.sasl import OAUTHBEARER
 
-from ..gateway.core.cluster_view import ClusterView
-from ..gateway.core.log_limit import LogLimit
-from ..gateway.core.rights import Rights
 from ..gateway.port.identities import Identities
 from ..gateway.port.sasl_session import REFUSAL_DELAY_S
 from ..gateway.port.subjects import subject_of, user_of
+from ..runtime.cluster_view import ClusterView
+from ..runtime.log_limit import LogLimit
+from ..runtime.rights import Rights
 from ..settings.listeners import ANONYMOUS
 from .errors import Code, RegistryError
 

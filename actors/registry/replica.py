@@ -14,11 +14,11 @@ from logeion.wire import errors
 from logeion.wire.copies import MARK
 
 from .. import messages as m
-from ..gateway.core.cluster_view import ClusterView
 from ..gateway.core.requests import Deadline, ask_through, until_applied
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import LaneError, RefusedError
 from ..rules.schemas_topic import SCHEMAS_TOPIC
+from ..runtime.cluster_view import ClusterView
 from ..runtime.leader_lanes import Route
 from .changes import Change
 from .errors import Code, RegistryError

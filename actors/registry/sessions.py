@@ -27,11 +27,11 @@ from logeion.wire.records import Record as LogRecord
 from logeion.wire.records import batch_records, build_batch
 
 from .. import messages as m
-from ..gateway.core.cluster_view import ClusterView
 from ..gateway.core.lane_errors import checked
 from ..lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, RefusedError
 from ..lanes.lookups import to_node
 from ..rules.schemas_topic import SCHEMAS_TOPIC
+from ..runtime.cluster_view import ClusterView
 from ..runtime.leader_lanes import Route, dial_leader
 from ..runtime.pacer import Line
 from ..storage.state_log import append_of

@@ -8,9 +8,9 @@ from pathlib import Path
 from logeion.wire.errors import InvalidRequestError
 
 from .. import messages as m
-from ..gateway.core.cluster_view import ClusterView
 from ..lanes.lane import Lane, socket_path
 from ..lanes.stream import Frame
+from ..runtime.cluster_view import ClusterView
 from ..runtime.shell import Shell
 from .context import Context
 from .partitions import Partitions

@@ -14,9 +14,9 @@ from logeion.tiering.remote_log import Decoded, RemoteLog
 from logeion.tiering.stores import ObjectStore, StoreError
 from logeion.wire.errors import StorageError
 
-from ..gateway.core.cluster_view import ClusterView
 from ..lanes.kept_lane import raise_errors
 from ..messages import LocalTier, Message
+from ..runtime.cluster_view import ClusterView
 from ..runtime.system import System
 from .flow import Flow
 from .machine import Backoff

@@ -6,11 +6,11 @@ import asyncio
 import time
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.core.rights import DESCRIBE, EVERYTHING, GROUP, Access, Rights
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.metadata.security import Acl, AclChanged
 from logeion.actors.node.monitor.groups_api import VIEWS_MAX, GroupRow, _Gathered
 from logeion.actors.node.monitor.offset_samples import Offsets
+from logeion.actors.runtime.rights import DESCRIBE, EVERYTHING, GROUP, Access, Rights
 from logeion.actors.settings.config import AclsSection
 from logeion.wire.acls import PatternType, Permission
 

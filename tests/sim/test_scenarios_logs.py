@@ -11,13 +11,13 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.controller import subscribers
-from logeion.actors.gateway.core.cluster_view import ClusterView
 from logeion.actors.gateway.records.fetch import _Reading
 from logeion.actors.gateway.records.partitions import Partitions
 from logeion.actors.gateway.records.visibility import Leadership
 from logeion.actors.node.disk.sweeper import Sweeper
 from logeion.actors.partition.effects import Tell
 from logeion.actors.replica.machine import Effect, Hangup
+from logeion.actors.runtime.cluster_view import ClusterView
 from logeion.actors.settings.config import Config, NodeSection
 from logeion.wire.apis import FetchPartition, FetchRequest, PartitionData
 from logeion.wire.errors import NotLeaderOrFollowerError, OffsetOutOfRangeError, UnknownServerError

@@ -6,7 +6,7 @@ import multiprocessing
 
 import pytest
 
-from logeion.actors.gateway.core.confirmation import Confirmation
+from logeion.actors.runtime.confirmation import Confirmation
 from tests.sim import test_scenarios_tiering as scenarios
 from tests.sim.cluster_world import run_chunk, tell
 from tests.sim.tiering_world import TieringWorld

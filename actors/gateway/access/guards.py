@@ -10,10 +10,10 @@ from logeion.wire.apis import APIS, Struct
 from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import KafkaError
 
-from ..core.cluster_view import ClusterView
+from ...runtime.cluster_view import ClusterView
+from ...runtime.rights import CLUSTER, GROUP, TRANSACTIONAL_ID, Rights
 from ..core.pace import paced
 from ..core.requests import error_text
-from ..core.rights import CLUSTER, GROUP, TRANSACTIONAL_ID, Rights
 
 S = TypeVar("S", bound=Struct)
 

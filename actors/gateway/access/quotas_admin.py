@@ -8,8 +8,8 @@ from logeion.wire import apis
 from logeion.wire.errors import InvalidRequestError, KafkaError, UnsupportedVersionError
 
 from ...metadata.security import Entity, QuotaChanged, SecurityRecord
+from ...runtime.cluster_view import ClusterView
 from ...settings.resources import ip_of
-from ..core.cluster_view import ClusterView
 from ..core.pace import counted, paced
 from ..port.connection import Exchange
 from ..port.quotas import CLIENT_ID, CONNECTION_RATE, FETCH_RATE, IP, PRODUCE_RATE, REQUEST_TIME, USER

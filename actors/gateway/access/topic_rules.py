@@ -8,11 +8,7 @@ from logeion.log.config import MIRROR_CONFIGS, TOPIC_CONFIGS
 from logeion.wire import apis, errors
 from logeion.wire.acls import Operation
 
-from ...settings.resources import DEAD_LETTER_TOPIC, GROUP_CONFIGS
-from ..admin import configs
-from ..admin.broker_configs import REGISTRY_URL
-from ..core.pace import paced
-from ..core.rights import (
+from ...runtime.rights import (
     ALTER,
     ALTER_CONFIGS,
     CLUSTER,
@@ -24,6 +20,10 @@ from ..core.rights import (
     TOPIC,
     WRITE,
 )
+from ...settings.resources import DEAD_LETTER_TOPIC, GROUP_CONFIGS
+from ..admin import configs
+from ..admin.broker_configs import REGISTRY_URL
+from ..core.pace import paced
 from .guards import Call, Rule, each, failed, failed_partitions, named
 
 # The first version of DeleteTopics that can name topics by id.

@@ -7,8 +7,7 @@ from typing import Any
 from logeion.wire import apis
 from logeion.wire.errors import KafkaError, OperationNotAttemptedError
 
-from ..core.pace import paced
-from ..core.rights import (
+from ...runtime.rights import (
     ALTER,
     CLUSTER,
     CLUSTER_ACTION,
@@ -19,6 +18,7 @@ from ..core.rights import (
     TRANSACTIONAL_ID,
     WRITE,
 )
+from ..core.pace import paced
 from .guards import Call, Rule, each, failed, failed_partitions, named, on_cluster, on_group, on_transactional_id, whole
 
 # From this version on, AddPartitionsToTxn is a request between brokers (KIP-890).

@@ -16,11 +16,11 @@ from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 from ...metadata.image import MetadataImage
 from ...metadata.safety import described
 from ...rules.topic_names import REPLICAS
+from ...runtime.cluster_view import ClusterView
 from ...settings.config import Config, GroupsSection, advertised, show_address
 from ...settings.group_settings import group_defaults, group_ranges
 from ...settings.resources import BROKER_CONFIGS, GROUP_CONFIGS
 from ..core.brokers import own_endpoint
-from ..core.cluster_view import ClusterView
 from .config_rows import TYPES, ConfigSource, Layer, Row, broker_layers, default_layers
 
 ADMIN_LISTENER = "logeion.admin.listener"

@@ -7,11 +7,11 @@ import os
 from logeion.wire import apis, errors
 
 from ... import messages as m
+from ...runtime.cluster_view import ClusterView
+from ...runtime.rights import CLUSTER, NOT_ASKED
 from ..core.brokers import controller_among, endpoints
-from ..core.cluster_view import ClusterView
 from ..core.pace import in_order, paced
 from ..core.requests import Deadline, ask_replica, each, error_text
-from ..core.rights import CLUSTER, NOT_ASKED
 from ..port.connection import Exchange
 from ..records.leader_requests import ask_partition
 from ..records.partitions import Partitions

@@ -17,8 +17,8 @@ from logeion.wire import apis, errors
 from ... import messages as m
 from ...metadata.image import Topic
 from ...rules.topic_names import check_name
+from ...runtime.cluster_view import ClusterView
 from ...settings import resources
-from ..core.cluster_view import ClusterView
 from ..core.pace import counted, paced
 from ..core.requests import Deadline, ask_applied, error_text, most_named
 from ..port.connection import Connection, Exchange

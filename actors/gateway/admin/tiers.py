@@ -11,8 +11,8 @@ from logeion.wire import apis
 
 from ... import messages as m
 from ...lanes.lane import LaneError, socket_path
+from ...runtime.cluster_view import ClusterView
 from ...storage.tier_report import TIERING_S, named, report
-from ..core.cluster_view import ClusterView
 from ..port.connection import Exchange
 
 

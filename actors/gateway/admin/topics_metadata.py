@@ -11,11 +11,11 @@ from logeion.wire.codec import encode_response_in_steps
 from ... import messages as m
 from ...metadata.image import Topic
 from ...rules.topic_names import INTERNAL_TOPICS, check_name
+from ...runtime.cluster_view import ClusterView
+from ...runtime.rights import CLUSTER, DESCRIBE, NOT_ASKED, TOPIC, Rights
 from ..core.brokers import alive, controller_among, endpoints
-from ..core.cluster_view import ClusterView
 from ..core.pace import finished, in_order, paced
 from ..core.requests import Deadline, ask_in_pieces, check_count, most_named, until_a_broker, until_running
-from ..core.rights import CLUSTER, DESCRIBE, NOT_ASKED, TOPIC, Rights
 from ..port.connection import Exchange
 from .metadata_cache import MetadataCache
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from logeion.wire import apis
 
 from ...metadata.image import PartitionChanged
-from .cluster_view import ClusterView
+from ...runtime.cluster_view import ClusterView
 
 # What has room for a partition's leader, and for the addresses of leaders.
 Result = (

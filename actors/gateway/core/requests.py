@@ -12,8 +12,8 @@ from logeion.wire import errors
 
 from ... import messages as m
 from ...lanes.lane import LaneError
+from ...runtime.cluster_view import ClusterView
 from ...settings.config import Config
-from .cluster_view import ClusterView
 from .lane_errors import CONTROLLER, REPLICA, as_kafka, checked
 from .pace import paced
 

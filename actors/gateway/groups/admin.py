@@ -8,9 +8,9 @@ from logeion.wire import apis
 from logeion.wire.errors import GroupIdNotFoundError, InvalidGroupIdError, KafkaError
 
 from ... import messages as m
+from ...runtime.rights import GROUP, NOT_ASKED
 from ..core.pace import paced
 from ..core.requests import Deadline, each, each_once
-from ..core.rights import GROUP, NOT_ASKED
 from ..port.connection import Exchange
 from .routing import Groups
 

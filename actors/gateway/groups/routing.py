@@ -30,7 +30,7 @@ from ..core.requests import Deadline, each
 
 if TYPE_CHECKING:
     from ...metadata.image import Key
-    from ..core.cluster_view import ClusterView
+    from ...runtime.cluster_view import ClusterView
 
 log: logging.Logger = logging.getLogger(__name__)
 

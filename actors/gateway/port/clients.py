@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
-from ..core.cluster_view import ClusterView
+from ...runtime.cluster_view import ClusterView
 from .load import Load
 from .node_limits import NodeLimits
 from .turn_end import TurnEnd

@@ -37,10 +37,10 @@ from logeion.wire.errors import EncodeError, KafkaError, UnknownApiError, Unknow
 from ...lanes.kept_lane import raise_errors
 from ...lanes.stream import Frame, FrameError
 from ...lanes.taps import taps
+from ...runtime.cluster_view import ClusterView
+from ...runtime.rights import EVERYTHING, Rights
 from ...settings.listeners import ANONYMOUS, Listener
-from ..core.cluster_view import ClusterView
 from ..core.pace import SMALL, begin_pace, finished
-from ..core.rights import EVERYTHING, Rights
 from .client_trace import trace_client
 from .clients import AsyncHandler, Clients, Direct
 from .throttle import PRODUCE, Throttle

@@ -16,7 +16,7 @@ from ... import messages as m
 from ...lanes.acceptor import Acceptor
 from ...lanes.lane import socket_path
 from ...lanes.new_connection import NewConnection
-from ..core.cluster_view import ClusterView
+from ...runtime.cluster_view import ClusterView
 
 GREETING_MAX, GREETING_S = 8_192, 5.0
 

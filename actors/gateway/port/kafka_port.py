@@ -8,12 +8,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ...messages import ConsoleClient
+from ...runtime.log_limit import LogLimit
+from ...runtime.rights import EVERYTHING
 from ...settings.config import show_address
 from ...settings.listeners import ANONYMOUS, Listener
 from ...settings.resources import ip_of, limits_by_address
-from ..core.log_limit import LogLimit
 from ..core.open_files import file_shares
-from ..core.rights import EVERYTHING
 from .clients import Clients
 from .connection import Connection
 from .node_limits import CONNECTIONS

@@ -19,7 +19,7 @@ from ... import messages as m
 from ...lanes.kept_lane import KeptLane, raise_errors
 from ...lanes.lane import Lane, LaneError, LaneListener, socket_path
 from ...lanes.stream import Frame
-from ..core.cluster_view import ClusterView
+from ...runtime.cluster_view import ClusterView
 from .quotas import Buckets
 
 # The names of counts. The connections of one address are counted under that address.

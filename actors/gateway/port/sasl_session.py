@@ -15,8 +15,8 @@ from logeion.wire.errors import IllegalSaslStateError, SaslAuthenticationFailedE
 from logeion.wire.scram import ScramServer
 
 if TYPE_CHECKING:
+    from ...runtime.cluster_view import ClusterView
     from ...settings.listeners import Listener
-    from ..core.cluster_view import ClusterView
     from .identities import Identities
     from .passwords import Account
 

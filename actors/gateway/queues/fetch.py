@@ -23,11 +23,11 @@ from logeion.wire.reasons import REQUEST_REASONS_MAX, bounded
 from ... import messages as m
 from ...lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout
 from ...metadata.image import Key
+from ...runtime.rights import GROUP, READ
 from ..core.brokers import tell_leader
 from ..core.lane_errors import QUEUE, as_kafka
 from ..core.pace import SMALL, paced
 from ..core.requests import error_text
-from ..core.rights import GROUP, READ
 from ..port.connection import Connection, Exchange
 from ..records.fetch import LONGEST_MS, RESPONSE_MAX
 from ..records.partitions import Partitions

@@ -22,9 +22,9 @@ from ...lanes.pool import LanePool
 from ...lanes.stream import Frame
 from ...metadata.image import Key
 from ...rules.queues_topic import queue_socket
+from ...runtime.cluster_view import ClusterView
 from ...runtime.leader_lanes import UNANSWERED_MAX
-from ..core.cluster_view import ClusterView
-from ..core.log_limit import LogLimit
+from ...runtime.log_limit import LogLimit
 from ..core.requests import Deadline
 
 log: logging.Logger = logging.getLogger(__name__)

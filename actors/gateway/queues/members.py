@@ -6,10 +6,10 @@ from logeion.wire import apis
 from logeion.wire.errors import KafkaError
 
 from ... import messages as m
-from ..core.cluster_view import ClusterView
+from ...runtime.cluster_view import ClusterView
+from ...runtime.rights import GROUP, NOT_ASKED
 from ..core.pace import paced
 from ..core.requests import Deadline, each_once, error_text
-from ..core.rights import GROUP, NOT_ASKED
 from ..groups.admin import SHARE, TIMEOUT_S, described_assignment, description
 from ..groups.membership import ANSWER_S, check_subscription, heartbeat_assignment, host_of
 from ..groups.routing import Groups

@@ -10,7 +10,7 @@ from logeion.wire.errors import KafkaError
 from ... import messages as m
 from ...metadata.image import Key
 from ...rules.queue_settings import QueueSettings
-from ..core.rights import READ, TOPIC, WRITE, Rights
+from ...runtime.rights import READ, TOPIC, WRITE, Rights
 from ..port.connection import Connection
 from .links import QueueLink, QueueLinks
 from .sessions import PARTITIONS_MAX, ShareSession

@@ -6,7 +6,7 @@ from logeion.wire import apis
 from logeion.wire.errors import KafkaError, UnknownTopicOrPartitionError, for_code
 
 from ...messages import ListProducers, ProducersListed
-from ..core.cluster_view import ClusterView
+from ...runtime.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, each_once, error_text
 from ..port.connection import Exchange

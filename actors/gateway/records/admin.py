@@ -11,7 +11,7 @@ from logeion.wire import apis, errors
 from ... import messages as m
 from ...metadata.image import PartitionChanged, Topic
 from ...rules.transactions_topic import TRANSACTIONS_TOPIC
-from ..core.cluster_view import ClusterView
+from ...runtime.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, each
 from ..port.connection import Exchange

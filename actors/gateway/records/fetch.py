@@ -29,13 +29,13 @@ from logeion.wire.buffers import FileRange
 from ...lanes.kept_lane import raise_errors
 from ...messages import Advanced, Traffic
 from ...metadata.image import Key, Topic
+from ...runtime.cluster_view import ClusterView
+from ...runtime.confirmation import PROMPT_S
+from ...runtime.rights import READ, TOPIC
 from ...storage.remote_view import RemoteReadError
 from ..core.brokers import tell_leader
-from ..core.cluster_view import ClusterView
-from ..core.confirmation import PROMPT_S
 from ..core.pace import SMALL, begin_pace, finished, paced
 from ..core.requests import most_named
-from ..core.rights import READ, TOPIC
 from ..port.connection import Exchange
 from .fetch_sessions import Visit
 from .links import Link, check_client_epoch

@@ -19,7 +19,7 @@ from ...lanes.lane import Lane
 from ...lanes.stream import Frame
 from ...messages import AnyMessage, VerifyTransaction, leader_socket
 from ...metadata.image import BrokerRegistered, Key
-from ..core.cluster_view import ClusterView
+from ...runtime.cluster_view import ClusterView
 
 log: logging.Logger = logging.getLogger(__name__)
 

@@ -12,9 +12,9 @@ from logeion.wire.errors import KafkaStorageError, NotLeaderOrFollowerError, Req
 
 from ...messages import AnyMessage, DescribeLog, FindEpochEnd, FindOffset, Message, Traffic
 from ...metadata.image import Key, Topic
+from ...runtime.cluster_view import ClusterView
 from ...runtime.pacer import Line
 from ...storage.cold import ColdReads
-from ..core.cluster_view import ClusterView
 from ..core.requests import most_named
 from ..port.turn_end import TurnEnd
 from ..transactions.routing import Transactions

@@ -21,9 +21,9 @@ from logeion.wire.apis import (
 from logeion.wire.batch import HEADER_SIZE, claims_transaction
 
 from ...metadata.image import Topic
+from ...runtime.rights import TOPIC, TRANSACTIONAL_ID, WRITE
 from ..core.pace import paced
 from ..core.requests import Deadline
-from ..core.rights import TOPIC, TRANSACTIONAL_ID, WRITE
 from ..port.connection import Exchange
 from .held_batches import Held
 from .partitions import Partitions

@@ -17,8 +17,8 @@ from ...lanes.stream import Frame
 from ...messages import Appended, Message, Traffic
 from ...metadata.image import Topic
 from ...rules.refused_batches import AGE_S, Producer, Refusals
+from ...runtime.cluster_view import ClusterView
 from ..core.brokers import tell_leader
-from ..core.cluster_view import ClusterView
 from ..core.lane_errors import PARTITION, as_kafka
 from ..core.requests import error_text
 from ..port.connection import Exchange

@@ -18,10 +18,10 @@ from logeion.wire.batch import stamped
 
 from ...lanes.lane import LaneError, LaneTimeout
 from ...messages import Advanced, Message, Watch
+from ...runtime.cluster_view import ClusterView
 from ...storage.bell import BellReader, salt_of, slot_of, stamp_of
 from ...storage.leader_state import StateReader
 from ...storage.remote_view import RemoteReads, RemoteView
-from ..core.cluster_view import ClusterView
 from ..core.open_files import file_shares
 from .leader_lane import LeaderLane
 from .tails import BATCH_MAX, REFILL_MAX, Tail, Tails

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Protocol
 
-from ..core.cluster_view import ClusterView
+from ...runtime.cluster_view import ClusterView
 from .parked_fetches import ParkedFetches
 from .wait_lists import WaitingFetch
 

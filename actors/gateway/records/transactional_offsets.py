@@ -7,7 +7,7 @@ from logeion.wire import apis, errors
 from ... import messages as m
 from ...metadata.image import Key
 from ...rules.offsets_topic import OFFSETS_TOPIC
-from ..core.cluster_view import ClusterView
+from ...runtime.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline
 from ..groups.offsets import COMMIT_S, TIMEOUT_S, ValidOffsets

@@ -25,7 +25,7 @@ from ..core.lane_errors import COORDINATOR, as_kafka, checked
 from ..core.requests import Deadline
 
 if TYPE_CHECKING:
-    from ..core.cluster_view import ClusterView
+    from ...runtime.cluster_view import ClusterView
 
 Reply = TypeVar("Reply", bound=m.Message)
 Refusals = dict[m.NamedPartition, errors.KafkaError]

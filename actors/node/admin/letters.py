@@ -15,8 +15,8 @@ from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError
 from logeion.console.search import unpack
 
-from ...gateway.core.rights import DESCRIBE_CONFIGS, GROUP, READ, TOPIC, WRITE
 from ...rules.queue_settings import QueueSettings
+from ...runtime.rights import DESCRIBE_CONFIGS, GROUP, READ, TOPIC, WRITE
 from ..monitor.queries import Limit, Query
 from .kafka import Body, Kafka, Name
 

@@ -12,7 +12,7 @@ from logeion.console import jobs
 from logeion.console.job_topics import JobTopics
 from logeion.console.routes import Call, HttpError
 
-from ...gateway.core.rights import READ, TOPIC, WRITE
+from ...runtime.rights import READ, TOPIC, WRITE
 from .kafka import Body, Kafka
 
 

@@ -19,8 +19,8 @@ from logeion.console.routes import Call, HttpError, Route
 from logeion.wire import scram
 from logeion.wire.errors import ConfigError
 
-from ...gateway.core.log_limit import LogLimit
 from ...gateway.port.passwords import Passwords
+from ...runtime.log_limit import LogLimit
 from ...settings.config import Config
 from ..monitor.service import Monitor
 from ..monitor.user_rights import UserRights

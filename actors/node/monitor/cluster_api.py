@@ -16,9 +16,9 @@ from logeion.console.time_slices import Recent, mapped, next_turn
 from logeion.console.view import ClusterRow, PartitionRow
 
 from ... import messages as m
-from ...gateway.core.rights import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, TOPIC, Rights
 from ...metadata.image import Key, PartitionChanged, Topic
 from ...rules.queues_topic import QUEUES_TOPIC
+from ...runtime.rights import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, TOPIC, Rights
 from ..machine.figures import cluster_row
 from .mirror_figures import describe_all, stops_in
 from .queries import Limit, Listing, Named, Number, Query, Text, topic_named

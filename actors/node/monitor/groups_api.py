@@ -14,11 +14,11 @@ from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, mapped, next_turn
 
 from ... import messages as m
-from ...gateway.core.rights import DESCRIBE, GROUP, TOPIC, Rights
 from ...lanes.lane import LaneError
 from ...metadata.image import Key, MetadataImage
 from ...rules.consumer_protocol import read_assignment
 from ...rules.offsets_topic import OFFSETS_TOPIC, index_socket, partition_of
+from ...runtime.rights import DESCRIBE, GROUP, TOPIC, Rights
 from .offset_samples import Offsets, lag
 from .queries import Listing, Named
 from .service import Monitor

@@ -13,9 +13,9 @@ from logeion.console.shapes import Search
 from logeion.console.time_slices import Recent
 
 from ... import messages as m
-from ...gateway.core.rights import READ, TOPIC
 from ...lanes.lane import LaneError
 from ...metadata.image import Topic
+from ...runtime.rights import READ, TOPIC
 from .queries import Listing
 from .service import Monitor
 from .user_rights import UserRights

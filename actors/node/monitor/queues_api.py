@@ -11,9 +11,9 @@ from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, mapped, next_turn
 
 from ... import messages as m
-from ...gateway.core.rights import DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, GROUP, READ, TOPIC, Rights
 from ...metadata.image import MetadataImage
 from ...rules.queue_settings import QueueSettings
+from ...runtime.rights import DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, GROUP, READ, TOPIC, Rights
 from .offset_samples import Backlogs
 from .queries import Listing, Named
 from .service import Monitor

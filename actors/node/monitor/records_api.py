@@ -14,9 +14,9 @@ from logeion.console.routes import Call, HttpError, Route
 from logeion.console.shapes import Found, Search
 
 from ... import messages as m
-from ...gateway.core.rights import READ, TOPIC
 from ...lanes.lane import LaneError
 from ...metadata.image import Topic
+from ...runtime.rights import READ, TOPIC
 from .queries import LAST, Filter, Number, Query, topic_named
 from .schemas_api import SchemasApi
 from .service import Monitor

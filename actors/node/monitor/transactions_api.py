@@ -10,9 +10,9 @@ from logeion.console.routes import Call, Route
 from logeion.console.time_slices import Recent, mapped, next_turn
 
 from ... import messages as m
-from ...gateway.core.rights import DESCRIBE, READ, TOPIC, TRANSACTIONAL_ID
 from ...metadata.image import Key, PartitionChanged
 from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
+from ...runtime.rights import DESCRIBE, READ, TOPIC, TRANSACTIONAL_ID
 from ...settings.config import Config
 from .queries import Listing
 from .service import Monitor

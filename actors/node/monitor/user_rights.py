@@ -10,7 +10,7 @@ from logeion.console.routes import Call, HttpError
 from logeion.console.shapes import Event
 from logeion.wire.acls import CLUSTER_NAME, Operation, ResourceType
 
-from ...gateway.core.rights import (
+from ...runtime.rights import (
     ALTER,
     ALTER_CONFIGS,
     CLUSTER,

@@ -12,12 +12,12 @@ from typing import Any
 
 from logeion.actors import messages as m
 from logeion.actors.gateway.admin.metadata_cache import MetadataCache
-from logeion.actors.gateway.core.rights import EVERYTHING
 from logeion.actors.gateway.groups.routing import Groups
 from logeion.actors.gateway.transactions.producer_ids import ProducerIds
 from logeion.actors.gateway.transactions.routing import Transactions
 from logeion.actors.lanes.lane import RefusedError
 from logeion.actors.metadata import image as md
+from logeion.actors.runtime.rights import EVERYTHING
 from logeion.actors.settings.config import Config, NodeSection
 from logeion.wire.apis import Struct
 from tests.actors.wire_oracle import answered, received

@@ -10,9 +10,9 @@ import pytest
 
 from logeion.actors.gateway.access import acls
 from logeion.actors.gateway.admin.cluster import alter_replica_log_dirs
-from logeion.actors.gateway.core.log_limit import LogLimit
 from logeion.actors.gateway.port import reauthentication, telemetry
 from logeion.actors.gateway.port.wrong_protocol import HTTP, PROXY, TLS, recognise
+from logeion.actors.runtime.log_limit import LogLimit
 from logeion.wire import apis
 from tests.actors.gateway.gateway_world import World
 

@@ -14,9 +14,9 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.gateway.core import pace, requests
-from logeion.actors.gateway.core.rights import Rights
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import RefusedError
+from logeion.actors.runtime.rights import Rights
 from logeion.actors.settings.config import AclsSection, Config
 from logeion.wire.apis import APIS, Api
 from logeion.wire.codec import RequestHeader

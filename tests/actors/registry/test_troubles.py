@@ -10,7 +10,6 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.core.rights import EVERYTHING
 from logeion.actors.lanes.tls import registry_context
 from logeion.actors.registry import console
 from logeion.actors.registry.checkers import Checkers
@@ -18,6 +17,7 @@ from logeion.actors.registry.errors import Code, RegistryError
 from logeion.actors.registry.replica import Replica
 from logeion.actors.registry.store import Store
 from logeion.actors.registry.validation import Validation
+from logeion.actors.runtime.rights import EVERYTHING
 from logeion.actors.settings.config import load
 from logeion.certificates import Authority
 from logeion.log.config import RECORD_NAME

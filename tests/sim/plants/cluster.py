@@ -20,7 +20,6 @@ from logeion.actors.controller.raft.state import RaftSettings
 from logeion.actors.controller.subscribers import Subscribers
 from logeion.actors.coordinator.classic import ClassicGroup
 from logeion.actors.gateway.admin.metadata_cache import MetadataCache
-from logeion.actors.gateway.core.confirmation import Confirmation
 from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.records.fetch_sessions import FetchSession
 from logeion.actors.gateway.records.links import Link
@@ -37,6 +36,7 @@ from logeion.actors.partition.machine import ACKS_ALL, ACKS_LEADER, Machine
 from logeion.actors.partition.progress import Progress
 from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.replica.machine import Commit, Fetch, ReplicaMachine
+from logeion.actors.runtime.confirmation import Confirmation
 from logeion.actors.storage.bell import Ringer
 from logeion.actors.storage.journal_syncs import JournalSyncs
 from logeion.log.disk import redo

@@ -13,15 +13,13 @@ this.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from logeion.wire.errors import KafkaError
 
-from ...lanes.lane import LaneError
-from ...messages import DescribeQuorum, QuorumDescribed
-
-if TYPE_CHECKING:
-    from .cluster_view import ClusterView
+from ..lanes.lane import LaneError
+from ..messages import AnyMessage, DescribeQuorum, Message, QuorumDescribed
+from ..settings.config import Config
 
 AGAIN_S = 0.05
 # Most confirmations take a few milliseconds. An answer that is otherwise ready waits no longer than this for one.
@@ -31,10 +29,20 @@ ASK_S = 2.0
 CATCH_UP_S = 10.0
 
 
+class View(Protocol):
+    """What a confirmation needs of the ``ClusterView``."""
+
+    config: Config
+    loop: asyncio.AbstractEventLoop
+
+    async def ask_controller(self, message: Message, timeout_s: float) -> AnyMessage: ...
+    async def wait_applied(self, committed: int, timeout_s: float) -> bool: ...
+
+
 class Confirmation:
     """Asks one question at a time; all requests that need a confirmation wait for the same answer."""
 
-    def __init__(self, cluster: ClusterView) -> None:
+    def __init__(self, cluster: View) -> None:
         self._cluster = cluster
         self._alone = not cluster.config.cluster.voters
         self._lease_s = cluster.config.controller.session_ms / 2000

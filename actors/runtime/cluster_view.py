@@ -1,4 +1,4 @@
-"""A gateway's view of the cluster: the metadata image, the leaders that run here, and the lane to the Controller."""
+"""An actor's view of the cluster: the metadata image, the leaders that run here, and the lane to the Controller."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from pathlib import Path
 
 from logeion.wire import errors
 
-from ...lanes.lane import Lane, socket_path
-from ...lanes.metadata_lane import MetadataLane
-from ...lanes.suspicion import Suspicion
-from ...messages import AnyMessage, Committed, Message
-from ...metadata.image import Key, MetadataImage, MetadataRecord, PartitionChanged, Topic, TopicDeleted
-from ...runtime.system import System
-from ...settings.config import Config, parse_address
+from ..lanes.lane import Lane, socket_path
+from ..lanes.metadata_lane import MetadataLane
+from ..lanes.suspicion import Suspicion
+from ..messages import AnyMessage, Committed, Message
+from ..metadata.image import Key, MetadataImage, MetadataRecord, PartitionChanged, Topic, TopicDeleted
+from ..settings.config import Config, parse_address
 from .confirmation import Confirmation
 from .rights import Access
+from .system import System
 from .waiters import ANYTHING, Waiters
 
 # The longest pause between two attempts to dial the Controller.
@@ -26,7 +26,7 @@ CONTROLLER_S = 0.05
 
 
 class ClusterView:
-    """The part of the gateway's state that all other parts build on."""
+    """The state that the Gateway, the mirrors, the tiering and the schema registry build on."""
 
     def __init__(
         self, node: int, config: Config, data_dir: Path, loop: asyncio.AbstractEventLoop, system: System

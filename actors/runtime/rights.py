@@ -1,4 +1,4 @@
-"""The rights of a gateway's clients: the authorizer's decisions, cached, and Kafka's errors for a missing right."""
+"""The permissions of clients: the authorizer's decisions, cached, and Kafka's errors for a missing one."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from logeion.wire import errors
 from logeion.wire.acls import CLUSTER_NAME, Operation, ResourceType
 from logeion.wire.errors import KafkaError
 
-from ...rules.authorizer import Authorizer
+from ..rules.authorizer import Authorizer
 from .log_limit import LogLimit
 
 if TYPE_CHECKING:
-    from ...metadata.security import SecurityImage
-    from ...settings.config import AclsSection
+    from ..metadata.security import SecurityImage
+    from ..settings.config import AclsSection
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -47,7 +47,7 @@ NAME_MAX = 255
 
 
 class Access:
-    """The authorizer of one gateway. A gateway without ``acls.enabled`` has none."""
+    """The authorizer of one actor. An actor without ``acls.enabled`` has none."""
 
     def __init__(self, settings: AclsSection, image: SecurityImage, clock: Callable[[], float]) -> None:
         self._settings = settings
