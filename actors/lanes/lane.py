@@ -8,9 +8,10 @@ peers on other hosts have proved themselves before (``cluster_port``).
 from __future__ import annotations
 
 import asyncio
+import logging
 import socket
 from collections.abc import Callable, MutableSet, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -18,8 +19,9 @@ import msgspec
 
 from logeion.host import same_user, short_name
 from logeion.wire.buffers import Buffer
+from logeion.wire.errors import InvalidRequestError
 
-from ..messages import AnyMessage, Hello, Message
+from ..messages import AnyMessage, Hello, Message, Refused
 from .acceptor import Acceptor
 from .calls import Calls, OnReply, OnSent
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
@@ -49,9 +51,12 @@ __all__ = [
     "lane_over",
     "measure",
     "pack",
+    "refuse",
     "socket_path",
     "unpack",
 ]
+
+log: logging.Logger = logging.getLogger(__name__)
 
 OnMessage = Callable[["Lane", int, AnyMessage, Frame], object]
 """(lane, request number or 0, message, frame): ``frame.view`` is the payload; ``frame.keep()`` to keep it."""
@@ -84,8 +89,18 @@ def _hello_of(loop: asyncio.AbstractEventLoop | None) -> Hello:
     return _myself
 
 
-def _unexpected(lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
-    lane.close(f"this actor does not expect {type(message).__name__}")
+def refuse(lane: Lane, request: int, message: AnyMessage, frame: Frame | None = None) -> None:
+    """The one answer to a message that an actor does not know. The lane stays open: the peer may be a newer version."""
+    reason = f"{lane.owner.actor} does not answer {type(message).__name__}"
+    if request:
+        lane.reply(request, Refused(code=InvalidRequestError.code, reason=reason))
+    else:
+        _warn_once(reason)
+
+
+@lru_cache(maxsize=256)
+def _warn_once(reason: str) -> None:
+    log.warning("message dropped: %s", reason)
 
 
 def run_as(loop: asyncio.AbstractEventLoop, callback: Callable[..., object], *arguments: object) -> None:
@@ -124,7 +139,7 @@ class Lane(Carried):
         """The lane stays in the set ``home`` until the lane closes."""
         self.loop: asyncio.AbstractEventLoop = loop
         self.peer: Hello | None = peer
-        self.on_message: OnMessage = _unexpected
+        self.on_message: OnMessage = refuse
         self.on_closed: OnClosed | None = None
         # Set where requests are parked at the peer, and those behind them must not wait; 0 is REQUESTS_MAX.
         self.requests_max: int = 0
@@ -288,7 +303,7 @@ class Lane(Carried):
         run_as(self.loop, self._tell_all, reason)
         if self._enter is not None and self.loop.is_closed():
             # The callbacks would form a cycle with the ended actor.
-            self.on_message, self.on_closed = _unexpected, None
+            self.on_message, self.on_closed = refuse, None
 
     def _tell_all(self, reason: str) -> None:
         calls, self._calls = self._calls, None
@@ -363,7 +378,7 @@ async def dial(
     """A lane to the listener at ``path``, once the peer has introduced itself (``lane.peer``).
 
     Raises ``OSError`` when no process listens there now, ``LaneClosed`` when the peer ends before its Hello. Without
-    ``on_message``, any message that is not an answer closes the lane.
+    ``on_message``, any message that is not an answer is refused.
     """
     hello = msgspec.structs.replace(introduction(), to=path.stem)
     return await lane_over(loop, connect(path), hello=hello, on_message=on_message, on_closed=on_closed)

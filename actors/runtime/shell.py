@@ -31,6 +31,7 @@ from logeion import host
 from logeion.wire.errors import ConfigError, StorageError
 
 from .. import messages as m
+from ..component import Component
 from ..kinds import KINDS
 from ..lanes.cluster_tls import ClusterTls
 from ..lanes.kept_lane import KeptLane
@@ -84,7 +85,7 @@ def _nobody(message: m.Message) -> None:
     raise AssertionError(f"a resident tells the Supervisor {type(message).__name__}")
 
 
-class Shell:
+class Shell(Component):
     """The asyncio side of an actor: subclasses override ``start``, ``stop``, ``on_node`` and (Node) ``on_supervisor``.
 
     ``start`` returns when the actor serves; the actor is then reported as running. Any exception ends the actor.
@@ -101,8 +102,8 @@ class Shell:
 
     def __init__(self, spec: ActorSpec, system: System, tell_supervisor: TellSupervisor = _nobody) -> None:
         """Only an actor that is a process gets ``tell_supervisor``."""
+        super().__init__(system.loop)
         self.spec = spec
-        self.loop: asyncio.AbstractEventLoop = system.loop
         self.tell_supervisor = tell_supervisor
         self.config: Config = Config.decode(spec.config)
         self.system: System = system
@@ -158,16 +159,21 @@ class Shell:
 
     def on_node(self, request: int, message: m.AnyMessage) -> None:
         """Handle a message of Node; answer by ``self.node_lane.reply(request, ...)``."""
-        log.warning("message from node dropped message=%s", type(message).__name__)
+        assert self.node_lane is not None
+        self.dispatch(self.node_lane, request, message)
 
     def on_node_lane(self) -> None:
         """Called each time the lane to Node has opened."""
 
+    def tell_node(self, message: m.Message) -> None:
+        """Send Node a message that has no answer. The message is lost while Node restarts."""
+        if self.node_lane is not None:
+            self.node_lane.tell(message)
+
     def report(self, state: str, cause: str = "") -> None:
         """Tell Node this actor's state. Each new Node is told the state again."""
         self._state = m.StateChanged(state=state, cause=cause, epoch=self._state.epoch)
-        if self.node_lane is not None:
-            self.node_lane.tell(self._state)
+        self.tell_node(self._state)
 
     def fail(self, error: BaseException, *, starting: bool = False) -> NoReturn:
         """Log the error, and end the actor.
@@ -203,8 +209,7 @@ class Shell:
 
     def on_error_logged(self, error: m.ErrorLogged) -> None:
         """Have Node keep this error."""
-        if self.node_lane is not None:
-            self.node_lane.tell(error)
+        self.tell_node(error)
 
     # The lane to Node
 

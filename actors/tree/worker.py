@@ -162,10 +162,10 @@ class WorkerShell(Shell):
         spec = ActorSpec.decode(message.spec)
         spec = msgspec.structs.replace(spec, incarnation=message.incarnation, config=self.spec.config)
         self._restarts[spec.actor] = message.restarts
-        self.residents[spec.actor] = self.spawn(spec)
+        self.residents[spec.actor] = self.make_resident(spec)
         self._entitle()
 
-    def spawn(self, spec: ActorSpec) -> Resident:
+    def make_resident(self, spec: ActorSpec) -> Resident:
         """Start this actor in the process."""
         if self._pool is None:
             self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix="disk")

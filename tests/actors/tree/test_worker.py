@@ -114,7 +114,7 @@ async def test_the_followers_of_a_worker_share_one_finder(tmp_path, monkeypatch)
     monkeypatch.setattr("logeion.actors.tree.worker.ReplicaShell", Follower)
     worker = worker_in(tmp_path)
     for partition in (0, 1):
-        worker.spawn(follower_spec(tmp_path, partition))
+        worker.make_resident(follower_spec(tmp_path, partition))
     assert await finders.get() is await finders.get() is not None
 
 

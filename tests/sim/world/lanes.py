@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
 from logeion.actors.lanes.buffers import Frame
-from logeion.actors.lanes.lane import Lane, LaneClosed, LaneListener, LaneTimeout, OnLane, OnReply, RefusedError
+from logeion.actors.lanes.lane import Lane, LaneClosed, LaneListener, LaneTimeout, OnLane, OnReply, RefusedError, refuse
 from logeion.wire.buffers import Buffer, FileRange
 from tests.sim.world.network import Port
 
@@ -26,7 +26,7 @@ class SimLane(Lane):
     def __init__(self, process: AsyncProcess, port: Port) -> None:
         self.loop = process.loop
         self.peer = port.other.hello
-        self.on_message = _unexpected
+        self.on_message = refuse
         self.on_closed = None
         self.requests_max = 0
         self.port = port
@@ -114,10 +114,6 @@ class SimLane(Lane):
         on_closed, self.on_closed = self.on_closed, None
         if on_closed is not None:
             on_closed(self, self._reason)
-
-
-def _unexpected(lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-    lane.close(f"this actor does not expect {type(message).__name__}")
 
 
 def read_buffer(process: AsyncProcess, buffer: Buffer) -> bytes:

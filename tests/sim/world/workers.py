@@ -47,7 +47,7 @@ class SimResident:
 class _Worker(WorkerShell):
     process: WorkerProcess
 
-    def spawn(self, spec: ActorSpec) -> Any:
+    def make_resident(self, spec: ActorSpec) -> Any:
         return SimResident(self.process, spec)
 
 

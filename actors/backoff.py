@@ -1,0 +1,29 @@
+"""Exponential back-off: the one formula for the pause before another attempt. Pure."""
+
+from __future__ import annotations
+
+
+def pause_s(failures: int, first_s: float, longest_s: float) -> float:
+    """The pause after so many failures in a row: ``first_s`` after one, then twice as long each time."""
+    # The exponent is limited, because a float overflows after some thousand failures.
+    return min(first_s * 2.0 ** min(failures - 1, 64), longest_s)
+
+
+class Backoff:
+    """Counts failures in a row."""
+
+    __slots__ = ("failures", "first_s", "longest_s")
+
+    def __init__(self, first_s: float, longest_s: float) -> None:
+        self.first_s = first_s
+        self.longest_s = longest_s
+        self.failures: int = 0
+
+    def next(self) -> float:
+        """Count a failure, and return the pause before the next attempt."""
+        self.failures += 1
+        return pause_s(self.failures, self.first_s, self.longest_s)
+
+    def reset(self) -> None:
+        """Begin again with the first pause."""
+        self.failures = 0

@@ -1,0 +1,21 @@
+"""Tasks that cannot fail unseen. Actors start theirs through ``Component.spawn``."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+
+def spawn(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    """A task whose exception ends the actor that owns the loop. The caller holds the task while it runs."""
+    task = loop.create_task(work)
+    task.add_done_callback(_raise_error)
+    return task
+
+
+def _raise_error(task: asyncio.Task[Any]) -> None:
+    if not task.cancelled():
+        task.result()
