@@ -18,9 +18,9 @@ from logeion.wire import errors
 from logeion.wire.records import Record
 
 from .. import messages as m
-from ..lanes.alarm import Alarm
 from ..lanes.lane import Lane, LaneError
 from ..runtime.pacer import Line
+from ..runtime.stall_alarm import StallAlarm
 from ..runtime.system import System
 from ..storage.state_log import STEP_RECORDS, StateWriter
 from .machine import MANY, GroupMachine, Request
@@ -86,14 +86,16 @@ class GroupService:
         # Fetches that the index must answer, and commits that the partition has refused.
         self._referred: dict[Token, m.FetchOffsets] = {}
         self._refused: set[Token] = set()
-        self._alarm = Alarm(self._loop, self._ring)
+        self._alarm = StallAlarm(self._loop, self._ring, self._stalled)
+        # For how long this Coordinator has not run, in all.
+        self._stalled_s = 0.0
         self._settling = self._topics_due = False
         self._idle_s = idle_s
         self._touched = self._loop.time()
 
     def now(self) -> Now:
-        """The loop's clock and the wall's."""
-        return Now(self._loop.time(), self._system.now_ms())
+        """The machine's clock and the wall's. The first stands still in a stall, so that no member expires by that."""
+        return Now(self._alarm.time() - self._stalled_s, self._system.now_ms())
 
     def start(self, *, upkeep: bool = False) -> None:
         """Start the clocks of the loaded group; requests may come now. With ``upkeep`` it ends once it is idle."""
@@ -133,7 +135,7 @@ class GroupService:
         token = next(self._tokens)
         self._waiting[token] = (lane, request)
         now = self.now()
-        self._touched = now.mono
+        self._touched = self._loop.time()
         if isinstance(message, m.FetchOffsets) and self.machine.offsets.doubts(message.partitions):
             self._referred[token] = message
         decide = partial(self.machine.handle, token, message, now, self._fresh_id(message))
@@ -263,14 +265,21 @@ class GroupService:
     # Time
 
     def _arm(self) -> None:
-        self._alarm.move(self.machine.deadline)
+        # Without the microsecond, rounding could make the alarm too early again and again.
+        self._alarm.set(self.machine.deadline + self._stalled_s + 1e-6)
+
+    def _stalled(self, seconds: float) -> None:
+        self._stalled_s += seconds
 
     def _ring(self) -> None:
         self._deciding.add(self._elapsed(self.now()))
 
     def _elapsed(self, now: Now) -> Steps[None]:
         """``now`` is when the timer went off: heartbeats that have come since then still wait in the line."""
-        self.follow((yield from aside(partial(self.machine.elapsed, now), long=self.machine.takes_long())))
+        if now.mono < self.machine.deadline:
+            self._arm()
+        else:
+            self.follow((yield from aside(partial(self.machine.elapsed, now), long=self.machine.takes_long())))
 
     def _look_idle(self) -> None:
         """End this service when the group has been idle for a while, after dropping what is past its retention."""

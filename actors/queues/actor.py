@@ -12,7 +12,6 @@ from typing import NamedTuple
 from logeion.wire import errors
 
 from .. import messages as m
-from ..lanes.alarm import Alarm
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, LaneListener, LaneTimeout, RefusedError, socket_path
 from ..lanes.stream import Frame
@@ -22,6 +21,7 @@ from ..rules.queue_settings import EARLIEST, QueueSettings, duration_ms
 from ..rules.queues_topic import queue_socket
 from ..runtime.companion import START_S, CompanionShell
 from ..runtime.specs import GroupSpec
+from ..runtime.stall_alarm import StallAlarm
 from ..runtime.system import System
 from ..storage.remote_view import RemoteReadError
 from ..storage.tail import WATCH_S
@@ -75,7 +75,7 @@ class QueueShell(CompanionShell):
         self._planned = self._watching = self._renewing = self._ending = False
         # Whether the log's state was read in this turn of the loop.
         self._looked = False
-        self._alarm = Alarm(self.loop, self._on_alarm)
+        self._alarm = StallAlarm(self.loop, self._on_alarm, self._stalled)
         self._used_at = self.loop.time()
         # The machine's clock begins at the time of day, and never jumps.
         self._clock_ms = self.system.true_ms() - int(self.loop.time() * 1000)
@@ -103,7 +103,7 @@ class QueueShell(CompanionShell):
         self._batches.close()
 
     def _now_ms(self) -> int:
-        return self._clock_ms + int(self.loop.time() * 1000)
+        return self._clock_ms + int(self._alarm.time() * 1000)
 
     # Loading
 
@@ -329,6 +329,10 @@ class QueueShell(CompanionShell):
         assert self.machine is not None
         self.machine.elapsed(self._now_ms())
         self._plan()
+
+    def _stalled(self, seconds: float) -> None:
+        assert self.machine is not None
+        self.machine.extend_locks(int(seconds * 1000))
 
     # Ending
 

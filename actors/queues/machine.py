@@ -250,6 +250,10 @@ class QueueMachine:
             self._make_available(run, now_ms)
         self.due_ms = min((run.due_ms for run in (*self.locked.all, *self.delayed.all)), default=math.inf)
 
+    def extend_locks(self, stalled_ms: int) -> None:
+        """The Queue has not run for so long, so it could read no acknowledgement and no renewal."""
+        self.locked.all[:] = [replace(run, due_ms=run.due_ms + stalled_ms) for run in self.locked.all]
+
     def trim(self, log_start: int) -> None:
         """The log has no records below this offset. Locked records stay with their workers."""
         self._log_start = log_start

@@ -97,8 +97,12 @@ class TransactionShell(StateLogShell):
         self.loop.call_later(IDLE_TICK_S, self._wake)
         self._carry_out()
 
-    def _tick(self) -> None:
-        now_ms = self.system.now_ms()
+    def _tick(self, planned: float) -> None:
+        """A late tick ends only what was due at its planned time: a commit may lie unread since then.
+
+        A stall extends no timeout beyond the next tick, because consumers wait for each open transaction.
+        """
+        now_ms = self.system.now_ms() - int((self.loop.time() - planned) * 1000)
         for name in self.machine.elapsed(now_ms):
             log.info("the transaction of %r has timed out and is aborted", name)
         self._flush()
@@ -122,7 +126,7 @@ class TransactionShell(StateLogShell):
             self.loop.call_soon(self._flush)
         if not self._ticking:
             self._ticking = True
-            self.loop.call_later(TICK_S, self._tick)
+            self.loop.call_later(TICK_S, self._tick, self.loop.time() + TICK_S)
 
     def _flush(self) -> None:
         self._flushing = False

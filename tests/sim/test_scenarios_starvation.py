@@ -1,4 +1,4 @@
-"""Processes that get little CPU are not killed, and hung ones still are. Time is virtual."""
+"""Processes that get little CPU are not killed, and blame nobody. Those that are gone still go. Time is virtual."""
 
 from __future__ import annotations
 
@@ -6,11 +6,21 @@ from typing import Any
 
 import pytest
 
+from logeion.actors import messages as m
 from logeion.actors.node.machine.events import Suspected
+from logeion.wire.errors import UnknownMemberIdError
+from tests.sim.clients.groups import Site
+from tests.sim.clients.members import ClassicMember, ConsumerMember
 from tests.sim.cluster_world import run_seed
 from tests.sim.faults.hangs import DEFAULT_TIMEOUTS
 from tests.sim.faults.starvation import starve
 from tests.sim.stage import Stage
+from tests.sim.test_groups_on_cluster import Scene
+from tests.sim.test_scenarios_queues import QueueStage
+from tests.sim.test_scenarios_transactions import Client, TransactionStage
+from tests.sim.world.configs import PACE
+
+SESSION_S = PACE.session_ms / 1000
 
 
 def staged() -> tuple[Stage, Any, Any]:
@@ -56,3 +66,96 @@ def test_a_node_that_is_always_late_still_replaces_a_hung_worker() -> None:
 
 def test_the_world_of_a_seed_starves_processes() -> None:
     assert run_seed(52).faults.counts["starve"]
+
+
+def members_of(scene: Scene) -> set[str]:
+    return set(scene.coordinator().shell.service.machine.membership.members)
+
+
+@pytest.mark.parametrize("kind", [ClassicMember, ConsumerMember])
+def test_a_stalled_coordinator_keeps_its_members(kind) -> None:
+    scene = Scene(kind)
+    coordinator, before = scene.coordinator(), (scene.member.member_id, scene.member.epoch)
+    starve(coordinator, 2 * SESSION_S, 2 * SESSION_S)
+    scene.stage.pause(3 * SESSION_S)
+    scene.commits(3)
+    assert coordinator.alive and (scene.member.member_id, scene.member.epoch) == before
+
+
+@pytest.mark.parametrize("kind", [ClassicMember, ConsumerMember])
+def test_a_stall_does_not_use_up_the_rebalance_timeout(kind) -> None:
+    scene = Scene(kind)
+    first, epoch = scene.member.member_id, scene.member.epoch
+    scene.join()
+    group = scene.coordinator().shell.service.machine.membership
+    scene.wait(lambda: len(group.members) == 2 and (kind is ClassicMember or group.members[first].revoking))
+    # The timer of the rebalance is not late: the stall ends just before it, and the member then needs a moment.
+    stall_s = PACE.rebalance_ms / 1000 - 0.05
+    scene.member.paused_until = scene.site.time + stall_s + 0.1
+    starve(scene.coordinator(), stall_s, stall_s)
+    scene.wait(lambda: first not in group.members or (scene.member.epoch > epoch and scene.site.settled))
+    assert first in group.members
+
+
+@pytest.mark.parametrize("kind", [ClassicMember, ConsumerMember])
+def test_a_coordinator_that_is_always_late_removes_only_the_member_that_is_gone(kind) -> None:
+    scene = Scene(kind)
+    gone = scene.join()
+    scene.wait(lambda: gone.owned and scene.site.settled)
+    coordinator, stays = scene.coordinator(), scene.member.member_id
+    gone.crash()
+    starve(coordinator, 0.7, 60.0)
+    scene.wait(lambda: gone.member_id not in members_of(scene))
+    assert coordinator.alive and members_of(scene) == {stays}
+
+
+def test_a_stalled_coordinator_keeps_the_workers_of_a_queue() -> None:
+    scene = Scene()
+    site = Site(scene.stage.groups, "jobs", ConsumerMember)
+    worker = {"group": "jobs", "member_id": "worker", "client_id": "c", "client_host": "h", "subscribed_topics": ["t"]}
+
+    def beat(epoch: int) -> Any:
+        answers: list[Any] = []
+        site.ask("worker", m.ShareHeartbeat(**worker, member_epoch=epoch), answers.append, 10.0)
+        scene.wait(lambda: answers)
+        return answers[0]
+
+    epoch = beat(0).member_epoch
+    coordinator = next(process for process in scene.stage.made if process.hello.actor == "coordinator/jobs")
+    starve(coordinator, 2 * SESSION_S, 2 * SESSION_S)
+    scene.stage.pause(1.5 * SESSION_S)
+    assert beat(epoch).code == 0 and coordinator.alive
+    scene.stage.pause(1.1 * SESSION_S)
+    assert beat(epoch).code == UnknownMemberIdError.code
+
+
+def test_a_stalled_queue_takes_the_acknowledgement_that_has_waited() -> None:
+    stage = QueueStage(jobs=1)
+    lock = stage.take(worker := stage.worker())
+    starve(stage.actor("queue"), 2.0, 2.0)
+    stage.pause(1.5)
+    assert stage.end(worker, lock) == [0]
+    stage.finish()
+
+
+def test_a_queue_that_is_always_late_still_ends_a_lock() -> None:
+    stage = QueueStage(jobs=1)
+    stage.take(stage.worker())
+    queue = stage.actor("queue")
+    starve(queue, 0.7, 60.0)
+    stage.wait(lambda: not queue.shell.machine.locked.all, "the lock stays")
+    assert queue.alive
+
+
+@pytest.mark.parametrize("commits", [True, False])
+def test_a_stalled_transaction_coordinator_reads_a_commit_before_it_aborts(commits: bool) -> None:
+    stage = TransactionStage()
+    client = Client(stage)
+    client.open()
+    stage.pause(2.5)
+    coordinator = stage.coordinator()
+    starve(coordinator, 0.9, 60.0)
+    stage.pause(0.3)
+    if commits:
+        client.end(commit=True)
+    stage.wait(lambda: not coordinator.shell.machine.has_deadlines(0), "the transaction stays open", 2.0)

@@ -30,6 +30,8 @@ GROUPS = config.GroupsSection(
     min_session_timeout_ms=100,
     consumer_session_timeout_ms=PACE.session_ms,
     consumer_heartbeat_interval_ms=int(PACE.beat_s * 1000),
+    share_session_timeout_ms=PACE.session_ms,
+    share_heartbeat_interval_ms=int(PACE.beat_s * 1000),
     # Whoever has no members for so long goes, and is started again by the next request.
     idle_exit_ms=800,
     share_min_record_lock_duration_ms=100,

@@ -32,6 +32,7 @@ ANSWERS: dict[type[m.Message], type[m.Message]] = {
     m.LeaveGroup: m.GroupLeft,
     m.CommitOffsets: m.OffsetsCommitted,
     m.ConsumerHeartbeat: m.ConsumerHeartbeatAnswered,
+    m.ShareHeartbeat: m.ConsumerHeartbeatAnswered,
 }
 
 

@@ -1,0 +1,55 @@
+"""An alarm for deadlines of others, which notices when its own actor has not run.
+
+An actor that gets no CPU reads no heartbeat and sends no answer. That time is not the fault of those whom it waits for.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable
+
+from ..lanes.alarm import Alarm
+
+# Only a late timer shows a stall. So the alarm goes off after this share of the time that is left, and a stall can take
+# no more than that. Each early alarm also brings the deadline nearer, however little the actor runs.
+SHARE, LEAST_S = 0.25, 0.25
+# A timer that is later than this shows a stall.
+LATE_S = 0.05
+
+
+class StallAlarm:
+    """Calls ``due`` on the way to a deadline and at it; ``due`` sets the alarm again.
+
+    ``stalled(seconds)`` is called as soon as a stall shows. The owner then moves its deadlines by so much.
+    """
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, due: Callable[[], object], stalled: Callable[[float], object]
+    ) -> None:
+        self._loop = loop
+        self._due = due
+        self._stalled = stalled
+        self._alarm = Alarm(loop, self._ring)
+        self._late_at = math.inf
+
+    def time(self) -> float:
+        """The loop's time. A stall is reported first, so that it moves no deadline which is set after it."""
+        now = self._loop.time()
+        if now > self._late_at:
+            seconds, self._late_at = now - self._late_at, now + LATE_S
+            self._stalled(seconds)
+        return now
+
+    def set(self, at: float) -> None:
+        """Call ``due`` at this time of the loop's clock at the latest."""
+        now = self._loop.time()
+        at = min(at, now + max(LEAST_S, SHARE * (at - now)))
+        if at < self._alarm.at:
+            self._alarm.set(at)
+            self._late_at = max(now, at) + LATE_S
+
+    def _ring(self) -> None:
+        self.time()
+        self._late_at = math.inf
+        self._due()
