@@ -1,0 +1,66 @@
+"""Measures the memory of each process of a node while short-lived queues come and go.
+
+Each queue gets a new topic and one job. Then the topic is deleted, and the queue is abandoned.
+`python -m bench.queue_memory` fails if the node grows by more than 10 MiB during the second half of 2,000 queues.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+import logeion
+from bench.harness.processes import tree
+from bench.harness.systems import SYSTEMS
+from logeion.host import memory
+from tests.harness.actors import Processes
+
+MORE_MIB = 10
+ROWS = 10
+
+
+def use_queue(client: logeion.Client, producer: logeion.Producer, name: str, *, safe: bool) -> None:
+    client.admin.create_topic(name, partitions=1)
+    producer.send(name, b"job").result()
+    with client.queue(name, group=name, safe=safe) as queue:
+        queue.run(lambda job: queue.stop())
+    client.admin.delete_topic(name)
+
+
+def mib_by_process(root: int) -> dict[str, float]:
+    actors = sorted(Processes().actors(tree(root)), key=lambda actor: (actor.kind, actor.name))
+    return {f"{actor.kind} {actor.name}".strip(): memory({actor.pid}) / 2**20 for actor in actors}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--queues", type=int, default=2_000)
+    parser.add_argument("--idle-ms", type=int, default=5_000, help="groups.idle_exit_ms; much shorter than the run")
+    parser.add_argument("--safe", action="store_true", help="each queue also leaves its topic for dead letters")
+    options = parser.parse_args()
+    os.environ["LOGEION_GROUPS__IDLE_EXIT_MS"] = str(options.idle_ms)
+    totals = []
+    with (
+        tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch,
+        SYSTEMS["logeion-os"](Path(scratch)) as peer,
+        logeion.connect(peer.bootstrap) as client,
+    ):
+        producer, began = client.producer(), time.monotonic()
+        for row in range(ROWS):
+            first, end = (options.queues * part // ROWS for part in (row, row + 1))
+            for number in range(first, end):
+                use_queue(client, producer, f"queue-{number}", safe=options.safe)
+            sizes = mib_by_process(peer.process.pid)
+            totals.append(sum(sizes.values()))
+            each = ", ".join(f"{name} {mib:.1f}" for name, mib in sizes.items())
+            print(f"{end:6,} queues, {time.monotonic() - began:4.0f} s, {totals[-1]:.1f} MiB: {each}", flush=True)
+    if (more := totals[-1] - totals[ROWS // 2 - 1]) > MORE_MIB:
+        sys.exit(f"the node grew by {more:.1f} MiB in the second half; the limit is {MORE_MIB} MiB")
+
+
+if __name__ == "__main__":
+    main()
