@@ -94,7 +94,6 @@ class FetchCall(WaitingFetch):
         "began",
         "by_id",
         "cluster",
-        "deadline_ms",
         "exchange",
         "heard",
         "partitions",
@@ -115,7 +114,7 @@ class FetchCall(WaitingFetch):
         self.visit: Visit = visit
         self.began: float = began
         wait_ms = request.max_wait_ms if request.max_wait_ms > 0 else 0
-        self.deadline_ms: int = int(self.began * 1000) + (wait_ms if wait_ms < LONGEST_MS else LONGEST_MS)
+        self.deadline_ms = int(self.began * 1000) + (wait_ms if wait_ms < LONGEST_MS else LONGEST_MS)
         self.by_id: bool = exchange.header.api_version >= IDS_SINCE
         # The client's rack, if followers may serve it.
         self.rack: str = request.rack_id if partitions.follower_reads.on else ""
@@ -138,7 +137,7 @@ class FetchCall(WaitingFetch):
         """A source has changed: try again soon."""
         if not self._woken:
             self._woken = True
-            if self.partitions.parked_fetches.leave(self):
+            if self.partitions.parked_fetches.forget(self):
                 self.partitions.turn_end.retry(self.attempt)
 
     def _unregister(self) -> None:
@@ -148,7 +147,7 @@ class FetchCall(WaitingFetch):
 
     def _end(self) -> None:
         self._unregister()
-        self.partitions.parked_fetches.leave(self)
+        self.partitions.parked_fetches.forget(self)
         self.visit.attend(None)
 
     # One attempt ----------------------------------------------------------------------------------------------------
@@ -263,7 +262,7 @@ class FetchCall(WaitingFetch):
         if self._woken:
             self.partitions.turn_end.retry(self.attempt)
         else:
-            self.partitions.parked_fetches.park(self, self.deadline_ms)
+            self.partitions.parked_fetches.note(self)
             self.partitions.timers.arm(self.deadline_ms)
 
 

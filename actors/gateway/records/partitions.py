@@ -10,6 +10,7 @@ from logeion.log.steps import Steps
 from logeion.wire.buffers import Buffer
 from logeion.wire.errors import KafkaStorageError, NotLeaderOrFollowerError, RequestTimedOutError, for_code
 
+from ...deadlines import Deadlines
 from ...messages import AnyMessage, DescribeLog, FindEpochEnd, FindOffset, Message, Traffic
 from ...metadata.image import Key, Topic
 from ...runtime.cluster_view import ClusterView
@@ -21,7 +22,6 @@ from ..transactions.routing import Transactions
 from .fetch_sessions import Sessions
 from .follower_reads import FollowerReads
 from .links import Link
-from .parked_fetches import ParkedFetches
 from .produce_call import Outcomes
 from .sources import Sources
 from .timers import Timers
@@ -50,7 +50,7 @@ class Partitions:
         # The ids of deleted topics whose links wait for their end, by the topics' names.
         self._deleted: dict[str, list[str]] = {}
         self._ending = Line(system.pacer, loop)
-        self.parked_fetches: ParkedFetches[WaitingFetch] = ParkedFetches()
+        self.parked_fetches: Deadlines[WaitingFetch] = Deadlines(lambda fetch: fetch.deadline_ms)
         self.sessions: Sessions = Sessions(system.chance.randrange, largest=most_named(cluster.config))
         self.timers: Timers = Timers(cluster, self.parked_fetches)
         # By topic id.

@@ -19,7 +19,9 @@ class Waiter:
 class WaitingFetch(Waiter):
     """A fetch, as its timer sees it."""
 
-    __slots__ = ()
+    __slots__ = ("deadline_ms",)
+
+    deadline_ms: int
 
     @abstractmethod
     def attempt(self, *, final: bool = False) -> None:

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from ... import messages as m
+from ...deadlines import Deadlines
 from ...run_time import RUNNABLE, RunTime
-from .deadlines import Deadlines
 from .events import AnyEffect, Greeted, Reported, Start, Stop
 from .local import RunningActor
 from .pings import AT_WORK_S, LATE_S

@@ -13,12 +13,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from ... import messages as m
+from ...deadlines import Deadlines
 from ...kinds import BESIDE_LEADER, FOR_SHARE_GROUP, KINDS, ON_DEMAND, Kind, kind_of, placed
 from ...messages.groups import CROWDED, IDLE, KAFKA_FORMAT, UPKEEP
 from ...metadata.features import writes_kafka_format
 from ...metadata.image import Key
 from .adoption import ActorTable
-from .deadlines import Deadlines
 from .events import Start, ToGateways
 from .local import Backoff, RunningActor
 from .outbox import Outbox

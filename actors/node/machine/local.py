@@ -9,9 +9,9 @@ import msgspec
 from logeion.wire.errors import KafkaStorageError
 
 from ... import messages as m
+from ...deadlines import Deadlines
 from ...kinds import kind_of
 from ...run_time import RunTime
-from .deadlines import Deadlines
 
 # The kinds of actor that hold a partition's directory, one at a time.
 LEADER, FOLLOWER = "partition", "replica"

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from ...deadlines import Deadlines
 from ...run_time import RunTime
-from .deadlines import Deadlines
 from .events import AnyEffect, Looked, SendPing, Stop
 
 # Each process is pinged about once in this time, by steps of no less than TICK_S.

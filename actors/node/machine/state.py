@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from ... import messages as m
+from ...deadlines import Deadlines
 from ...metadata.image import Key, MetadataImage, PartitionChanged
-from .deadlines import Deadlines
 from .local import FOLLOWER, LEADER, Local, RunningActor
 
 

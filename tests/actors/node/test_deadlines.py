@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.actors.node.machine.deadlines import Deadlines
+from logeion.actors.deadlines import SLACK, Deadlines
 from logeion.actors.node.machine.events import AnyEffect, SendPing
 from logeion.actors.node.machine.pings import ROUND_S, Pings
 from tests.harness.operations import operations
@@ -39,6 +39,23 @@ def test_a_deadline_that_is_put_off_is_due_once() -> None:
     known["a"] = 1.0
     deadlines.note("a")
     assert deadlines.due(5.0) == ["a"]
+
+
+def test_an_item_that_is_forgotten_leaves_nothing_behind() -> None:
+    deadlines: Deadlines[str] = Deadlines({"a": 500}.get)
+    deadlines.note("a")
+    assert len(deadlines) == 1 and deadlines.forget("a") and not deadlines.forget("a")
+    assert not deadlines and deadlines.next is None and deadlines.due(1_000) == []
+
+
+def test_notes_that_are_dropped_behind_an_earlier_deadline_take_bounded_memory() -> None:
+    deadlines: Deadlines[str] = Deadlines({"stays": 100, "busy": 300_000}.get)
+    deadlines.note("stays")
+    for _ in range(5 * SLACK):
+        deadlines.note("busy")
+        deadlines.forget("busy")
+    assert len(deadlines._heap) < 2 * SLACK
+    assert deadlines.due(300_000) == ["stays"]
 
 
 def test_a_round_of_pings_asks_its_owner_once_for_whom() -> None:
