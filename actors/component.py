@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from inspect import iscoroutinefunction
 from typing import Any, ClassVar, TypeVar
 
+from .lanes.alarm import Alarm
 from .lanes.lane import Lane, refuse
 from .lanes.stream import Frame
 from .lanes.tasks import spawn
@@ -73,6 +74,21 @@ class Component:
     def after(self, seconds: float, callback: Callable[..., object], *arguments: object) -> asyncio.TimerHandle:
         """Call back once, after this time. ``Alarm`` is for a deadline that moves."""
         return self.loop.call_later(seconds, callback, *arguments)
+
+    def detach(self) -> None:
+        """Break the ended actor's cycles of references, so that its memory is freed at once.
+
+        See docs/design/event-loops.md#garbage-collection.
+        """
+        loop, attributes = self.loop, list(vars(self).values())
+        self.tasks.clear()
+        vars(self).clear()
+        self.loop, self.tasks = loop, {}
+        for part in attributes:
+            if isinstance(part, Alarm):
+                part.close()
+            elif isinstance(part, Component) and part.loop is loop:
+                part.detach()
 
     # Messages
 

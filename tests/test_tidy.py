@@ -25,7 +25,7 @@ PRODUCT = ("actors", "client", "logeion")
 # Where a broad catch is the design: it logs once and ends the process, the command or the one request. In the client,
 # what the program's own callbacks and partitioners raise is theirs alone, and a defect fails the batch it is about.
 MAY_CATCH_ALL = re.compile(
-    r"actors/(runtime/(shell|actor_scope|shared_threads|turns)|tree/supervisor)\.py|logeion/cli/(main|node/up)\.py"
+    r"actors/(runtime/(shell|actor_process|actor_scope|shared_threads|turns)|tree/supervisor)\.py|logeion/cli/(main|node/up)\.py"
     r"|logeion/runner/process\.py"
     r"|actors/gateway/port/throttle\.py"  # passes every error on to the handler that it times
     r"|logeion/streams/(machine|tails)\.py"  # on_error decides about what a handler or a class raises

@@ -269,7 +269,7 @@ class QueueShell(CompanionShell):
         if not ranges and batches.damage is not None:
             error, offset = batches.damage
             if not isinstance(error, RemoteReadError):
-                self._tell_node(m.ReadFailed(topic_id=self.spec.topic_id, partition=self.spec.partition, offset=offset))
+                self.tell_node(m.ReadFailed(topic_id=self.spec.topic_id, partition=self.spec.partition, offset=offset))
             _refuse(wish.lane, wish.request, errors.KafkaStorageError(str(error)))
             # Retention may just have deleted the segment.
             self._partition.call(m.Watch(epoch=self._epoch, offset=-1), on_reply=self._on_state, timeout_s=WATCH_S)

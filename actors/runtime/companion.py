@@ -37,16 +37,12 @@ class CompanionShell(Shell):
     def __init__(self, spec: CompanionSpec, system: System) -> None:
         super().__init__(spec, system)
         self.listener: LaneListener | None = None
-        self.suspicion: Suspicion = Suspicion(self.loop, self._tell_node)
+        self.suspicion: Suspicion = Suspicion(self.loop, self.tell_node)
 
     async def stop(self) -> None:
         """Stop listening. Everything that was answered is in the log already."""
         if self.listener is not None:
             self.listener.close()
-
-    def _tell_node(self, message: Message) -> None:
-        if self.node_lane is not None:
-            self.node_lane.tell(message)
 
     @cached_property
     def start_deadline(self) -> float:

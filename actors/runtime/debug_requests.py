@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn, Protocol
 
 from logeion.console.steering import HOST_VERBS, Fault, Target
 from logeion.wire.errors import InvalidRequestError
@@ -15,9 +15,8 @@ from ..lanes.network_faults import is_spared
 from ..lanes.taps import taps
 from .host_faults import HostFaults
 from .recent_log import RecentLog
-
-if TYPE_CHECKING:
-    from .shell import Shell
+from .specs import ActorSpec
+from .system import System
 
 Asked = m.Inspect | m.ReadLines | m.SetFaults | m.InjectActorFault
 DISCONNECTED = "a fault has closed the connection"
@@ -28,10 +27,22 @@ def crash() -> NoReturn:
     raise RuntimeError("crashed on purpose")
 
 
+class Debugged(Protocol):
+    """What debug requests need of a ``Shell``."""
+
+    spec: ActorSpec
+    system: System
+
+    def work(self) -> dict[str, m.Work]: ...
+    def inject_actor_fault(self, message: m.InjectActorFault) -> bool: ...
+    def disconnect_clients(self, reason: str) -> None: ...
+    def on_error_logged(self, error: m.ErrorLogged) -> None: ...
+
+
 class DebugRequests:
     """``shell`` is the actor that is the process."""
 
-    def __init__(self, shell: Shell) -> None:
+    def __init__(self, shell: Debugged) -> None:
         self._shell = shell
         self._log = RecentLog(shell.spec.actor, shell.on_error_logged)
         self._host_faults: HostFaults | None = None
@@ -39,7 +50,7 @@ class DebugRequests:
 
     def answer(self, message: Asked) -> m.AnyMessage:
         """Do what Node asks for."""
-        loop = self._shell.loop
+        loop = self._shell.system.loop
         match message:
             case m.Inspect():
                 return m.Inspected(work=self._shell.work(), owed=self._owed())
@@ -57,7 +68,7 @@ class DebugRequests:
         return m.Done()
 
     def _set_faults(self, faults: list[Fault]) -> None:
-        loop, spec = self._shell.loop, self._shell.spec
+        loop, spec = self._shell.system.loop, self._shell.spec
         taps.set_faults(loop, [fault for fault in faults if fault.verb not in HOST_VERBS])
         mine = [fault for fault in faults if fault.verb in HOST_VERBS and Target(spec.node) in fault.targets]
         if mine or self._host_faults is not None:

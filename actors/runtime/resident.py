@@ -108,7 +108,7 @@ class Resident:
 
     @property
     def shell(self) -> Shell | None:
-        """The actor, once it has begun. Other code may only read it."""
+        """The actor, from its beginning until it is gone. Other code may only read it."""
         return self._shell
 
     @property
@@ -118,7 +118,7 @@ class Resident:
 
     def _begin(self) -> None:
         self._shell = self._make(self.spec, self.system)
-        self.loop.create_task(self._shell.live())
+        self._shell.spawn(self._shell.live())
 
     def stop(self) -> None:
         """Let the actor finish cleanly."""
@@ -127,7 +127,7 @@ class Resident:
     def _leave(self) -> None:
         if self._shell is None:
             self.system.exit(0)
-        self.loop.create_task(self._shell.leave())
+        self._shell.spawn(self._shell.leave())
 
     def move(self) -> None:
         """See ``Shell.move``."""
@@ -159,8 +159,9 @@ class Resident:
 
     def _detach(self) -> None:
         self.loop.scope.detach()
-        if self._shell is not None:
-            self._shell.detach()
+        if (shell := self._shell) is not None:
+            self._shell = None
+            shell.detach()
 
 
 def _at_once(done: Callable[[], None]) -> None:

@@ -1,55 +1,34 @@
-"""The shell of every actor, and of its process: Thespian runs in the main thread, asyncio with all state in a second.
+"""The shell of every actor: how it starts, stops and fails, and its lane to Node.
 
-    Thespian (fork, signals)  -- call_soon -->  asyncio loop: Shell, lanes, timers
-
-An exception in the asyncio loop is logged once and ends the actor; a clean actor takes its place. SIGTERM
-stops cleanly, everything else is a crash, which must be survived anyway.
+An exception in a handler, a task or a timer is logged once and ends the actor; a clean actor takes its place.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import errno
-import fcntl
 import logging
-import os
 import pkgutil
-import resource
-import signal
-import sys
-import threading
 import time
 from collections.abc import Callable
 from functools import cache, lru_cache, partial
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import NoReturn
 
-from thespian.actors import ActorAddress
-
-from logeion import host
 from logeion.wire.errors import ConfigError, StorageError
 
 from .. import messages as m
 from ..component import Component
 from ..kinds import KINDS
-from ..lanes.cluster_tls import ClusterTls
 from ..lanes.kept_lane import KeptLane
-from ..lanes.lane import Lane, introduce, socket_path
-from ..lanes.lane_table import LaneTable
+from ..lanes.lane import Lane, socket_path
 from ..lanes.stream import Frame
 from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH
 from ..settings import log_levels
 from ..settings.config import Config
-from . import reserve
 from .debug_requests import Asked, DebugRequests, crash
-from .garbage import GarbageCollector
 from .specs import ActorSpec
-from .supervisor_lane import SupervisorEnd
 from .system import System
-from .thespian_traps import own_logging, restore_fault_signals
-from .thespian_types import Actor
-from .turns import new_loop
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -62,15 +41,6 @@ RESTORE = (
     "restore that file from a backup, or start with an empty data directory: a node of a cluster then gets its data "
     "from the others"
 )
-SWITCH_INTERVAL_S = 0.0005
-DESCRIPTORS = 4_096
-
-
-def _reserve_descriptors(any_open: int) -> None:
-    """Let the table of descriptors grow now. Once the process has threads, each doubling stops it for milliseconds."""
-    with contextlib.suppress(OSError):
-        highest = min(DESCRIPTORS, resource.getrlimit(resource.RLIMIT_NOFILE)[0]) - 1
-        os.close(fcntl.fcntl(any_open, fcntl.F_DUPFD_CLOEXEC, highest))
 
 
 @lru_cache(maxsize=8)
@@ -145,13 +115,6 @@ class Shell(Component):
     def abandon(self, done: Callable[[], None]) -> None:
         """The actor has crashed in its worker: call ``done`` once nothing that is shared uses its files any more."""
         done()
-
-    def detach(self) -> None:
-        """Break the ended actor's cycles of references, so that its memory is freed at once.
-
-        See docs/design/event-loops.md#garbage-collection.
-        """
-        self._kept = None
 
     def on_supervisor(self, message: m.AnyMessage) -> None:
         """Handle a message of the Supervisor. Only Node gets such messages."""
@@ -247,68 +210,3 @@ def shell_class(kind: str) -> type[Shell]:
     """The shell of this kind of actor. Its module is imported now, if it was not before."""
     shell: type[Shell] = pkgutil.resolve_name(KINDS[kind].shell)
     return shell
-
-
-class ActorProcess(Actor):
-    """The Thespian side of an actor that is a process. It runs the shell of the kind that its spec names."""
-
-    @staticmethod
-    def actorSystemCapabilityCheck(capabilities: object, requirements: object) -> bool:
-        return True
-
-    def __init__(self, capabilities: object = None, requirements: dict[str, bytes] | None = None) -> None:
-        assert requirements is not None
-        self._spec = ActorSpec.decode(requirements["spec"])
-        self._signals, waker = host.wake_pipe()
-        _reserve_descriptors(self._signals)
-        self._loop = new_loop()
-        restore_fault_signals()
-        sys.setswitchinterval(SWITCH_INTERVAL_S)
-        # The loop reads the signal's number from the pipe. A Python handler runs only when this thread wakes, and it
-        # sleeps on if the signal goes to another thread, or comes just before this one falls asleep.
-        signal.set_wakeup_fd(waker, warn_on_full_buffer=False)
-        signal.signal(signal.SIGTERM, lambda *_: None)
-        self._become()
-        threading.Thread(target=self._run, name="loop", daemon=True).start()
-
-    def _become(self) -> None:
-        """Give the process the spec's identity: in log lines, in its title and on lanes."""
-        own_logging(Config.decode(self._spec.config).log, self._spec.actor)
-        host.set_title(self._spec.title)
-        introduce(self._spec.hello())
-
-    def receiveMessage(self, message: Any, sender: ActorAddress) -> None:
-        """Ignore Thespian's own messages. The actor gets its messages on lanes."""
-
-    # Loop thread
-
-    def _run(self) -> None:
-        loop = self._loop
-        asyncio.set_event_loop(loop)
-        loop.set_exception_handler(self._failed)
-        try:
-            supervisor = SupervisorEnd(loop, self._spec.run_dir, self._hear)
-            config = Config.decode(self._spec.config)
-            path, tls = socket_path(self._spec.run_dir, self._spec.process), ClusterTls.of(config)
-            lane_table = reserve.retrying(config.node.data_dir, lambda: LaneTable(loop, path, tls))
-            system = System(loop, config, lane_table)
-            self._shell = shell_class(self._spec.kind)(self._spec, system, supervisor.tell)
-            self._shell.debug_requests = DebugRequests(self._shell)
-            self._main = loop.create_task(self._shell.live())
-            loop.add_reader(self._signals, self._on_signals)
-            GarbageCollector(loop, serves_clients=self._shell.serves_clients)
-            loop.run_forever()
-        except BaseException as error:
-            log.critical("actor ends actor=%s error=%s", self._spec.actor, error, exc_info=error)
-        os._exit(EXIT_CRASH)
-
-    def _hear(self, message: m.AnyMessage) -> None:
-        self._shell.on_supervisor(message)
-
-    def _failed(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        error = context.get("exception") or RuntimeError(context.get("message"))
-        self._shell.fail(error)
-
-    def _on_signals(self) -> None:
-        if signal.SIGTERM in os.read(self._signals, 4096):
-            self._stopping = self._loop.create_task(self._shell.leave())

@@ -29,7 +29,8 @@ from logeion import host
 from .. import messages as m
 from ..kinds import EACH_NODE, KINDS, POOL, WHILE_NEEDED, kind_of, placed
 from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH, EXIT_INTENSITY
-from ..runtime.shell import FAILURE, ActorProcess
+from ..runtime.actor_process import ActorProcess
+from ..runtime.shell import FAILURE
 from ..runtime.specs import ActorSpec
 from ..runtime.supervisor_lane import Life, NodeEnd
 from ..runtime.thespian_traps import create_child, own_logging, restore_fault_signals

@@ -33,7 +33,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.harness import report
-from logeion.actors.runtime.shell import SWITCH_INTERVAL_S
+from logeion.actors.runtime.actor_process import SWITCH_INTERVAL_S
 from logeion.actors.runtime.system import System
 from logeion.actors.storage.shared_syncs import SharedSyncs
 from logeion.actors.storage.syncer import LogSyncer

@@ -1,0 +1,119 @@
+"""An actor that is a process: Thespian runs in the main thread, and asyncio with all state in a second.
+
+    Thespian (fork, signals)  -- a pipe -->  asyncio loop: Shell, lanes, timers
+
+SIGTERM stops the actor cleanly. Every other end is a crash, which must be survived anyway.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import fcntl
+import logging
+import os
+import resource
+import signal
+import sys
+import threading
+from typing import Any
+
+from thespian.actors import ActorAddress
+
+from logeion import host
+
+from .. import messages as m
+from ..lanes.cluster_tls import ClusterTls
+from ..lanes.lane import introduce, socket_path
+from ..lanes.lane_table import LaneTable
+from ..messages.exit_codes import EXIT_CRASH
+from ..settings.config import Config
+from . import reserve
+from .debug_requests import DebugRequests
+from .garbage import GarbageCollector
+from .shell import shell_class
+from .specs import ActorSpec
+from .supervisor_lane import SupervisorEnd
+from .system import System
+from .thespian_traps import own_logging, restore_fault_signals
+from .thespian_types import Actor
+from .turns import new_loop
+
+log: logging.Logger = logging.getLogger(__name__)
+
+SWITCH_INTERVAL_S = 0.0005
+DESCRIPTORS = 4_096
+
+
+def _reserve_descriptors(any_open: int) -> None:
+    """Let the table of descriptors grow now. Once the process has threads, each doubling stops it for milliseconds."""
+    with contextlib.suppress(OSError):
+        highest = min(DESCRIPTORS, resource.getrlimit(resource.RLIMIT_NOFILE)[0]) - 1
+        os.close(fcntl.fcntl(any_open, fcntl.F_DUPFD_CLOEXEC, highest))
+
+
+class ActorProcess(Actor):
+    """The Thespian side of an actor that is a process. It runs the shell of the kind that its spec names."""
+
+    @staticmethod
+    def actorSystemCapabilityCheck(capabilities: object, requirements: object) -> bool:
+        return True
+
+    def __init__(self, capabilities: object = None, requirements: dict[str, bytes] | None = None) -> None:
+        assert requirements is not None
+        self._spec = ActorSpec.decode(requirements["spec"])
+        self._signals, waker = host.wake_pipe()
+        _reserve_descriptors(self._signals)
+        self._loop = new_loop()
+        self._stopping = False
+        restore_fault_signals()
+        sys.setswitchinterval(SWITCH_INTERVAL_S)
+        # The loop reads the signal's number from the pipe. A Python handler runs only when this thread wakes, and it
+        # sleeps on if the signal goes to another thread, or comes just before this one falls asleep.
+        signal.set_wakeup_fd(waker, warn_on_full_buffer=False)
+        signal.signal(signal.SIGTERM, lambda *_: None)
+        self._become()
+        threading.Thread(target=self._run, name="loop", daemon=True).start()
+
+    def _become(self) -> None:
+        """Give the process the spec's identity: in log lines, in its title and on lanes."""
+        own_logging(Config.decode(self._spec.config).log, self._spec.actor)
+        host.set_title(self._spec.title)
+        introduce(self._spec.hello())
+
+    def receiveMessage(self, message: Any, sender: ActorAddress) -> None:
+        """Ignore Thespian's own messages. The actor gets its messages on lanes."""
+
+    # Loop thread
+
+    def _run(self) -> None:
+        loop = self._loop
+        asyncio.set_event_loop(loop)
+        loop.set_exception_handler(self._failed)
+        try:
+            supervisor = SupervisorEnd(loop, self._spec.run_dir, self._hear)
+            config = Config.decode(self._spec.config)
+            path, tls = socket_path(self._spec.run_dir, self._spec.process), ClusterTls.of(config)
+            lane_table = reserve.retrying(config.node.data_dir, lambda: LaneTable(loop, path, tls))
+            system = System(loop, config, lane_table)
+            self._shell = shell_class(self._spec.kind)(self._spec, system, supervisor.tell)
+            self._shell.debug_requests = DebugRequests(self._shell)
+            self._shell.spawn(self._shell.live())
+            loop.add_reader(self._signals, self._on_signals)
+            GarbageCollector(loop, serves_clients=self._shell.serves_clients)
+            loop.run_forever()
+        except BaseException as error:
+            log.critical("actor ends actor=%s error=%s", self._spec.actor, error, exc_info=error)
+        os._exit(EXIT_CRASH)
+
+    def _hear(self, message: m.AnyMessage) -> None:
+        self._shell.on_supervisor(message)
+
+    def _failed(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        error = context.get("exception") or RuntimeError(context.get("message"))
+        self._shell.fail(error)
+
+    def _on_signals(self) -> None:
+        if signal.SIGTERM in os.read(self._signals, 4096) and not self._stopping:
+            self._stopping = True
+            self._shell.spawn(self._shell.leave())
