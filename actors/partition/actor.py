@@ -8,7 +8,7 @@ from pathlib import Path
 
 from logeion.wire.errors import ConfigError
 
-from ..lanes.kept_lane import raise_errors
+from ..component import handles
 from ..lanes.lane import Lane, LaneError, RefusedError, socket_path
 from ..messages import AlterPartition, AnyMessage, DescribeLog, DiskFull, PartitionAltered, leader_socket
 from ..messages.exit_codes import EXIT_MOVED
@@ -70,8 +70,7 @@ class PartitionShell(LogShell[LeaderService]):
     def open_now(self) -> None:
         """Open the log, unless that has begun."""
         if self._early is not None and self._opening is None:
-            self._opening = self.loop.create_task(self._open(self._early))
-            self._opening.add_done_callback(raise_errors)
+            self._opening = self.spawn(self._open(self._early))
 
     async def _open(self, early: EarlyMessages) -> None:
         try:
@@ -91,7 +90,7 @@ class PartitionShell(LogShell[LeaderService]):
     def move(self) -> None:
         """End once all batches are answered. The log is not closed: with flush=os its last sync may take seconds."""
         self.open_now()
-        self.loop.create_task(self._move()).add_done_callback(raise_errors)
+        self.spawn(self._move())
 
     async def _move(self) -> None:
         if self._opening is not None:
@@ -108,10 +107,6 @@ class PartitionShell(LogShell[LeaderService]):
         if self.openings is not None:
             self.openings.forget(self)
         super().abandon(done)
-
-    def detach(self) -> None:
-        super().detach()
-        self._early = self._opening = None
 
     @property
     def _path(self) -> Path:
@@ -145,16 +140,12 @@ class PartitionShell(LogShell[LeaderService]):
         for lane, request in asked:
             lane.reply(request, self.serving.described())
 
-    def on_node(self, request: int, message: AnyMessage) -> None:
-        """Handle Node's messages, including its question for the log's figures."""
-        if not isinstance(message, DescribeLog):
-            super().on_node(request, message)
-        elif self.node_lane is None:
-            return
-        elif self.serving is not None:
-            self.node_lane.reply(request, self.serving.described())
+    @handles(DescribeLog)
+    def _describe(self, lane: Lane, request: int, message: DescribeLog) -> None:
+        if self.serving is not None:
+            lane.reply(request, self.serving.described())
         else:
-            self._asked.append((self.node_lane, request))
+            self._asked.append((lane, request))
             self._needed()
 
     def _report_full(self) -> None:
@@ -162,7 +153,7 @@ class PartitionShell(LogShell[LeaderService]):
         spec, now = self.spec, self.loop.time()
         if self.node_lane is not None and now >= self._full_at + FULL_AGAIN_S:
             self._full_at = now
-            self.node_lane.tell(DiskFull(topic_id=spec.topic_id, partition=spec.partition, epoch=spec.epoch))
+            self.tell_node(DiskFull(topic_id=spec.topic_id, partition=spec.partition, epoch=spec.epoch))
 
     def _propose(self, message: AlterPartition, on_altered: OnAltered) -> None:
         """Send an ISR proposal to the controller, through Node."""

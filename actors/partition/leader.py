@@ -14,9 +14,7 @@ from msgspec.structs import replace
 from logeion.log.config import LogConfig
 from logeion.log.disk.store import DamageError, is_full
 from logeion.log.log import Log
-from logeion.log.reading.lookup import search
-from logeion.log.reading.records_end import RECORDS_END, RecordsEnd
-from logeion.log.steps import Steps
+from logeion.log.reading.records_end import RecordsEnd
 from logeion.wire import errors
 from logeion.wire.batch import claims_transaction
 
@@ -24,41 +22,31 @@ from ..lanes.alarm import Alarm
 from ..lanes.lane import Lane, LaneListener
 from ..lanes.stream import Frame
 from ..messages import (
-    PADDED_TO,
     Advanced,
     AlterPartition,
+    AnyMessage,
     Append,
     AppendCopy,
-    Configure,
     DescribeLog,
-    Done,
-    EpochEndFound,
     FetchLog,
-    FindEpochEnd,
-    FindOffset,
     Hello,
     ListProducers,
     LogDescribed,
-    LogTrimmed,
     Message,
-    OffsetFound,
     OpenWriter,
     PartitionAltered,
     Persisted,
     ProducersListed,
-    RemoteTier,
     Slice,
-    TrimLog,
     Watch,
     WriteMarker,
 )
-from ..runtime.pacer import Line
 from ..runtime.system import System
 from ..storage.room import Room
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.syncer import LogSyncer
 from ..storage.upkeep import Upkeep
-from .copies import Copy, aborts, check_mark, padded_to, write_marked
+from .copies import Copy, aborts, check_mark, write_marked
 from .early import EarlyMessages
 from .effects import (
     Answer,
@@ -82,19 +70,17 @@ from .feeder import Feeder
 from .inspections import Inspections
 from .machine import ACKS_ALL, Machine
 from .publisher import Publisher
+from .queries import Queries
 from .remote_search import RemoteSearches
 from .verification import Mailbox, Verification
 from .writer import Batch, Writer, as_kafka, checked
 
 log: logging.Logger = logging.getLogger(__name__)
 
-LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING = -1, -2, -3, -4, -5, -6
 # The least time between two warnings of a full disk.
 WARN_AGAIN_S = 60.0
 # A new leader waits so long for an append, whose sync also covers the committed records of earlier epochs.
 INHERITED_S = 0.5
-# The most searches by time and trims that wait.
-SLOW_JOBS_MAX = 10_000
 # The pause before the aborts of copied transactions are tried again on a full disk.
 ABORT_AGAIN_S = 1.0
 
@@ -149,11 +135,10 @@ class LeaderService:
         # Whether batches for other partitions wait behind those that are being written.
         self._crowded = False
         self._inspections = Inspections(log, system, self._accept, self._turn_away, path.parent, topic)
-        self._pacer = system.pacer
-        # None until the first search by time or DeleteRecords.
-        self._slow: Line | None = None
-        key = hello.topic_id or "", hello.partition or 0
-        self._remote_searches = RemoteSearches(system, path.parent, key, log)
+        self._system = system
+        self._key = hello.topic_id or "", hello.partition or 0
+        # None until the first request about offsets.
+        self._queries: Queries | None = None
         # None until the first transaction.
         self._verification: Verification | None = None
         self._records_end: RecordsEnd | None = None
@@ -215,8 +200,8 @@ class LeaderService:
         """Finish what is under way, and mark the log as cleanly closed. Raises ``StorageError``."""
         self._closed = True
         self._inspections.close()
-        if self._slow is not None:
-            self._slow.close()
+        if self._queries is not None:
+            self._queries.close()
         if self._verification is not None:
             self._verification.close()
         if self._listener is not None:
@@ -229,8 +214,8 @@ class LeaderService:
         self.log.close(clean=clean)
 
     def detach(self) -> None:
-        """See ``Shell.detach``."""
-        self._verification = None
+        """See ``Component.detach``."""
+        self._verification = self._queries = None
         self._alarm.close()
         self._inspections.detach()
         self.feeder.detach()
@@ -254,7 +239,7 @@ class LeaderService:
         self.publisher.parted(lane)
         self._run(self.machine.lane_closed(lane, self._time()))
 
-    def _on_message(self, lane: Lane, request: int, message: Message, frame: Frame) -> None:
+    def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         ticket = (lane, request)
         if type(message) is Append:
             frame.retain()
@@ -287,15 +272,15 @@ class LeaderService:
         else:
             self._drain()
             try:
-                if type(message) is FindOffset and (message.timestamp >= 0 or message.timestamp == NEWEST):
-                    self._slow_line(message.epoch).add(self._search(ticket, message))
-                elif type(message) is AppendCopy:
+                if type(message) is AppendCopy:
                     self._copy(ticket, message, frame.view)
-                elif type(message) is TrimLog:
-                    line = self._slow_line(message.epoch)
-                    line.add(self._trim(ticket, message.epoch, self.machine.trim_target(message.offset)))
+                elif type(message) is ListProducers:
+                    self._check(message.epoch)
+                    lane.reply(request, ProducersListed(producers=self.writer.transactions.listed()))
+                elif type(message) is DescribeLog:
+                    lane.reply(request, self.described())
                 else:
-                    lane.reply(request, self._rare(message))
+                    self._made_queries().dispatch(lane, request, message)
             except (errors.KafkaError, errors.StorageError) as error:
                 self._fail(ticket, error)
 
@@ -372,32 +357,6 @@ class LeaderService:
         self._run(self.machine.take(mail))
         self.upkeep.written()
 
-    def _rare(self, message: Message) -> Message:
-        """Answer any request but appends and watches; raises KafkaError."""
-        match message:
-            case FindOffset():
-                self._check(message.epoch)
-                if message.probe and (obstacle := self.obstacle()):
-                    raise errors.KafkaStorageError(obstacle)
-                if message.timestamp == RECORDS_END:
-                    return OffsetFound(offset=self.records_end.search(self._time()))
-                if message.timestamp == PADDED_TO:
-                    return OffsetFound(offset=padded_to(self.log))
-                return self._find(message.timestamp, read_committed=message.read_committed)
-            case FindEpochEnd():
-                self._check(message.epoch)
-                epoch, end = self.log.epoch_end(message.asked_epoch)
-                return EpochEndFound(leader_epoch=epoch, end_offset=end)
-            case ListProducers():
-                self._check(message.epoch)
-                return ProducersListed(producers=self.writer.transactions.listed())
-            case DescribeLog():
-                return self.described()
-            case Configure():
-                self.configure(message.configs)
-                return Done()
-        raise errors.InvalidRequestError(f"a partition does not answer {type(message).__name__}")
-
     def obstacle(self) -> str:
         """Why the disk keeps this leader from taking records now; empty if it does not."""
         if self._room.measure().is_short:
@@ -411,10 +370,25 @@ class LeaderService:
             self._records_end = RecordsEnd(self.log)
         return self._records_end
 
+    def _made_queries(self) -> Queries:
+        if self._queries is None:
+            self._queries = Queries(
+                self._system,
+                self.log,
+                self.machine,
+                self.upkeep,
+                RemoteSearches(self._system, self._run_dir, self._key, self.log),
+                self.records_end,
+                obstacle=self.obstacle,
+                trimmed=self._trimmed,
+                fail=self._fail,
+            )
+        return self._queries
+
     def described(self) -> LogDescribed:
         """The log's figures."""
         idle_ms = [self._now_ms() - producer.last_append_ms for producer in self.log.producers.in_transaction()]
-        remote = self._remote()
+        remote = self.upkeep.remote
         return LogDescribed(
             size=self.log.size,
             segments=len(self.log.segments),
@@ -437,91 +411,6 @@ class LeaderService:
         error = self.machine.check_epoch(epoch)
         if error is not None:
             raise error
-
-    def _find(self, timestamp: int, *, read_committed: bool) -> OffsetFound:
-        machine = self.machine
-        end = self.log.last_stable_offset if read_committed else machine.high_watermark
-        if timestamp == LATEST:
-            offset = min(machine.latest(), end)
-        elif timestamp == EARLIEST:
-            offset = machine.offsets.log_start
-        elif timestamp == EARLIEST_LOCAL:
-            offset = max(machine.offsets.log_start, machine.offsets.local_start)
-        elif timestamp in (LATEST_TIERED, EARLIEST_PENDING) and self.log.tier_id:
-            offset = self._find_tiered(timestamp)
-            # As in Kafka, these name only a record that the client may read.
-            offset = offset if offset < end else -1
-        else:
-            offset = -1
-        return OffsetFound(offset=offset, leader_epoch=self._epoch_at(offset))
-
-    def _find_tiered(self, timestamp: int) -> int:
-        """The last uploaded offset (KIP-1005), or the next one to upload (KIP-1023); -1 if none is known."""
-        remote, offsets = self._remote(), self.machine.offsets
-        if timestamp == LATEST_TIERED:
-            return remote.remote_end - 1 if remote is not None and remote.remote_end > offsets.log_start else -1
-        if remote is None:
-            return offsets.log_start if offsets.local_start < 0 else -1
-        return max(remote.remote_end, offsets.log_start)
-
-    def _remote(self) -> RemoteTier | None:
-        return None if self.upkeep.tiers is None else self.upkeep.tiers.remote
-
-    def _slow_line(self, epoch: int) -> Line:
-        """The line for searches and trims, if it has room. One request may ask every leader of the process for one."""
-        self._check(epoch)
-        if self._slow is None:
-            self._slow = Line(self._pacer, self.loop)
-        if self._slow.jobs + self._remote_searches.waiting >= SLOW_JOBS_MAX:
-            raise errors.RequestTimedOutError(
-                f"{SLOW_JOBS_MAX} searches and trims wait at this partition; ask again later"
-            )
-        return self._slow
-
-    def _trim(self, ticket: Ticket, epoch: int, offset: int) -> Steps[None]:
-        yield None
-        try:
-            self._check(epoch)
-            start = self.log.delete_before(offset)
-            self.upkeep.deleted()
-            self._trimmed(start)
-        except (errors.KafkaError, errors.StorageError) as error:
-            self._fail(ticket, error)
-        else:
-            _reply(ticket, LogTrimmed(low_watermark=self.machine.offsets.log_start))
-
-    def _search(self, ticket: Ticket, message: FindOffset) -> Steps[None]:
-        # A new leader's search may end below acknowledged records (KIP-207).
-        whole = self.machine.offsets.high_watermark >= self.machine.offsets.epoch_start
-        try:
-            found = yield from search(self.log, message.timestamp)
-            self._check(message.epoch)
-        except (errors.KafkaError, errors.StorageError) as error:
-            self._fail(ticket, error)
-            return
-        offset, timestamp, epoch = found or (-1, -1, -1)
-        local = OffsetFound(offset=offset, timestamp=timestamp, leader_epoch=epoch)
-        if self.log.start_offset < self.log.local_start:
-            self._remote_searches.add(message, local, partial(self._searched, ticket, message, whole))
-        else:
-            self._searched(ticket, message, whole, local)
-
-    def _searched(
-        self, ticket: Ticket, message: FindOffset, whole: bool, found: OffsetFound | errors.KafkaError
-    ) -> None:
-        if isinstance(found, errors.KafkaError):
-            self._fail(ticket, found)
-            return
-        if message.read_committed and found.offset >= self.log.last_stable_offset:
-            found = OffsetFound(offset=-1)
-        if whole or (found.offset >= 0 and message.timestamp != NEWEST):
-            _reply(ticket, found)
-        else:
-            self._fail(ticket, errors.OffsetNotAvailableError("the new leader's watermark is below its epoch's start"))
-
-    def _epoch_at(self, offset: int) -> int:
-        """The leader epoch of the record at this offset; at the log's end the epoch of the next record."""
-        return self.log.epochs.epoch_at(offset)
 
     # Replicas -------------------------------------------------------------------------------------------------------
 
@@ -674,7 +563,7 @@ class LeaderService:
     def _trimmed(self, start: int) -> None:
         """The log or its local tier may begin later now: gateways that read its files must know."""
         offsets, local_start = self.machine.offsets, _local_start(self.log)
-        if (remote := self._remote()) is not None and remote.remote_end != offsets.remote_end:
+        if (remote := self.upkeep.remote) is not None and remote.remote_end != offsets.remote_end:
             offsets.remote_end = remote.remote_end
             self.machine.trimmed(offsets.log_start, self._time(), offsets.local_start)
             self._run([])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from ..lanes.lane import Lane, OnClosed, OnMessage, socket_path
-from ..messages import LogReport, WantedLeader
+from ..messages import WantedLeader
 from ..rules.topic_names import INTERNAL_TOPICS
 from ..runtime.specs import FollowerSpec
 from ..runtime.system import System
@@ -43,15 +43,11 @@ class ReplicaShell(LogShell[FollowerService]):
                 settings=self.config.replica,
                 dial=self._dial,
                 fatal=self.fatal,
-                report=self._report,
+                report=self.tell_node,
                 syncs=self.syncs,
                 internal=spec.topic in INTERNAL_TOPICS,
             )
         )
-
-    def _report(self, report: LogReport) -> None:
-        if self.node_lane is not None:
-            self.node_lane.tell(report)
 
     async def _dial(self, host: str, port: int, *, on_message: OnMessage, on_closed: OnClosed) -> Lane:
         assert self.serving is not None

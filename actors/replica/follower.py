@@ -14,13 +14,14 @@ from msgspec.structs import replace
 from logeion.log.config import LogConfig
 from logeion.log.disk.store import is_full
 from logeion.log.log import Log
-from logeion.wire.errors import CorruptMessageError, InvalidRequestError, MalformedError, StorageError, WireError
+from logeion.wire.errors import CorruptMessageError, MalformedError, StorageError, WireError
 
 from ..lanes.alarm import Alarm
-from ..lanes.kept_lane import raise_errors
-from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage
+from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage, refuse
 from ..lanes.stream import Frame
+from ..lanes.tasks import spawn
 from ..messages import (
+    AnyMessage,
     DescribeLog,
     FetchStands,
     Hello,
@@ -30,7 +31,6 @@ from ..messages import (
     Message,
     Ping,
     Pong,
-    Refused,
     RemoteStateFound,
     Slice,
     Watch,
@@ -167,7 +167,7 @@ class FollowerService:
         self.log.close(clean=clean)
 
     def detach(self) -> None:
-        """See ``Shell.detach``."""
+        """See ``Component.detach``."""
         self._alarm.close()
         self._room_alarm.close()
         self.syncer.detach()
@@ -196,31 +196,29 @@ class FollowerService:
     def _on_lane(self, lane: Lane) -> None:
         lane.on_message = self._asked
 
-    def _asked(self, lane: Lane, request: int, message: Message, frame: Frame) -> None:
-        answer: Message
+    def _asked(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         match message:
             case DescribeLog():
-                answer = LogDescribed(
-                    size=self.log.size,
-                    segments=len(self.log.segments),
-                    log_start=self.log.start_offset,
-                    high_watermark=self.log.high_watermark,
-                    end=self.log.end_offset,
-                    synced_end=self.log.synced_end,
-                    producers=len(self.log.producers),
-                    local_start=self.log.local_start if self.log.tier_id else -1,
-                )
+                lane.reply(request, self._described())
             case Watch():
                 self._readers = self._readers or Readers(self.log, self.machine)
                 self._readers.watch(lane, request, message)
-                return
             case Ping():
-                answer = Pong()
+                lane.reply(request, Pong())
             case _:
-                answer = Refused(
-                    code=InvalidRequestError.code, reason=f"a follower does not answer {type(message).__name__}"
-                )
-        lane.reply(request, answer)
+                refuse(lane, request, message)
+
+    def _described(self) -> LogDescribed:
+        return LogDescribed(
+            size=self.log.size,
+            segments=len(self.log.segments),
+            log_start=self.log.start_offset,
+            high_watermark=self.log.high_watermark,
+            end=self.log.end_offset,
+            synced_end=self.log.synced_end,
+            producers=len(self.log.producers),
+            local_start=self.log.local_start if self.log.tier_id else -1,
+        )
 
     # From the leader ------------------------------------------------------------------------------------------------
 
@@ -238,7 +236,7 @@ class FollowerService:
         self.upkeep.room.measure()
         self._run(self.machine.connected(dial, self._time()))
 
-    def _on_message(self, dial: int, lane: Lane, request: int, message: Message, frame: Frame) -> None:
+    def _on_message(self, dial: int, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         now = self._time()
         if isinstance(message, LogFetched):
             self._payload = frame.view
@@ -251,7 +249,7 @@ class FollowerService:
         elif isinstance(message, FetchStands):
             self.machine.stands(dial, message)
         else:
-            lane.close(f"a leader does not say {type(message).__name__}")
+            refuse(lane, request, message)
 
     def _announce(self, remote_end: int) -> None:
         if remote_end >= 0 and self.upkeep.tiers is not None:
@@ -320,8 +318,7 @@ class FollowerService:
                 self._skip(effect)
             case Dial(dial=dial):
                 self._dialled = dial
-                self._dialling = self.loop.create_task(self._connect(effect))
-                self._dialling.add_done_callback(raise_errors)
+                self._dialling = spawn(self.loop, self._connect(effect))
             case Hangup(dial=dial):
                 if dial == self._dialled:
                     self._hang_up()

@@ -24,6 +24,7 @@ from typing import Final, final
 from logeion.log.formats.epochs import EpochCache
 from logeion.wire.errors import OffsetMovedToTieredStorageError, OffsetOutOfRangeError
 
+from ..backoff import pause_s
 from ..messages import FetchLog, FetchStands, LogFetched, LogReport, Peer, Persisted, Slice, Watermark
 from ..metadata.image import LogEnd
 from ..metadata.leaps import is_before_recovery
@@ -196,10 +197,9 @@ class ReplicaMachine:
         self._reported = -1
         # The pause between dials, and until when the pause does not grow. ``_well``: the next failure resets both.
         self._well = True
-        self._backoff_s = REDIAL_S
+        self._redials = 1
         self._soon_until = 0.0
-        self._report_s = REPORT_S
-        self._skip_s = SKIP_S
+        self._reports = self._skips = 0
         self._redial_at: float | None = None
         self._fetch_at: float | None = None
         self._answer_by: float | None = None
@@ -242,7 +242,7 @@ class ReplicaMachine:
         # Under the old broker epoch this replica cannot be in the ISR, and its parked fetch carries that.
         if moved or slice.broker_epoch != old.broker_epoch or slice.report_end != old.report_end:
             self._hang_up(effects)
-            self._well, self._report_s = True, REPORT_S
+            self._well, self._reports = True, 0
             self._follow(effects, now)
             return effects
         if self._fetch_at is not None:
@@ -361,13 +361,14 @@ class ReplicaMachine:
 
     def skip_failed(self, now: float) -> None:
         """The store did not tell the state. The log is as before, and the leader is asked again after a pause."""
-        self._fetch_at, self._skip_s = now + self._skip_s, min(2 * self._skip_s, SKIP_MAX_S)
+        self._skips += 1
+        self._fetch_at = now + pause_s(self._skips, SKIP_S, SKIP_MAX_S)
 
     def cut(self, end: int, high_watermark: int, log_start: int, now: float) -> list[Effect]:
         """The log was cut, and has these offsets now."""
         self.end, self.high_watermark, self.log_start = end, high_watermark, log_start
         self.synced_end = min(self.synced_end, end)
-        self._skip_s = SKIP_S
+        self._skips = 0
         effects: list[Effect] = []
         if (end, self.epochs.latest) == self._last_cut:
             # There was nothing to cut, so the next answer would be the same.
@@ -422,7 +423,8 @@ class ReplicaMachine:
         self._redial_at = None
         if self.slice.report_end:
             effects.append(self._log_report())
-            self._redial_at, self._report_s = now + self._report_s, min(2 * self._report_s, REPORT_MAX_S)
+            self._reports += 1
+            self._redial_at = now + pause_s(self._reports, REPORT_S, REPORT_MAX_S)
         peer = self._leader()
         if peer is None or not peer.port:
             return
@@ -443,10 +445,10 @@ class ReplicaMachine:
         if self._well:
             # This is the first failure in a row.
             self._well = False
-            self._soon_until, self._backoff_s = now + REDIAL_SOON_S, REDIAL_S
+            self._soon_until, self._redials = now + REDIAL_SOON_S, 1
         elif not soon or now >= self._soon_until:
-            self._backoff_s = min(self._backoff_s * 2, REDIAL_MAX_S)
-        self._redial_at = now + self._backoff_s
+            self._redials += 1
+        self._redial_at = now + pause_s(self._redials, REDIAL_S, REDIAL_MAX_S)
 
     def _give_up(self, effects: list[Effect], now: float) -> None:
         """Give up the lane after an error, and dial again, a little later each time."""

@@ -12,6 +12,7 @@ from logeion.log.log import Log
 from logeion.log.steps import Claim, Steps
 from logeion.wire.errors import StorageError
 
+from ..component import Component
 from ..runtime.pacer import Line, Pacer
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -23,7 +24,7 @@ CHECK_S = 15.0
 MORE_ROOM, NO_ROOM_S = 1.25, 3600.0
 
 
-class Compaction:
+class Compaction(Component):
     """Compacts one log again and again, in turns of the ``pacer``. A process compacts one log at a time.
 
     Only synced segments are compacted. Compaction itself may close a segment, so it calls ``sync``, which starts a sync
@@ -43,12 +44,12 @@ class Compaction:
         fatal: Callable[[StorageError], object],
         room: Callable[[], int],
     ) -> None:
+        super().__init__(loop)
         self._room = room
         # Until that time, a compaction begins only with more room than this.
         self._too_little, self._too_little_until = 0.0, float("-inf")
         self.pacer = pacer
         self._log = of
-        self._loop = loop
         self._name = name
         self._now_ms = now_ms
         self._sync = sync
@@ -64,7 +65,7 @@ class Compaction:
     def arm(self) -> None:
         """Schedule the next compaction of a compacted log, unless the log rests or one is under way or due."""
         if self._log.config.compact and not self._log.resting and self._line is None and self._timer is None:
-            self._timer = self._loop.call_later(CHECK_S, self.begin)
+            self._timer = self.after(CHECK_S, self.begin)
 
     def begin(self) -> None:
         """Start a compaction now."""
@@ -72,7 +73,7 @@ class Compaction:
             self._timer.cancel()
         self._timer = None
         if self._line is None:
-            self._line = Line(self.pacer, self._loop, background=True)
+            self._line = Line(self.pacer, self.loop, background=True)
             self._line.add(self._work())
 
     def _work(self) -> Steps[None]:
@@ -92,17 +93,17 @@ class Compaction:
         self.arm()
 
     def _may_fit(self) -> bool:
-        return self._loop.time() >= self._too_little_until or self._room() > self._too_little
+        return self.loop.time() >= self._too_little_until or self._room() > self._too_little
 
     def _while_room(self, steps: Steps[None]) -> Steps[None]:
-        look_at = self._loop.time()
+        look_at = self.loop.time()
         for step in steps:
-            if self._loop.time() >= look_at:
-                look_at = self._loop.time() + self.pacer.turn_s
+            if self.loop.time() >= look_at:
+                look_at = self.loop.time() + self.pacer.turn_s
                 if self._room() <= 0:
                     steps.close()
                     self._too_little = max(self._room(), 0) * MORE_ROOM
-                    self._too_little_until = self._loop.time() + NO_ROOM_S
+                    self._too_little_until = self.loop.time() + NO_ROOM_S
                     log.warning("compaction of %s waits for disk space", self._name)
                     return
             yield step

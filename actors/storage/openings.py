@@ -12,6 +12,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable
 from typing import Protocol
 
+from ..component import Component
 from ..lanes.lane import run_as
 
 # Logs that no request has needed so long after their start are opened too, one in each pause: a damaged log is found
@@ -31,11 +32,11 @@ class Unopened(Protocol):
         """Open the log, unless that has begun."""
 
 
-class Openings:
+class Openings(Component):
     """The logs that wait to be opened. ``busy`` says whether the loop has other work."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, busy: Callable[[], bool]) -> None:
-        self._loop = loop
+        super().__init__(loop)
         self._busy = busy
         self._needed: deque[Unopened] = deque()
         self._unused: OrderedDict[Unopened, None] = OrderedDict()
@@ -49,14 +50,14 @@ class Openings:
         self._needed.append(actor)
         if not self._turning:
             self._turning = True
-            self._loop.call_soon(self._turn, TOGETHER)
+            self.loop.call_soon(self._turn, TOGETHER)
 
     def later(self, actor: Unopened) -> None:
         """Open this log in a quiet moment, if no request needs it before."""
         self._unused[actor] = None
         if not self._waiting:
             self._waiting = True
-            self._loop.call_later(UNUSED_S, self._quiet)
+            self.after(UNUSED_S, self._quiet)
 
     def forget(self, actor: Unopened) -> None:
         """This log needs no quiet moment any more."""
@@ -64,20 +65,20 @@ class Openings:
 
     def _turn(self, count: int) -> None:
         # Each log opens in a task. These tasks run between the two callbacks.
-        self._loop.call_soon(self._begin)
+        self.loop.call_soon(self._begin)
         count = min(count, len(self._needed))
         for _ in range(count):
             actor = self._needed.popleft()
             run_as(actor.loop, actor.open_now)
-        self._loop.call_soon(self._end, count)
+        self.loop.call_soon(self._end, count)
 
     def _begin(self) -> None:
-        self._began = self._loop.time()
+        self._began = self.loop.time()
 
     def _end(self, count: int) -> None:
         self._turning = bool(self._needed)
         if self._turning:
-            each_s = max((self._loop.time() - self._began) / count, TURN_S / TOGETHER)
+            each_s = max((self.loop.time() - self._began) / count, TURN_S / TOGETHER)
             self._turn(math.ceil(TURN_S / each_s))
 
     def _quiet(self) -> None:
@@ -86,4 +87,4 @@ class Openings:
             run_as(actor.loop, actor.open_now)
         self._waiting = bool(self._unused)
         if self._waiting:
-            self._loop.call_later(PAUSE_S, self._quiet)
+            self.after(PAUSE_S, self._quiet)

@@ -12,6 +12,7 @@ from logeion.log.reading.view import ByteRange, Descriptor
 from logeion.wire.errors import KafkaStorageError
 
 from .. import messages as m
+from ..component import Component
 from ..lanes.calls import OnReply, setter
 from ..lanes.lane import LaneError, RefusedError, socket_path
 from ..lanes.pool import LanePool
@@ -37,10 +38,11 @@ def unanswered(reply: m.Message | LaneError) -> RemoteReadError:
     return RemoteReadError(f"remote records cannot be read now: {cause}")
 
 
-class RemoteReads:
+class RemoteReads(Component):
     """An actor's lane to its node's Tiering process, dialled when it is first needed."""
 
     def __init__(self, system: System, run_dir: Path) -> None:
+        super().__init__(system.loop)
         self.system = system
         self.directory: str = chunk_file.cache_directory(run_dir)
         self._lanes: LanePool[str] = LanePool(system.loop, lambda name: system.dial(socket_path(run_dir, name)))
@@ -51,7 +53,7 @@ class RemoteReads:
 
     async def chunk(self, message: m.ReadRemote) -> m.ChunkCached:
         """Wait for one chunk. Raises ``RemoteReadError``."""
-        answer: asyncio.Future[m.AnyMessage | LaneError] = self.system.loop.create_future()
+        answer: asyncio.Future[m.AnyMessage | LaneError] = self.loop.create_future()
         self.call(message, setter(answer))
         if not isinstance(reply := await answer, m.ChunkCached):
             raise unanswered(reply)
@@ -124,7 +126,7 @@ class RemoteView:
         self._failures[offset] = reply
         if len(self._failures) > PLACES_MAX:
             del self._failures[next(iter(self._failures))]
-        self._reads.system.loop.call_later(AGAIN_S, self._answered, offset)
+        self._reads.after(AGAIN_S, self._answered, offset)
 
     def _answered(self, offset: int) -> None:
         self._asked.remove(offset)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from ..component import Component
 from ..lanes.lane import run_as
 
 # The pause between two rounds. A log rests once it was not used from one round to the next.
@@ -13,11 +14,11 @@ ROUND_S = 30.0
 VISITS, PAUSE_S = 20, 0.01
 
 
-class Rounds:
+class Rounds(Component):
     """Calls each actor's ``visit`` once a round, as that actor. Without actors there is no timer."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, round_s: float = ROUND_S) -> None:
-        self._loop = loop
+        super().__init__(loop)
         self._round_s = round_s
         self._visits: dict[Callable[[], None], asyncio.AbstractEventLoop] = {}
         self._timer: asyncio.TimerHandle | None = None
@@ -26,7 +27,7 @@ class Rounds:
         """Visit the actor of this loop from the next round on."""
         self._visits[visit] = loop
         if self._timer is None:
-            self._timer = self._loop.call_later(self._round_s, self._begin)
+            self._timer = self.after(self._round_s, self._begin)
 
     def leave(self, visit: Callable[[], None]) -> None:
         """Visit this actor no more."""
@@ -40,6 +41,6 @@ class Rounds:
             if visit in self._visits:
                 run_as(self._visits[visit], visit)
         if first + VISITS < len(visits):
-            self._timer = self._loop.call_later(PAUSE_S, self._turn, visits, first + VISITS)
+            self._timer = self.after(PAUSE_S, self._turn, visits, first + VISITS)
         else:
-            self._timer = self._loop.call_later(self._round_s, self._begin) if self._visits else None
+            self._timer = self.after(self._round_s, self._begin) if self._visits else None

@@ -16,6 +16,7 @@ from logeion.log.disk.redo import Journals
 from logeion.log.disk.sync import SyncHandle
 from logeion.wire.errors import StorageError
 
+from ..lanes.alarm import Alarm
 from ..runtime.system import System
 from .journal_syncs import JournalSyncs
 from .sync_order import SyncOrder, Turn
@@ -102,7 +103,7 @@ class SharedSyncs:
         # The jobs that threads have finished and the loop has not collected yet.
         self._done: deque[Job] = deque()
         self._planned = False
-        self._alarm_set = False
+        self._alarm = Alarm(system.loop, self._begin)
         self._reliable: dict[int, bool] = {}
         self._cleaned_at = float("-inf")
 
@@ -173,14 +174,7 @@ class SharedSyncs:
             turn = turns.next(self._system.loop.time())
             if turn is not None:
                 self._start(turns, turn)
-        deadline = self._urgent.deadline
-        if deadline is not None and not self._alarm_set:
-            self._alarm_set = True
-            self._system.loop.call_at(deadline, self._late)
-
-    def _late(self) -> None:
-        self._alarm_set = False
-        self._begin()
+        self._alarm.set(self._urgent.deadline)
 
     def _start(self, turns: SyncOrder[Job], turn: Turn[Job]) -> None:
         jobs: list[Job] = []

@@ -19,8 +19,9 @@ from logeion.log.log import Log
 from logeion.log.restart.opening import has_to_be_checked, topic_id_in
 from logeion.wire.errors import CorruptMessageError, KafkaStorageError, StorageError
 
-from ..lanes.errors import LaneError
-from ..messages import AnyMessage, AwaitSweep, Configure, Slice, StateChanged
+from ..component import handles
+from ..lanes.lane import Lane, LaneError
+from ..messages import AwaitSweep, Configure, Slice, StateChanged
 from ..messages.exit_codes import EXIT_CRASH, EXIT_DAMAGED, EXIT_STORAGE
 from ..runtime.shell import TRANSIENT, Shell
 from ..runtime.specs import FollowerSpec, LeaderSpec
@@ -80,7 +81,7 @@ class Served(Protocol):
         """Mark the log as cleanly closed. Raises ``StorageError``."""
 
     def detach(self) -> None:
-        """See ``Shell.detach``."""
+        """See ``Component.detach``."""
 
 
 S = TypeVar("S", bound=Served)
@@ -223,20 +224,20 @@ class LogShell(Shell, Generic[S]):
         # A power cut may take a log that was never synced. The Controller no longer counts on this one.
         held.forget(Store(files, self.spec.data_dir), [key])
 
-    def on_node(self, request: int, message: AnyMessage) -> None:
-        """Take over the topic's configuration or the partition's state, as Node sends it."""
-        if isinstance(message, Configure):
-            known = self.spec.configs if self._configs is None else self._configs.configs
-            self._configs = message
-            # A new Node sends the configuration to all actors at once. An unchanged configuration must not wake their
-            # logs.
-            if self.serving is not None and message.configs != known:
-                self.serving.configure(message.configs)
-        elif isinstance(message, Slice):
-            self._slice = message
-            if self.serving is not None:
-                self.serving.slice_changed(message)
-            self._tell_log_of_slice()
+    @handles(Configure)
+    def _configure(self, lane: Lane, request: int, message: Configure) -> None:
+        known = self.spec.configs if self._configs is None else self._configs.configs
+        self._configs = message
+        # A new Node sends the configuration to all actors at once. An unchanged one must not wake their logs.
+        if self.serving is not None and message.configs != known:
+            self.serving.configure(message.configs)
+
+    @handles(Slice)
+    def _slice_changed(self, lane: Lane, request: int, message: Slice) -> None:
+        self._slice = message
+        if self.serving is not None:
+            self.serving.slice_changed(message)
+        self._tell_log_of_slice()
 
     def _tell_log_of_slice(self) -> None:
         slice = self._slice or self.spec.slice
@@ -286,10 +287,10 @@ class LogShell(Shell, Generic[S]):
             self.serving.syncer.drain(done)
 
     def detach(self) -> None:
-        super().detach()
+        """The role is compiled, and so is no component."""
         if self.serving is not None:
             self.serving.detach()
-            self.serving = None
+        super().detach()
 
     def _closed(self) -> None:
         if self.rounds is not None:
@@ -315,7 +316,6 @@ class LogShell(Shell, Generic[S]):
         passing = isinstance(cause, OSError) and cause.errno in TRANSIENT
         lost = not passing if self.serving is None else self.serving.lost or not passing
         damaged = isinstance(error, DamageError)
-        if self.node_lane is not None:
-            code = CorruptMessageError.code if damaged else KafkaStorageError.code if lost else 0
-            self.node_lane.tell(StateChanged(state="failed", cause=str(error), epoch=self._state.epoch, code=code))
+        code = CorruptMessageError.code if damaged else KafkaStorageError.code if lost else 0
+        self.tell_node(StateChanged(state="failed", cause=str(error), epoch=self._state.epoch, code=code))
         self.system.exit(EXIT_DAMAGED if damaged else EXIT_STORAGE if lost else EXIT_CRASH)

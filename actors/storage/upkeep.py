@@ -13,7 +13,7 @@ from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 
 from ..lanes.alarm import Alarm
-from ..messages import Slice
+from ..messages import RemoteTier, Slice
 from ..runtime.actor_scope import ignore
 from ..runtime.pacer import Line
 from ..runtime.system import System
@@ -162,6 +162,11 @@ class Upkeep:
             self._sync_late()
         if self.tiers is not None and self._log.active.base != self._checked_base:
             self._tiers_alarm.set(self._loop.time() + ROLLED_S)
+
+    @property
+    def remote(self) -> RemoteTier | None:
+        """What the store has of this log, if Tiering has told that."""
+        return None if self.tiers is None else self.tiers.remote
 
     def detach(self) -> None:
         """Drop the references to the ended actor."""

@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 from logeion.actors import messages as m
 from logeion.actors.lanes.lane import Lane
-from logeion.actors.partition import inspections, leader
+from logeion.actors.partition import inspections, queries
 from logeion.wire.records import Record, build_batch
 from tests.actors.partition.test_leader import append, keyed, running, serving
 
@@ -46,7 +46,7 @@ async def test_questions_pass_a_large_batch_but_batches_and_a_new_writer_do_not(
 @running
 async def test_batches_and_searches_past_the_limits_get_an_error_that_clients_retry(tmp_path: Path) -> None:
     async with serving(tmp_path, cleanup_policy="compact") as (_service, lane, _ended):
-        with patch.object(inspections, "BYTES_MAX", 1), patch.object(leader, "SLOW_JOBS_MAX", 1):
+        with patch.object(inspections, "BYTES_MAX", 1), patch.object(queries, "SLOW_JOBS_MAX", 1):
             taken, refused = await asyncio.gather(ask(lane, append(), LARGE), ask(lane, append(), SMALL))
             assert (taken.base_offset, refused.code, (await ask(lane, append(), SMALL)).base_offset) == (0, 19, 2)
             found, refused = await asyncio.gather(*(ask(lane, m.FindOffset(epoch=1, timestamp=2)) for _ in range(2)))

@@ -173,8 +173,8 @@ async def test_deleted_records_move_the_start_and_gateways_alone_are_told(tmp_pa
 
 @running
 async def test_a_new_configuration_counts_from_the_next_append_on(tmp_path: Path) -> None:
-    async with serving(tmp_path) as (_leader, lane, _ended):
-        await lane.request(m.Configure(configs={"max.message.bytes": "100"}), timeout_s=60)
+    async with serving(tmp_path) as (leader, lane, _ended):
+        leader.configure({"max.message.bytes": "100"})
         with pytest.raises(RefusedError) as refused:
             await lane.request(append(), [batch(b"x" * 200)], timeout_s=60)
         assert refused.value.code == 10

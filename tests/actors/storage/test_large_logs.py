@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.messages import Configure, Message, TrimLog
+from logeion.actors.messages import TrimLog
 from logeion.actors.storage.shell import is_large
 from logeion.log.disk.segments import REMOVALS_MAX
 from tests.actors.partition.test_leader import running, serving
@@ -16,8 +16,8 @@ from tests.log.world import append, open_log
 SETTINGS = {"segment.bytes": "1024", "file.delete.delay.ms": "0", "logeion.flush": "os", "retention.ms": "-1"}
 
 
-@pytest.mark.parametrize("order", [TrimLog(epoch=1, offset=-1), Configure(configs=SETTINGS | {"retention.bytes": "0"})])
-def test_many_segments_are_removed_some_at_a_time_until_all_are_gone(tmp_path: Path, order: Message) -> None:
+@pytest.mark.parametrize("cause", ["trim", "retention"])
+def test_many_segments_are_removed_some_at_a_time_until_all_are_gone(tmp_path: Path, cause: str) -> None:
     async def body(folder: Path) -> None:
         log = open_log(None, folder / "t-0", flush="os")
         log.become_leader(0)
@@ -28,7 +28,10 @@ def test_many_segments_are_removed_some_at_a_time_until_all_are_gone(tmp_path: P
         assert is_large(str(folder / "t-0"))
         async with serving(folder, epoch=1, **SETTINGS) as (leader, lane, ended):
             left = len(leader.log.segments)
-            lane.tell(order)
+            if cause == "trim":
+                lane.tell(TrimLog(epoch=1, offset=-1))
+            else:
+                leader.configure(SETTINGS | {"retention.bytes": "0"})
             while left > 1 or leader.log.segment_files.purge_is_due(2**62):
                 await asyncio.sleep(0)
                 before, left = left, len(leader.log.segments)

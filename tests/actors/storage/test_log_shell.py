@@ -36,7 +36,7 @@ async def test_a_configuration_that_is_known_wakes_no_log(tmp_path: Path) -> Non
     shell = LogShell[Any](replace(leader_spec(tmp_path), configs=known), System(asyncio.get_running_loop()))
     shell.serving = Serving()
     for configs in (known, other, other, known):
-        shell.on_node(0, Configure(configs=configs))
+        shell.dispatch(None, 0, Configure(configs=configs))
     assert shell.serving.configured == [other, known]
 
 

@@ -1,0 +1,164 @@
+"""A leader's answers about offsets: the ends of its log, searches by time, and trims."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from logeion.log.log import Log
+from logeion.log.reading.lookup import search
+from logeion.log.reading.records_end import RECORDS_END, RecordsEnd
+from logeion.log.steps import Steps
+from logeion.wire import errors
+
+from ..component import Component, handles
+from ..lanes.lane import Lane
+from ..messages import PADDED_TO, EpochEndFound, FindEpochEnd, FindOffset, LogTrimmed, OffsetFound, TrimLog
+from ..runtime.pacer import Line
+from ..runtime.system import System
+from ..storage.upkeep import Upkeep
+from .copies import padded_to
+from .effects import Ticket
+from .machine import Machine
+from .remote_search import RemoteSearches
+
+LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING = -1, -2, -3, -4, -5, -6
+# The most searches by time and trims that wait.
+SLOW_JOBS_MAX = 10_000
+
+
+class Queries(Component):
+    """A handler raises ``KafkaError`` or ``StorageError``; an error of a search or a trim goes to ``fail``.
+
+    ``obstacle`` says why the disk takes no records now. ``trimmed`` is told the log's new start.
+    """
+
+    def __init__(
+        self,
+        system: System,
+        log: Log,
+        machine: Machine,
+        upkeep: Upkeep,
+        remote_searches: RemoteSearches,
+        records_end: RecordsEnd,
+        *,
+        obstacle: Callable[[], str],
+        trimmed: Callable[[int], None],
+        fail: Callable[[Ticket, errors.KafkaError | errors.StorageError], None],
+    ) -> None:
+        super().__init__(system.loop)
+        self._log, self._machine, self._upkeep, self._remote_searches = log, machine, upkeep, remote_searches
+        self._obstacle, self._trimmed, self._fail = obstacle, trimmed, fail
+        self._slow = Line(system.pacer, self.loop)
+        self._records_end = records_end
+
+    def close(self) -> None:
+        """Give up the searches and trims that wait."""
+        self._slow.close()
+
+    @handles(FindOffset)
+    def _find_offset(self, lane: Lane, request: int, message: FindOffset) -> OffsetFound | None:
+        if message.timestamp >= 0 or message.timestamp == NEWEST:
+            self._slow_line(message.epoch).add(self._search(lane, request, message))
+            return None
+        self._check(message.epoch)
+        if message.probe and (obstacle := self._obstacle()):
+            raise errors.KafkaStorageError(obstacle)
+        if message.timestamp == RECORDS_END:
+            return OffsetFound(offset=self._records_end.search(self.loop.time()))
+        if message.timestamp == PADDED_TO:
+            return OffsetFound(offset=padded_to(self._log))
+        return self._find(message.timestamp, read_committed=message.read_committed)
+
+    @handles(FindEpochEnd)
+    def _find_epoch_end(self, lane: Lane, request: int, message: FindEpochEnd) -> EpochEndFound:
+        self._check(message.epoch)
+        epoch, end = self._log.epoch_end(message.asked_epoch)
+        return EpochEndFound(leader_epoch=epoch, end_offset=end)
+
+    @handles(TrimLog)
+    def _trim_log(self, lane: Lane, request: int, message: TrimLog) -> None:
+        line = self._slow_line(message.epoch)
+        line.add(self._trim(lane, request, message.epoch, self._machine.trim_target(message.offset)))
+
+    def _check(self, epoch: int) -> None:
+        if (error := self._machine.check_epoch(epoch)) is not None:
+            raise error
+
+    def _find(self, timestamp: int, *, read_committed: bool) -> OffsetFound:
+        machine = self._machine
+        end = self._log.last_stable_offset if read_committed else machine.high_watermark
+        if timestamp == LATEST:
+            offset = min(machine.latest(), end)
+        elif timestamp == EARLIEST:
+            offset = machine.offsets.log_start
+        elif timestamp == EARLIEST_LOCAL:
+            offset = max(machine.offsets.log_start, machine.offsets.local_start)
+        elif timestamp in (LATEST_TIERED, EARLIEST_PENDING) and self._log.tier_id:
+            offset = self._find_tiered(timestamp)
+            # As in Kafka, these name only a record that the client may read.
+            offset = offset if offset < end else -1
+        else:
+            offset = -1
+        return OffsetFound(offset=offset, leader_epoch=self._log.epochs.epoch_at(offset))
+
+    def _find_tiered(self, timestamp: int) -> int:
+        """The last uploaded offset (KIP-1005), or the next one to upload (KIP-1023); -1 if none is known."""
+        remote, offsets = self._upkeep.remote, self._machine.offsets
+        if timestamp == LATEST_TIERED:
+            return remote.remote_end - 1 if remote is not None and remote.remote_end > offsets.log_start else -1
+        if remote is None:
+            return offsets.log_start if offsets.local_start < 0 else -1
+        return max(remote.remote_end, offsets.log_start)
+
+    def _slow_line(self, epoch: int) -> Line:
+        """The line for searches and trims, if it has room. One request may ask every leader of the process for one."""
+        self._check(epoch)
+        if self._slow.jobs + self._remote_searches.waiting >= SLOW_JOBS_MAX:
+            raise errors.RequestTimedOutError(
+                f"{SLOW_JOBS_MAX} searches and trims wait at this partition; ask again later"
+            )
+        return self._slow
+
+    def _trim(self, lane: Lane, request: int, epoch: int, offset: int) -> Steps[None]:
+        yield None
+        try:
+            self._check(epoch)
+            start = self._log.delete_before(offset)
+            self._upkeep.deleted()
+            self._trimmed(start)
+        except (errors.KafkaError, errors.StorageError) as error:
+            self._fail((lane, request), error)
+        else:
+            lane.reply(request, LogTrimmed(low_watermark=self._machine.offsets.log_start))
+
+    def _search(self, lane: Lane, request: int, message: FindOffset) -> Steps[None]:
+        # A new leader's search may end below acknowledged records (KIP-207).
+        whole = self._machine.offsets.high_watermark >= self._machine.offsets.epoch_start
+        try:
+            found = yield from search(self._log, message.timestamp)
+            self._check(message.epoch)
+        except (errors.KafkaError, errors.StorageError) as error:
+            self._fail((lane, request), error)
+            return
+        offset, timestamp, epoch = found or (-1, -1, -1)
+        local = OffsetFound(offset=offset, timestamp=timestamp, leader_epoch=epoch)
+        if self._log.start_offset < self._log.local_start:
+            self._remote_searches.add(message, local, partial(self._searched, lane, request, message, whole))
+        else:
+            self._searched(lane, request, message, whole, local)
+
+    def _searched(
+        self, lane: Lane, request: int, message: FindOffset, whole: bool, found: OffsetFound | errors.KafkaError
+    ) -> None:
+        if isinstance(found, errors.KafkaError):
+            self._fail((lane, request), found)
+            return
+        if message.read_committed and found.offset >= self._log.last_stable_offset:
+            found = OffsetFound(offset=-1)
+        if whole or (found.offset >= 0 and message.timestamp != NEWEST):
+            lane.reply(request, found)
+        else:
+            self._fail(
+                (lane, request), errors.OffsetNotAvailableError("the new leader's watermark is below its epoch's start")
+            )
