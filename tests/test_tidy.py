@@ -28,7 +28,7 @@ MAY_CATCH_ALL = re.compile(
     r"actors/(runtime/(shell|actor_process|actor_scope|shared_threads|turns)|tree/supervisor)\.py|logeion/cli/(main|node/up)\.py"
     r"|logeion/runner/process\.py"
     r"|actors/gateway/port/throttle\.py"  # passes every error on to the handler that it times
-    r"|logeion/streams/(machine|tails)\.py"  # on_error decides about what a handler or a class raises
+    r"|logeion/streams/(machine|cluster/tails)\.py"  # on_error decides about what a handler or a class raises
     r"|actors/mirror/local\.py"  # one mirror's failure does not end the others
     r"|client/queues/(handlers|reasons)\.py"  # a job's failure does not end its worker
     r"|logeion/cli/kit/user_code\.py"  # imports a module of the user's program

@@ -5,6 +5,7 @@ It needs only the client, so it works against any Kafka.
 
 from __future__ import annotations
 
+# A module that defines a public class stays in this folder, because the pickles of programs name it.
 from .draft import Record as Record
 from .draft import Task as Task
 from .driver import Driver as Driver

@@ -14,10 +14,10 @@ from logeion.client.topics import Topic
 from logeion.wire.records import Record as RawRecord
 
 from .errors import StreamsError
-from .rows import NEVER, OVERHEAD_BYTES, Rows
-from .store import Row
-from .stored_schemas import Schemas
-from .stream_time import StreamTime
+from .state.rows import NEVER, OVERHEAD_BYTES, Rows
+from .state.store import Row
+from .state.stored_schemas import Schemas
+from .state.stream_time import StreamTime
 
 K = TypeVar("K")
 V = TypeVar("V")

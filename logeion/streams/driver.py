@@ -15,19 +15,19 @@ from logeion.client.topics import ReadPart, Record, Topic
 from logeion.wire.errors import ConfigError
 from logeion.wire.records import Record as RawRecord
 
-from .changelogs import checkpoint_of, looked_up_rows, rows_of
-from .deploys import check_now
+from .deploys.checks import check_now
 from .draft import EVERY_PARTITION, Output
 from .errors import ProcessingError
-from .inputs import Fetched
-from .keys import KeyCheck
 from .machine import Counts, Machine
 from .notices import Notices
 from .processor import Processor
-from .rows import NEVER
-from .store import Store
-from .stored_schemas import LOCAL, Schemas
+from .state.rows import NEVER
+from .state.store import Store
+from .state.stored_schemas import LOCAL, Schemas
 from .tables import Lookup, of_all_tasks
+from .task.changelogs import checkpoint_of, looked_up_rows, rows_of
+from .task.inputs import Fetched
+from .task.keys import KeyCheck
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -16,8 +16,8 @@ from sortedcontainers import SortedSet
 from logeion.client.topics import Topic
 
 from .draft import Draft, Record, Task, current
-from .rows import NEVER, Rows
-from .store import Row, Store
+from .state.rows import NEVER, Rows
+from .state.store import Row, Store
 from .tables import State, TableOf
 
 K = TypeVar("K")

@@ -16,19 +16,20 @@ from logeion.client.registry.readers import Read, SchemaNeededError
 from logeion.client.topics import DecodeError, failure_headers
 from logeion.wire.records import Record as RawRecord
 
-from .changelogs import CHECKPOINT_KEY, Checkpoint, headers_of
 from .draft import CURRENT, EVERY_PARTITION, UNCOMMITTED, Draft, Output, Task
 from .errors import ProcessingError, StoreError, StreamsError
-from .exchange import AHEAD_BYTES, Arrival, Exchange, Receiver
 from .history import VersionRows, Versions
-from .inputs import Fetched, Input, oldest
-from .keys import EVERY_CALLS, FIRST_CALLS, KeyCheck, Seen
 from .processor import Processor
-from .rows import NEVER, Rows
-from .store import Row
-from .stored_schemas import Schemas
-from .stream_time import MARK_HEADER, Mark, StreamTime
+from .state.rows import NEVER, Rows
+from .state.store import Row
+from .state.stored_schemas import Schemas
+from .state.stream_time import MARK_HEADER, Mark, StreamTime
 from .tables import USED_KEYS, Due, State
+from .task.changelogs import headers_of
+from .task.checkpoint import CHECKPOINT_KEY, Checkpoint
+from .task.exchange import AHEAD_BYTES, Arrival, Exchange, Receiver
+from .task.inputs import Fetched, Input, oldest
+from .task.keys import EVERY_CALLS, FIRST_CALLS, KeyCheck, Seen
 from .windows import Windows
 
 # An idle task repeats its mark, because retention deletes the earlier ones.

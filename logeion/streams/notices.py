@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import logging
 from datetime import UTC, datetime
 
-from .copies import log
 from .machine import Counts, Machine
 from .processor import Processor
+
+log: logging.Logger = logging.getLogger("logeion.streams")
 
 LATE_WARNING_S = 60.0
 ADVICE = "a longer grace= takes such records in, and late= keeps them"

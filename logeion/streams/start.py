@@ -19,12 +19,12 @@ from logeion.client.arguments import checks_arguments
 from logeion.client.settings import ClientSettings
 from logeion.wire.errors import ConfigError
 
-from .copies import log
+from .cluster.copies import log
+from .cluster.runtime import Runtime, Settings
+from .cluster.stop_signals import noting_signals
 from .errors import StoreError, StreamsError
 from .machine import Counts
 from .processor import Processor
-from .runtime import Runtime, Settings
-from .stop_signals import noting_signals
 
 STATE_DIR = "logeion-state"
 

@@ -16,9 +16,9 @@ from logeion.wire.records import Record as RawRecord
 
 from .draft import Draft, Record, Task, current
 from .errors import StreamsError
-from .outlines import outline_of
-from .rows import Rows
-from .stored_schemas import Schema, Schemas
+from .state.outlines import outline_of
+from .state.rows import Rows
+from .state.stored_schemas import Schema, Schemas
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -14,15 +14,16 @@ from logeion.client.forks import of_the_parent
 from logeion.client.positions import TopicPartition
 from logeion.wire.errors import ConfigError, LogeionError, TopicAuthorizationFailedError
 
-from .changelogs import CHECKPOINT_KEY, rows_of
-from .copies import log
-from .deploys import Reading
+from .cluster.copies import log
+from .cluster.layout import existing
+from .cluster.reader import Reader
+from .deploys.checks import Reading
 from .errors import StreamsError
-from .layout import existing
-from .reader import Reader
-from .store import Store, paged
-from .stored_schemas import Schemas
+from .state.store import Store, paged
+from .state.stored_schemas import Schemas
 from .tables import Everywhere, Lookup, of_all_tasks
+from .task.changelogs import rows_of
+from .task.checkpoint import CHECKPOINT_KEY
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -14,7 +14,7 @@ from logeion.wire.errors import ConfigError
 
 from .days import DAY_MS, Days
 from .draft import Draft, Record, Task, current
-from .rows import Rows
+from .state.rows import Rows
 from .tables import Due, State
 
 K = TypeVar("K")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from logeion.streams.reader import Reader
+from logeion.streams.cluster.reader import Reader
 from tests.client.fakes import FETCH, FakeCluster
 from tests.client.test_reading import A0, run
 

@@ -72,7 +72,7 @@ def forks(record, task):
     os.kill(os.getpid(), signal.SIGTERM)
 
 def keeps_the_gil(record, task):
-    streams.runtime.ABORTS_MAX = 2
+    streams.cluster.runtime.ABORTS_MAX = 2
     ctypes.PyDLL(None).sleep(3)
 
 processor = streams.Processor(sys.argv[2] + "-app")

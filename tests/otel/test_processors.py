@@ -10,7 +10,7 @@ from opentelemetry import trace
 
 from logeion import Topic, streams
 from logeion.client.producer.record_bytes import size_bound
-from logeion.streams.copies import Copy
+from logeion.streams.cluster.copies import Copy
 from logeion.streams.draft import RECORD_BYTES_MAX
 from tests.harness.polling import until
 from tests.otel.watching import Watch

@@ -23,7 +23,7 @@ import msgspec
 
 import logeion
 from logeion.client.partitioner import by_murmur2
-from logeion.streams.store import Store
+from logeion.streams.state.store import Store
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.histories import Load
 from tests.harness.loads import stream_instance

@@ -10,7 +10,7 @@ import msgspec
 
 from logeion import Topic, streams
 from logeion.streams import Record, Task
-from logeion.streams.runtime import Runtime
+from logeion.streams.cluster.runtime import Runtime
 
 PAY_MS = 900_000
 

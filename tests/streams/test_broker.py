@@ -24,9 +24,9 @@ from logeion.client import instance
 from logeion.client.consumer.life import State
 from logeion.client.partitioner import by_crc32
 from logeion.client.producer.transaction_requests import TransactionRequests
-from logeion.streams import runtime
-from logeion.streams.changelogs import CHECKPOINT_KEY, Checkpoint
-from logeion.streams.runtime import COMMIT_STEPS, Runtime
+from logeion.streams.cluster import runtime
+from logeion.streams.cluster.runtime import COMMIT_STEPS, Runtime
+from logeion.streams.task.checkpoint import CHECKPOINT_KEY, Checkpoint
 from tests.harness.polling import until
 from tests.harness.tools import ROOT
 from tests.streams.programs import PAY_MS, Counter, Order, Shop

@@ -17,9 +17,11 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 import logeion
 from logeion import Acl, Topic, aio, streams
 from logeion.client.blocking.background import background
-from logeion.streams import Driver, StreamsError, deploys, runtime
-from logeion.streams.changelogs import CHECKPOINT_KEY
-from logeion.streams.stored_schemas import MARK
+from logeion.streams import Driver, StreamsError
+from logeion.streams.cluster import runtime
+from logeion.streams.deploys import checks
+from logeion.streams.state.stored_schemas import MARK
+from logeion.streams.task.checkpoint import CHECKPOINT_KEY
 from logeion.testing import Registry
 from logeion.testing.secured import secured_broker
 from tests.streams import class_changes
@@ -71,7 +73,7 @@ def test_generated_changes_give_no_silent_difference(changes: int) -> None:
 
 
 def test_the_judge_of_generated_changes_sees_a_missing_comparison(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(deploys.Comparison, "fault", lambda *_: None)
+    monkeypatch.setattr(checks.Comparison, "fault", lambda *_: None)
     with pytest.raises(AssertionError, match="seed"):
         class_changes.run(1000)
 

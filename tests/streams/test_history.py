@@ -9,7 +9,7 @@ import pytest
 
 from logeion import ConfigError, Topic
 from logeion.streams import DAY, Driver, ProcessingError, Processor, StreamsError
-from logeion.streams.inputs import Fetched
+from logeion.streams.task.inputs import Fetched
 from logeion.wire.records import Record as RawRecord
 from tests.streams.scene import Scene
 from tests.streams.test_machine import machine_of, work

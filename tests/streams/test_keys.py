@@ -13,8 +13,9 @@ import pytest
 
 from logeion import Topic
 from logeion.client.partitioner import by_crc32, by_murmur2
-from logeion.streams import Driver, Processor, StreamsError, Tumbling, keys
-from logeion.streams.runtime import Runtime
+from logeion.streams import Driver, Processor, StreamsError, Tumbling
+from logeion.streams.cluster.runtime import Runtime
+from logeion.streams.task import keys
 from tests.streams.scene import WAIT_S, Scene
 from tests.streams.test_life import command
 

@@ -13,8 +13,8 @@ from logeion.client.blocking.background import background
 from logeion.client.consumer import starts
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.errors import ConnectionLostError
-from logeion.streams import layout, own_offsets
-from logeion.streams.repartitioning import Repartitioning
+from logeion.streams.cluster import layout, own_offsets
+from logeion.streams.cluster.repartitioning import Repartitioning
 from tests.harness.in_process import run
 from tests.harness.polling import until
 from tests.harness.restores import renumber

@@ -12,12 +12,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from logeion import ConfigError, Topic, streams
-from logeion.streams import MINUTE, SECOND, Driver, Processor, Record, Task, Tumbling, rows, store
-from logeion.streams.changelogs import checkpoint_of
-from logeion.streams.inputs import Fetched
+from logeion.streams import MINUTE, SECOND, Driver, Processor, Record, Task, Tumbling
 from logeion.streams.machine import Machine
-from logeion.streams.stored_schemas import Schemas
-from logeion.streams.stream_time import MARK_HEADER, Mark, StreamTime, Times
+from logeion.streams.state import rows, store
+from logeion.streams.state.stored_schemas import Schemas
+from logeion.streams.state.stream_time import MARK_HEADER, Mark, StreamTime, Times
+from logeion.streams.task.changelogs import checkpoint_of
+from logeion.streams.task.inputs import Fetched
 from logeion.wire.records import Record as RawRecord
 from tests.streams.programs import PAY_MS, Counter, Order, Shop
 

@@ -13,11 +13,13 @@ from google.protobuf.wrappers_pb2 import Int32Value
 import logeion
 from logeion import Acl, ConfigError, Topic, TopicPartition, streams
 from logeion.client.partitioner import by_murmur2
-from logeion.streams import MINUTE, Driver, Processor, StreamsError, Tumbling, exchange, machine, repartitioning
-from logeion.streams.changelogs import checkpoint_of
-from logeion.streams.inputs import Fetched
-from logeion.streams.store import Store
-from logeion.streams.stored_schemas import Schemas
+from logeion.streams import MINUTE, Driver, Processor, StreamsError, Tumbling, machine
+from logeion.streams.cluster import repartitioning
+from logeion.streams.state.store import Store
+from logeion.streams.state.stored_schemas import Schemas
+from logeion.streams.task import exchange
+from logeion.streams.task.changelogs import checkpoint_of
+from logeion.streams.task.inputs import Fetched
 from logeion.testing.secured import secured_broker
 from logeion.wire.records import Record as RawRecord
 from tests.harness.polling import until

@@ -11,7 +11,7 @@ import pytest
 
 from logeion import ConfigError, Topic
 from logeion.streams import DAY, HOUR, MINUTE, SECOND, Driver, Hopping, Processor, Tumbling
-from logeion.streams.stream_time import Mark, StreamTime, Times
+from logeion.streams.state.stream_time import Mark, StreamTime, Times
 
 IN, OUT, LATE = (Topic(name, key=str, value=int) for name in ("in", "out", "late"))
 

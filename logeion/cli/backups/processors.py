@@ -14,8 +14,8 @@ import msgspec
 
 from logeion.cli.kit.common import CliError
 from logeion.client.positions import TopicPartition
-from logeion.streams import own_offsets
-from logeion.streams.changelogs import CHECKPOINT_KEY, Checkpoint
+from logeion.streams.cluster import own_offsets
+from logeion.streams.task.checkpoint import CHECKPOINT_KEY, Checkpoint
 
 from . import archive, contents
 from .archive import SavedOffset, SavedTopic

@@ -129,7 +129,7 @@ def export(
 
 
 async def _source_id(cluster: Cluster, topic: str) -> str | None:
-    from logeion.streams.layout import source_id
+    from logeion.streams.cluster.layout import source_id
 
     if (found := await source_id(cluster, topic)) is None:
         note(f"note: if a mirror has copied {topic}, the export needs the DescribeConfigs permission on it to go on")

@@ -18,9 +18,11 @@ from typing import Any
 import msgspec
 
 from logeion import Topic, streams
-from logeion.streams import exchange, machine, repartitioning
-from logeion.streams.runtime import COMMIT_STEPS, Runtime
-from logeion.streams.store import Store
+from logeion.streams import machine
+from logeion.streams.cluster import repartitioning
+from logeion.streams.cluster.runtime import COMMIT_STEPS, Runtime
+from logeion.streams.state.store import Store
+from logeion.streams.task import exchange
 from tests.harness.loads.common import say
 
 # The instance does not wait at IN_COMMIT, so that the kill meets the request on its way.

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from .errors import StreamsError
-from .history import HistoryOf, Versions
-from .processor import Processor, Source
-from .routes import DIRECT, Progress
-from .tables import TableOf
-
-if TYPE_CHECKING:
-    from .changelogs import Checkpoint
+from ..errors import StreamsError
+from ..history import HistoryOf, Versions
+from ..processor import Processor, Source
+from ..routes import DIRECT, Progress
+from ..tables import TableOf
+from .checkpoint import Checkpoint
 
 
 def follow_inputs(processor: Processor, checkpoint: Checkpoint, anew: str) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import product
 
-from .outlines import Class, Kinds, Outline
+from ..state.outlines import Class, Kinds, Outline
 
 # Their rows cannot be compared without their classes, so the outlines must show that the codec reads them rightly.
 BINARY = ("avro", "protobuf")

@@ -8,9 +8,9 @@ from collections.abc import Callable, Mapping
 
 from logeion.client.positions import TopicPartition
 
-from .inputs import Fetched
+from ..state.store import Place, Row, Store
+from ..task.inputs import Fetched
 from .reader import Span
-from .store import Place, Row, Store
 
 log: logging.Logger = logging.getLogger("logeion.streams")
 

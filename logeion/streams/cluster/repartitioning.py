@@ -12,8 +12,8 @@ from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.wire.errors import LogeionError
 
+from ..processor import Processor
 from .copies import log
-from .processor import Processor
 
 ENDS_S, DELETE_S, DELETE_TIMEOUT_S = 1.0, 60.0, 5.0
 

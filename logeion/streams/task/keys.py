@@ -18,11 +18,11 @@ from logeion.client.partitioner import by_murmur2
 from logeion.client.producer.placement import PARTITIONERS
 from logeion.client.topics import Topic
 
-from .errors import StreamsError
-from .processor import Processor
-from .routes import Repartitioned, placed_keys
-from .rows import Rows
-from .tables import TableOf
+from ..errors import StreamsError
+from ..processor import Processor
+from ..routes import Repartitioned, placed_keys
+from ..state.rows import Rows
+from ..tables import TableOf
 
 T = TypeVar("T")
 # A task samples the first calls for each input, and then one of so many. A prime falls in step with few inputs.

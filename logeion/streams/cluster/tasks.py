@@ -8,15 +8,17 @@ from logeion.client.consumer.group_offsets import CommittedOffset
 from logeion.client.positions import Position, TopicPartition
 from logeion.client.registry.readers import Read
 
-from . import deploys, own_offsets
-from .changelogs import Checkpoint, checkpoint_of, start_anew
+from ..deploys import checks
+from ..errors import StreamsError
+from ..machine import Machine
+from ..processor import Processor
+from ..state.stored_schemas import Schemas, Unframe
+from ..task.changelogs import checkpoint_of, start_anew
+from ..task.checkpoint import Checkpoint
+from ..task.inputs import Fetched
+from . import own_offsets
 from .copies import Copy
-from .errors import StreamsError
-from .inputs import Fetched
-from .machine import Machine
-from .processor import Processor
 from .reader import Span
-from .stored_schemas import Schemas, Unframe
 
 
 class OwnedTask:
@@ -83,7 +85,7 @@ class OwnedTask:
                     f"the changelog {tp.topic}[{tp.partition}] has lost state: it was made again, or cut short",
                     start_anew(processor),
                 )
-        yield from deploys.check(processor.states, self._schemas)
+        yield from checks.check(processor.states, self._schemas)
 
     def start(self, partitions: int, everywhere: Schemas, reads: Mapping[str, Read]) -> dict[TopicPartition, int]:
         """Makes the machine of a checked task. Returns where to read each input. Raises StreamsError, StoreError."""

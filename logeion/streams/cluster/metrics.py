@@ -7,9 +7,9 @@ from collections.abc import Collection, Mapping
 from logeion.client import telemetry
 from logeion.client.positions import TopicPartition
 
+from ..machine import Machine
+from ..task.inputs import Fetched
 from .copies import Copy
-from .inputs import Fetched
-from .machine import Machine
 from .tasks import OwnedTask
 
 

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from logeion.client.positions import TopicPartition
 
-from .errors import DamagedError, StoreError
+from ..errors import DamagedError, StoreError
 
 # (value, when the row is due in ms). A row without a value is deleted; most rows are never due.
 Row = tuple[bytes | None, int | None]

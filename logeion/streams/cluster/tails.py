@@ -15,9 +15,9 @@ from logeion.client.topics import Topic
 from logeion.wire.errors import LogeionError
 from logeion.wire.records import Record as RawRecord
 
+from ..processor import Processor
+from ..task.keys import KEYS_MAX, Seen
 from .copies import log
-from .keys import KEYS_MAX, Seen
-from .processor import Processor
 from .reader import FETCH_BYTES, FETCH_WAIT_MS
 
 RECORDS = 500

@@ -18,14 +18,15 @@ from logeion.client.producer.record_bytes import checked_timestamp, size_bound
 from logeion.client.topics import Record
 from logeion.wire.records import Record as RawRecord
 
-from .changelogs import Checkpoint, start_anew
-from .draft import RECORD_BYTES_MAX, Draft
-from .errors import StreamsError
+from ..draft import RECORD_BYTES_MAX, Draft
+from ..errors import StreamsError
+from ..processor import Processor, Source
+from ..routes import DIRECT, Batch, Entry, Progress, Reached, Repartitioned
+from ..state.rows import OVERHEAD_BYTES
+from ..state.stream_time import AHEAD_MS, Mark, StreamTime, Times
+from .changelogs import start_anew
+from .checkpoint import Checkpoint
 from .inputs import Fetched, Input
-from .processor import Processor, Source
-from .routes import DIRECT, Batch, Entry, Progress, Reached, Repartitioned
-from .rows import OVERHEAD_BYTES
-from .stream_time import AHEAD_MS, Mark, StreamTime, Times
 
 # A sender pauses when it is so far ahead of its own task. That task waits for the slowest sender, like all tasks.
 AHEAD_BYTES, BATCH_BYTES = 2 * 1024 * 1024, 256 * 1024

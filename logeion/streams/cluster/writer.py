@@ -16,8 +16,8 @@ from logeion.client.registry.registered import Registered
 from logeion.client.topics import Topic
 from logeion.wire.errors import UnknownTopicOrPartitionError
 
-from .draft import EVERY_PARTITION, Output
-from .errors import StreamsError
+from ..draft import EVERY_PARTITION, Output
+from ..errors import StreamsError
 from .layout import existing
 from .reader import FETCH_BYTES
 

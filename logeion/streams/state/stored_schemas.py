@@ -21,7 +21,7 @@ from logeion.client.codecs import SchemaCodec, Source
 from logeion.client.topics import Record
 from logeion.wire.records import Record as RawRecord
 
-from .errors import StreamsError
+from ..errors import StreamsError
 from .outlines import Outline
 from .store import Row, Store
 

@@ -20,7 +20,7 @@ import msgspec
 
 from logeion.client.codecs.hints import fields_of
 
-from .outlines import Class, Field, Kind, Kinds, Outline, as_json
+from ..state.outlines import Class, Field, Kind, Kinds, Outline, as_json
 
 _SCALARS: dict[str, Any] = {
     kind.__name__: kind for kind in (NoneType, bool, int, float, str, Decimal, UUID, date, time, datetime, timedelta)

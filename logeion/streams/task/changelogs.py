@@ -1,4 +1,4 @@
-"""What changelogs hold: rows as records, and the checkpoint that says what the rows are the result of. Pure."""
+"""What changelogs hold: rows as records, and the checkpoint of a restored task. Pure."""
 
 from __future__ import annotations
 
@@ -14,36 +14,15 @@ from logeion.client.registry.readers import Read
 from logeion.client.topics import DecodeError
 from logeion.wire.records import Record as RawRecord
 
-from .errors import StreamsError
+from ..errors import StreamsError
+from ..processor import Processor
+from ..state.store import Row, Store
+from ..state.stored_schemas import Schemas
+from ..tables import Everywhere
+from .checkpoint import CHECKPOINT_KEY, Checkpoint
 from .input_changes import follow_inputs
-from .processor import Processor
-from .routes import Progress
-from .store import Row, Store
-from .stored_schemas import Schemas
-from .stream_time import Times
-from .tables import Everywhere
 
 DUE_HEADER = "logeion.due"
-CHECKPOINT_KEY = b"checkpoint"
-
-
-class Checkpoint(msgspec.Struct):
-    """A task at a commit: the offsets and ids of its inputs, and its time.
-
-    ``written`` counts the records of each changelog, whose end can therefore not be lower. ``shapes`` has the shape of
-    each table, timer and window.
-    """
-
-    first_input: str
-    offsets: dict[str, int] = {}
-    topic_ids: dict[str, str] = {}
-    times: Times = msgspec.field(default_factory=Times)
-    written: dict[str, int] = {}
-    shapes: dict[str, str] = {}
-    repartitioned: dict[str, Progress] = {}
-    routes: list[str] = []  # the names of the repartitioned inputs
-    horizons: dict[str, int] = {}  # by changelog of a history, the oldest time that it can tell
-    sampled_from: dict[str, int] = {}  # by input, the offset from which the check of keys counts its records
 
 
 def start_anew(processor: Processor) -> str:

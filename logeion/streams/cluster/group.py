@@ -13,7 +13,7 @@ from logeion.client.positions import Position, TopicPartition
 from logeion.client.producer.transaction_offsets import GroupIdentity
 from logeion.wire.errors import IllegalGenerationError, LogeionError
 
-from .processor import Processor
+from ..processor import Processor
 
 HEARTBEAT_MS = 500
 

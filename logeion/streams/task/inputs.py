@@ -13,9 +13,9 @@ from logeion.client.producer.record_bytes import checked_timestamp
 from logeion.client.registry.readers import Read, SchemaNeededError
 from logeion.wire.records import Record as RawRecord
 
+from ..processor import Source
+from ..state.stream_time import AHEAD_MS, MARK_HEADER, Mark, StreamTime
 from .keys import FIRST_CALLS
-from .processor import Source
-from .stream_time import AHEAD_MS, MARK_HEADER, Mark, StreamTime
 
 # So many records behind one from a fast clock are searched for a true time.
 LOOK_AHEAD = 100

@@ -9,11 +9,11 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any
 
+from ..errors import StreamsError
+from ..state.stored_schemas import Schema, Schemas, digest_of
+from ..tables import Everywhere, State
 from .class_changes import changed_fields, refused_change, widens_ints
-from .errors import StreamsError
 from .misreadings import Comparison, as_constructed, may_be_rounded, untyped
-from .stored_schemas import Schema, Schemas, digest_of
-from .tables import Everywhere, State
 
 _SELF_DESCRIBING = ("json", "msgpack")
 

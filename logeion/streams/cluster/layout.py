@@ -19,9 +19,9 @@ from logeion.wire.errors import (
     UnknownTopicOrPartitionError,
 )
 
-from .changelogs import start_anew
-from .errors import StreamsError
-from .processor import Processor
+from ..errors import StreamsError
+from ..processor import Processor
+from ..task.changelogs import start_anew
 
 # Only closed segments are compacted, and a start without a file reads all the rest.
 CHANGELOG_CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(32 * 1024 * 1024), "segment.ms": "3600000"}

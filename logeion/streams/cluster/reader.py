@@ -12,7 +12,7 @@ from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition, by_topic
 from logeion.wire.errors import LogeionError
 
-from .inputs import Fetched
+from ..task.inputs import Fetched
 
 FETCH_BYTES = 256 * 1024
 # A poll decodes no further partition beyond this. A small record takes ten times its size in memory.

@@ -26,21 +26,22 @@ from logeion.client.producer.deliveries import Delivery
 from logeion.client.registry.readers import Readers, SchemaNeededError
 from logeion.wire import errors
 
-from . import deploys, layout, own_offsets
-from .changelogs import looked_up_rows, rows_of
+from ..deploys import checks
+from ..errors import DamagedError, ProcessingError, StreamsError
+from ..machine import Counts, Machine
+from ..notices import Notices
+from ..processor import Processor
+from ..state.store import Store
+from ..state.stored_schemas import LOCAL, Schemas, Unframe
+from ..task.changelogs import looked_up_rows, rows_of
+from ..task.inputs import Fetched
+from ..task.keys import KeyCheck
+from . import layout, own_offsets
 from .copies import Copy, log, wall_ms
-from .errors import DamagedError, ProcessingError, StreamsError
 from .group import Group
-from .inputs import Fetched
-from .keys import KeyCheck
-from .machine import Counts, Machine
 from .metrics import Metrics
-from .notices import Notices
-from .processor import Processor
 from .reader import Reader, Span
 from .repartitioning import Repartitioning
-from .store import Store
-from .stored_schemas import LOCAL, Schemas, Unframe
 from .tails import Tails
 from .tasks import OwnedTask
 from .writer import Writer
@@ -223,7 +224,7 @@ class Runtime:
             spans = self._wait(self._reader.spans(every))
             self._everywhere = self._copy("everywhere", names and [*names, LOCAL], spans, follow=True)
             self._everywhere_schemas = Schemas(self._everywhere.store, LOCAL, self._unframe)
-            deploys.check_now(processor.everywhere, self._everywhere_schemas)
+            checks.check_now(processor.everywhere, self._everywhere_schemas)
             self._everywhere_schemas.save()
         new = [number for number in claims if number not in self._tasks]
         if not new:

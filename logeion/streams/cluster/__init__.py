@@ -1,0 +1,1 @@
+"""Runs tasks on a cluster: the loop of a process, and its requests to the brokers."""

@@ -1,0 +1,1 @@
+"""Whether a new version of a program reads the stored rows rightly."""

@@ -1,0 +1,1 @@
+"""What a task stores: its SQLite file, its rows, its time, and the schemas that have written the rows."""
