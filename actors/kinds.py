@@ -79,7 +79,9 @@ _ROWS = (
     Kind("partition", "logeion.actors.partition.actor:PartitionShell", WITH_REPLICA),
     Kind("replica", "logeion.actors.replica.actor:ReplicaShell", WITH_REPLICA),
     Kind("coordinator", "logeion.actors.coordinator.actor:CoordinatorShell", ON_DEMAND, OFFSETS_TOPIC),
-    Kind("index", "logeion.actors.coordinator.actor:IndexShell", BESIDE_LEADER, OFFSETS_TOPIC, label="coordinator"),
+    Kind(
+        "index", "logeion.actors.coordinator.index_actor:IndexShell", BESIDE_LEADER, OFFSETS_TOPIC, label="coordinator"
+    ),
     Kind(
         "transactions",
         "logeion.actors.transactions.actor:TransactionShell",

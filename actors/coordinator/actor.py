@@ -1,18 +1,18 @@
-"""Coordinator: one consumer group, or the index of all groups of one offsets partition."""
+"""Coordinator: one consumer group or share group, beside the leader of its offsets partition."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 from functools import partial
+from typing import get_args
 
 from logeion.log.steps import aside
 from logeion.wire.errors import RequestTimedOutError
 
-from ..lanes.lane import Lane, LaneListener, socket_path
-from ..lanes.stream import Frame
+from ..component import handles
+from ..lanes.lane import Lane
 from ..messages import (
-    AnyMessage,
     ChangeShareTopics,
     ConsumerHeartbeat,
     GroupChanged,
@@ -26,19 +26,15 @@ from ..messages.exit_codes import EXIT_IDLE
 from ..messages.groups import CROWDED, IDLE, KAFKA_FORMAT, UPKEEP
 from ..metadata.features import GROUP_VERSION, MIGRATING, all_support
 from ..rules.offsets_topic import coordinator_socket, index_socket
-from ..runtime.companion import CompanionShell
 from ..runtime.pacer import Line
 from ..runtime.specs import GroupSpec
 from ..runtime.system import System
 from ..runtime.topics import Topics
-from ..settings.config import Config
 from ..storage.state_log import StateLogShell
 from .consumer import ConsumerGroup
 from .group_service import GroupService
-from .index_service import IndexService
-from .machine import GroupMachine
+from .machine import GroupMachine, Request
 from .share import ShareGroup
-from .step import Settings
 from .stored import LARGE_GROUP, GroupStore, Stored, assemble, unpack
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -52,42 +48,6 @@ CROWDED_IDLE_S = 1.0
 NEED_TOPICS = (ConsumerHeartbeat, ShareHeartbeat, ChangeShareTopics)
 
 
-def settings_of(config: Config, topics: Topics | None = None) -> Settings:
-    """The machine's settings from the node's."""
-    groups = config.groups
-    return Settings(
-        may_describe=partial(topics.may_describe, config.acls) if topics and config.acls.enabled else None,
-        min_session_timeout_ms=groups.min_session_timeout_ms,
-        max_session_timeout_ms=groups.max_session_timeout_ms,
-        initial_rebalance_delay_ms=groups.initial_rebalance_delay_ms,
-        max_size=groups.max_size,
-        offset_metadata_max_bytes=groups.offset_metadata_max_bytes,
-        offsets_retention_ms=groups.offsets_retention_ms,
-        consumer_session_timeout_ms=groups.consumer_session_timeout_ms,
-        consumer_heartbeat_interval_ms=groups.consumer_heartbeat_interval_ms,
-        consumer_max_size=groups.consumer_max_size,
-        share_session_timeout_ms=groups.share_session_timeout_ms,
-        share_heartbeat_interval_ms=groups.share_heartbeat_interval_ms,
-        share_max_size=groups.share_max_size,
-    )
-
-
-class IndexShell(CompanionShell):
-    """Runs an ``IndexService``. The index only reads, so it fences no writer."""
-
-    async def start(self) -> None:
-        """Load the index, and listen."""
-        spec = self.spec
-        topics = Topics(self.system, spec.run_dir, lambda: self.index.topics_changed())
-        self.index: IndexService = IndexService(self, await self.dial_partition(), settings_of(self.config), topics)
-        await self.index.start()
-        path = socket_path(spec.run_dir, index_socket(spec.topic_id, spec.partition))
-        self.listener: LaneListener | None = self.system.listen(path, self.index.on_lane)
-
-    def on_node(self, request: int, message: AnyMessage) -> None:
-        """Ignore Node's word that a Coordinator runs: the index learns that when the Coordinator reads its group."""
-
-
 class CoordinatorShell(StateLogShell):
     """Runs a ``GroupService``."""
 
@@ -98,7 +58,7 @@ class CoordinatorShell(StateLogShell):
         self.service: GroupService | None = None
         self.topics: Topics = Topics(self.system, self.spec.run_dir, self._topics_changed)
         # Requests that wait until the topics are known.
-        self._early: list[tuple[Lane, int, AnyMessage]] = []
+        self._early: list[tuple[Lane, int, Request]] = []
         # The topics that were deleted while the group was loaded.
         self._gone: list[str] = []
         self._kafka_format = KAFKA_FORMAT in self.spec.configs
@@ -107,7 +67,7 @@ class CoordinatorShell(StateLogShell):
         """Load the group, and listen."""
         spec = self.spec
         end = await self.fence(spec.group)
-        index = await self.dial(index_socket(spec.topic_id, spec.partition), self._on_index_message)
+        index = await self.dial(index_socket(spec.topic_id, spec.partition), self.on_message)
         await self._load(spec.group, index, end)
         self.listen(coordinator_socket(spec.group))
 
@@ -115,7 +75,9 @@ class CoordinatorShell(StateLogShell):
 
     async def _load(self, group: str, index: Lane, end: int) -> None:
         """Many groups share the partition. So the index replays the log for all, and gives each group its records."""
-        machine = GroupMachine(group, settings_of(self.config, self.topics))
+        acls = self.config.acls
+        may_describe = partial(self.topics.may_describe, acls) if acls.enabled else None
+        machine = GroupMachine(group, self.config.groups, may_describe)
         store, gone = await self._read(index, machine, end)
         if isinstance(machine.membership, (ConsumerGroup, ShareGroup)):
             await self._know_topics(machine)
@@ -128,8 +90,8 @@ class CoordinatorShell(StateLogShell):
             index=index,
             idle_s=min(idle_s, CROWDED_IDLE_S) if CROWDED in self.spec.configs else idle_s,
             went_idle=self._went_idle,
+            on_state=lambda state: self.tell_node(GroupChanged(group=group, state=state)),
         )
-        service.on_state = self._tell_state
         service.start(upkeep=UPKEEP in self.spec.configs)
         self.service = service
         if self._kafka_format or store.began_to_migrate:
@@ -175,24 +137,27 @@ class CoordinatorShell(StateLogShell):
 
     # The group
 
-    def on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
-        """Take a request from a gateway."""
+    @handles(*get_args(Request))
+    def _request(self, lane: Lane, request: int, message: Request) -> None:
         assert self.service is not None
         if isinstance(message, NEED_TOPICS) and not self.topics.known.is_set():
             self.topics.start()
             self._early.append((lane, request, message))
         else:
-            self.service.on_message(lane, request, message)
+            self.service.take(lane, request, message)
 
-    def _on_index_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
-        if isinstance(message, TopicsGone) and self.service is not None:
+    @handles(TopicsGone)
+    def _topics_gone(self, lane: Lane, request: int, message: TopicsGone) -> None:
+        if self.service is not None:
             self.service.topics_gone(message.topic_ids)
-        elif isinstance(message, TopicsGone):
+        else:
             self._gone += message.topic_ids
-        elif isinstance(message, UseKafkaFormat):
-            self._kafka_format = True
-            if self.service is not None:
-                self.service.migrate()
+
+    @handles(UseKafkaFormat)
+    def _use_kafka_format(self, lane: Lane, request: int, message: UseKafkaFormat) -> None:
+        self._kafka_format = True
+        if self.service is not None:
+            self.service.migrate()
 
     def _topics_changed(self) -> None:
         service = self.service
@@ -201,13 +166,9 @@ class CoordinatorShell(StateLogShell):
         service.topics_changed(partial(self._configure, service.machine))
         early, self._early = self._early, []
         for lane, request, message in early:
-            service.on_message(lane, request, message)
+            service.take(lane, request, message)
 
     # Idle
-
-    def _tell_state(self, state: str) -> None:
-        if self.node_lane is not None:
-            self.node_lane.tell(GroupChanged(group=self.spec.group, state=state))
 
     def _went_idle(self) -> None:
         """Report it before the actor ends: from then on Node sends no new gateways here."""
@@ -216,7 +177,7 @@ class CoordinatorShell(StateLogShell):
 
     def _goodbye(self, deadline: float) -> None:
         if self.listener is not None and self.listener.lanes and self.loop.time() < deadline:
-            self.loop.call_later(0.01, self._goodbye, deadline)
+            self.after(0.01, self._goodbye, deadline)
             return
         log.info("%s is idle and ends", self.spec.actor)
         self.system.exit(EXIT_IDLE)

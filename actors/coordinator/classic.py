@@ -15,8 +15,9 @@ from logeion.wire import errors
 
 from .. import messages as m
 from ..rules.consumer_protocol import subscribed_topics
+from ..settings.config import GroupsSection
 from .records import ClassicValue, GroupKey, GroupRecord, SavedMember
-from .step import Now, Settings, Step, Token
+from .step import Now, Step, Token
 
 UNKNOWN_MEMBER = errors.UnknownMemberIdError.code
 FENCED_INSTANCE = errors.FencedInstanceIdError.code
@@ -67,7 +68,7 @@ class ClassicMember(msgspec.Struct, kw_only=True):
 class ClassicGroup:
     """The group's state machine. ``deadline`` is never later than the next moment at which ``elapsed`` is needed."""
 
-    def __init__(self, group: str, settings: Settings) -> None:
+    def __init__(self, group: str, settings: GroupsSection) -> None:
         self.group = group
         self.settings = settings
         self.state: State = State.EMPTY

@@ -8,7 +8,7 @@ given to its new owner only when the old owner has reported that it gave the par
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 import msgspec
 
@@ -22,18 +22,22 @@ from ..messages import (
     TopicPartitions,
 )
 from ..rules.topic_patterns import Patterns, compiled
+from ..settings.config import GroupsSection
 from .assignors import ASSIGNORS, DEFAULT, Partitions
 from .members import ConsumerMember, as_lists, as_set
 from .records import ConsumerValue, GroupKey, GroupRecord, MemberKey, MemberValue
-from .step import Now, Settings, Step, Token
+from .step import Now, Step, Token
 
 JOIN, LEAVE, LEAVE_STATIC = 0, -1, -2
+
+MayDescribe = Callable[[str, str, str], bool]
+"""With an authorizer: whether a principal at a host may describe a topic."""
 
 
 class ConsumerGroup:
     """The group's state machine. ``topics`` maps names to (id, partition count), as in the metadata image."""
 
-    def __init__(self, group: str, settings: Settings) -> None:
+    def __init__(self, group: str, settings: GroupsSection) -> None:
         self.group = group
         self.settings = settings
         self.group_epoch: int = 0
@@ -49,6 +53,7 @@ class ConsumerGroup:
         self.empty_since_ms: int = 0
         self.deadline: float = math.inf
         self.patterns: Patterns = Patterns()
+        self.may_describe: MayDescribe | None = None
 
     @property
     def state(self) -> str:
@@ -284,7 +289,7 @@ class ConsumerGroup:
             return
         wanted = self._wanted(known)
         topics = {name: known[name] for names in wanted.values() for name in names}
-        if topics != self.topics or (self.settings.may_describe is not None and self._misplaced(wanted)):
+        if topics != self.topics or (self.may_describe is not None and self._misplaced(wanted)):
             self._aim(wanted, known, now, step)
 
     def _misplaced(self, wanted: Mapping[str, set[str]]) -> bool:
@@ -300,7 +305,7 @@ class ConsumerGroup:
 
     def _visible(self, member: ConsumerMember, names: frozenset[str]) -> frozenset[str]:
         """Those of a pattern's topics that the member may describe. A member of an unknown user gets no new topic."""
-        may_describe, host = self.settings.may_describe, member.client_host.removeprefix("/")
+        may_describe, host = self.may_describe, member.client_host.removeprefix("/")
         if may_describe is None:
             return names
         if not member.principal:

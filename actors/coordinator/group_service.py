@@ -7,7 +7,6 @@ The positions of a transaction are a batch of their own. The group index answers
 
 from __future__ import annotations
 
-import asyncio
 import itertools
 import math
 from collections.abc import Callable, Mapping
@@ -18,6 +17,7 @@ from logeion.wire import errors
 from logeion.wire.records import Record
 
 from .. import messages as m
+from ..component import Component
 from ..lanes.lane import Lane, LaneError
 from ..runtime.pacer import Line
 from ..runtime.stall_alarm import StallAlarm
@@ -28,21 +28,6 @@ from .records import ConsumerValue, GroupRecord, MemberValue, OffsetKey, OffsetV
 from .step import Now, Step, Token
 from .stored import GroupStore
 
-REQUESTS = (
-    m.HeartbeatGroup,
-    m.CommitOffsets,
-    m.FetchOffsets,
-    m.JoinGroup,
-    m.SyncGroup,
-    m.LeaveGroup,
-    m.ConsumerHeartbeat,
-    m.ShareHeartbeat,
-    m.ChangeShareTopics,
-    m.DescribeGroup,
-    m.DeleteGroup,
-    m.DeleteOffsets,
-)
-
 # The most requests that wait while a thread decides an earlier one.
 WAITING_MAX = 100_000
 INDEX_S = 10.0
@@ -50,11 +35,11 @@ INDEX_S = 10.0
 SETTLE_S = 60.0
 
 
-class GroupService:
+class GroupService(Component):
     """One group. ``writer`` has fenced the group's earlier Coordinators.
 
     ``went_idle()`` is called once, when the group needs no process any more. By then requests are refused, so that
-    gateways ask the next Coordinator.
+    gateways ask the next Coordinator. ``on_state`` gets each new state of the group.
     """
 
     def __init__(
@@ -67,16 +52,15 @@ class GroupService:
         index: Lane,
         idle_s: float,
         went_idle: Callable[[], None],
+        on_state: Callable[[str], None],
     ) -> None:
+        super().__init__(system.loop)
         self.machine = machine
         self.leaving: bool = False
-        # Is called with each new state of the group.
-        self.on_state: Callable[[str], None] = lambda state: None
         self._state = machine.entry().state if machine.exists else "Empty"
         self._system = system
-        self._loop: asyncio.AbstractEventLoop = system.loop
         self._writer, self._index, self._store = writer, index, store
-        self._went_idle = went_idle
+        self._went_idle, self._on_state = went_idle, on_state
         # Only the jobs of this line touch the machine, because a long decision runs in a thread.
         self._deciding = Line(system.pacer, system.loop)
         # Decisions are carried out in their order, large ones in steps. The machine may be ahead meanwhile.
@@ -86,12 +70,12 @@ class GroupService:
         # Fetches that the index must answer, and commits that the partition has refused.
         self._referred: dict[Token, m.FetchOffsets] = {}
         self._refused: set[Token] = set()
-        self._alarm = StallAlarm(self._loop, self._ring, self._stalled)
+        self._alarm = StallAlarm(self.loop, self._ring, self._stalled)
         # For how long this Coordinator has not run, in all.
         self._stalled_s = 0.0
         self._settling = self._topics_due = False
         self._idle_s = idle_s
-        self._touched = self._loop.time()
+        self._touched = self.loop.time()
 
     def now(self) -> Now:
         """The machine's clock and the wall's. The first stands still in a stall, so that no member expires by that."""
@@ -104,38 +88,30 @@ class GroupService:
         self._settle_later()
         if upkeep:
             self._touched = -math.inf
-        self._loop.call_later(0.0 if upkeep else self._idle_s, self._deciding.call, self._look_idle)
+        self.after(0.0 if upkeep else self._idle_s, self._deciding.call, self._look_idle)
 
     # Requests
 
-    def on_message(self, lane: Lane, request: int, message: m.AnyMessage) -> None:
+    def take(self, lane: Lane, request: int, message: Request) -> None:
         """Take a request from a gateway."""
         if self._deciding.jobs >= WAITING_MAX:
             reason = f"{WAITING_MAX} requests wait at this coordinator; ask again later"
             lane.reply(request, m.Refused(code=errors.CoordinatorLoadInProgressError.code, reason=reason))
         else:
-            self._deciding.add(self._take(lane, request, message))
-
-    def _take(self, lane: Lane, request: int, message: m.AnyMessage) -> Steps[None]:
-        if self.leaving:
-            reason = "this coordinator is idle and about to end; ask for the next one"
-            lane.reply(request, m.Refused(code=errors.NotCoordinatorError.code, reason=reason))
-        elif isinstance(message, REQUESTS):
-            yield from self._handle(lane, request, message)
-        elif isinstance(message, m.ListGroups):
-            lane.reply(request, m.GroupsListed(groups=[self.machine.entry()] if self.machine.exists else []))
-        else:
-            refusal = f"a coordinator does not answer {type(message).__name__}"
-            lane.reply(request, m.Refused(code=errors.InvalidRequestError.code, reason=refusal))
+            self._deciding.add(self._handle(lane, request, message))
 
     def _handle(self, lane: Lane, request: int, message: Request) -> Steps[None]:
         """Let the machine decide a request, and carry out the decision."""
+        if self.leaving:
+            reason = "this coordinator is idle and about to end; ask for the next one"
+            lane.reply(request, m.Refused(code=errors.NotCoordinatorError.code, reason=reason))
+            return
         if isinstance(message, m.ConsumerHeartbeat) and message.subscribed_regex:
             yield from self.machine.match_ahead(self.machine.topics, message.subscribed_regex)
         token = next(self._tokens)
         self._waiting[token] = (lane, request)
         now = self.now()
-        self._touched = self._loop.time()
+        self._touched = self.loop.time()
         if isinstance(message, m.FetchOffsets) and self.machine.offsets.doubts(message.partitions):
             self._referred[token] = message
         decide = partial(self.machine.handle, token, message, now, self._fresh_id(message))
@@ -172,7 +148,7 @@ class GroupService:
         state = self.machine.entry().state
         if state != self._state and (self.machine.exists or written):
             self._state = state
-            self.on_state(state)
+            self._on_state(state)
 
     def _fresh_id(self, message: Request) -> str:
         """An unused member id, as Kafka makes it: the instance's or the client's name, and a random part."""
@@ -228,7 +204,7 @@ class GroupService:
     def _plan_settling(self, asked: dict[tuple[str, int], OffsetValue]) -> Steps[None]:
         """A job behind those that put these writes into batches."""
         yield None
-        self._loop.call_later(SETTLE_S, self._deciding.call, partial(self._settle, asked, self._writer.made))
+        self.after(SETTLE_S, self._deciding.call, partial(self._settle, asked, self._writer.made))
 
     def _settle(self, asked: dict[tuple[str, int], OffsetValue], made: int) -> None:
         """Ask the index about these writes, which are in the batches up to ``made``."""
@@ -285,9 +261,9 @@ class GroupService:
         """End this service when the group has been idle for a while, after dropping what is past its retention."""
         if self.leaving:
             return
-        rest = self._touched + self._idle_s - self._loop.time()
+        rest = self._touched + self._idle_s - self.loop.time()
         if rest > 0 or not self.machine.idle:
-            self._loop.call_later(max(rest, self._idle_s / 4), self._deciding.call, self._look_idle)
+            self.after(max(rest, self._idle_s / 4), self._deciding.call, self._look_idle)
             return
         self.leaving = True
         self.follow(self.machine.expire(self.now()))
@@ -297,4 +273,4 @@ class GroupService:
         if self._writer.done == self._writer.made and not self._waiting and not self._line.jobs:
             self._went_idle()
         else:
-            self._loop.call_later(0.01, self._leave)
+            self.after(0.01, self._leave)

@@ -18,12 +18,13 @@ from logeion.wire.markers import read_marker
 from logeion.wire.records import batch_records
 
 from ..messages import FetchOffsets, GroupEntry, GroupPositions, OffsetsFetched, PositionsListed
+from ..settings.config import GroupsSection
 from ..storage.tail import BATCH_BYTES_MAX
 from .kafka_schemas import usual_commit
 from .machine import GroupMachine
 from .pending import Pending
 from .records import ClassicValue, GroupKey, MemberKey, OffsetKey, OffsetValue, ShareValue
-from .step import Now, Settings
+from .step import Now
 from .stored import LARGE_GROUP, UNREADABLE, GroupStore, Stored, assemble, checked_key, is_msgpack, keys_of
 
 # Records read for one page of positions.
@@ -33,7 +34,7 @@ PAGE_RECORDS = 2_000
 class GroupIndex:
     """The groups of one partition. ``take`` gets its batches in order; the other methods only read."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: GroupsSection) -> None:
         self.settings = settings
         # Sorted by name, for requests that read all groups page by page.
         self.groups: dict[str, dict[bytes, Stored]] = SortedDict()

@@ -15,10 +15,11 @@ from logeion.wire import errors
 
 from .. import messages as m
 from ..rules.topic_patterns import Patterns
+from ..settings.config import GroupsSection
 from . import classic_members, migration
 from .classic import ClassicGroup
 from .classic import State as ClassicState
-from .consumer import JOIN, ConsumerGroup, refusal
+from .consumer import JOIN, ConsumerGroup, MayDescribe, refusal
 from .offsets import Offsets
 from .records import (
     ClassicValue,
@@ -32,7 +33,7 @@ from .records import (
     ShareValue,
 )
 from .share import SHARE, ShareGroup, check_heartbeat
-from .step import Now, PendingRecords, Settings, Step, Token, settings_for
+from .step import Now, PendingRecords, Step, Token, settings_for
 
 Request = (
     m.JoinGroup
@@ -59,10 +60,11 @@ OFFSETS_CHECK_MS = 600_000
 class GroupMachine:
     """The group's membership (none, classic, consumer or share) and its offsets."""
 
-    def __init__(self, group: str, settings: Settings) -> None:
+    def __init__(self, group: str, settings: GroupsSection, may_describe: MayDescribe | None = None) -> None:
         self.group = group
+        self._may_describe = may_describe
         self._of_node = settings
-        self.settings: Settings = settings
+        self.settings: GroupsSection = settings
         self.membership: ClassicGroup | ConsumerGroup | ShareGroup | None = None
         self.offsets: Offsets = Offsets(group, settings)
         self.topics: Mapping[str, tuple[str, int]] = {}
@@ -236,10 +238,13 @@ class GroupMachine:
                 raise AssertionError(f"a group's record cannot hold {type(value).__name__}")
 
     def _consumer(self) -> ConsumerGroup:
-        if not isinstance(self.membership, ConsumerGroup):
-            self.membership = ConsumerGroup(self.group, self.settings)
-            self.membership.patterns = self._patterns
-        return self.membership
+        if isinstance(self.membership, ConsumerGroup):
+            return self.membership
+        return self._become(ConsumerGroup(self.group, self.settings))
+
+    def _become(self, group: ConsumerGroup) -> ConsumerGroup:
+        self.membership, group.patterns, group.may_describe = group, self._patterns, self._may_describe
+        return group
 
     def _share(self) -> ShareGroup:
         if not isinstance(self.membership, ShareGroup):
@@ -307,9 +312,8 @@ class GroupMachine:
         if group is not None and group.state is not ClassicState.EMPTY:
             self._take_along(group, token, request, now, fresh_id, step)
             return
-        fresh = ConsumerGroup(self.group, self.settings)
+        fresh = self._consumer()
         fresh.group_epoch = fresh.assignment_epoch = group.generation if group is not None else 0
-        self.membership, fresh.patterns = fresh, self._patterns
         fresh.heartbeat(token, request, self.topics, now, fresh_id, step)
 
     def _share_heartbeat(self, request: m.ShareHeartbeat, now: Now, step: Step) -> m.ConsumerHeartbeatAnswered:
@@ -347,8 +351,7 @@ class GroupMachine:
             reason = f"{self.group} is a classic group and cannot become a consumer group now: {error}"
             step.reply(token, m.ConsumerHeartbeatAnswered(code=errors.GroupIdNotFoundError.code, reason=reason))
             return
-        self.membership, group.patterns = group, self._patterns
-        group.heartbeat(token, request, self.topics, now, fresh_id, step)
+        self._become(group).heartbeat(token, request, self.topics, now, fresh_id, step)
         for syncing in migration.syncing(classic):
             step.reply(syncing, m.GroupSynced(code=errors.RebalanceInProgressError.code))
         for joining, again in migration.joining(classic):

@@ -11,14 +11,15 @@ from collections.abc import Collection, Iterable, Mapping
 from logeion.wire import errors
 
 from ..messages import OffsetToCommit
+from ..settings.config import GroupsSection
 from .records import GroupRecord, OffsetKey, OffsetValue
-from .step import Now, Settings
+from .step import Now
 
 
 class Offsets:
     """Positions by (topic, partition). Records change them through ``apply``, live and in replay alike."""
 
-    def __init__(self, group: str, settings: Settings) -> None:
+    def __init__(self, group: str, settings: GroupsSection) -> None:
         self.group = group
         self.settings = settings
         self.committed: dict[tuple[str, int], OffsetValue] = {}

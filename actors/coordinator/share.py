@@ -15,9 +15,10 @@ from msgspec.structs import replace
 from logeion.wire import errors
 
 from ..messages import ConsumerHeartbeatAnswered, DescribedMember, GroupDescribed, ShareHeartbeat, TopicPartitions
+from ..settings.config import GroupsSection
 from .consumer import JOIN, LEAVE
 from .records import GroupKey, GroupRecord, MemberKey, ShareMemberValue, ShareValue
-from .step import Now, Settings, Step
+from .step import Now, Step
 
 SHARE, ASSIGNOR = "share", "all"
 
@@ -27,7 +28,7 @@ Known = Mapping[str, tuple[str, int]]
 class ShareGroup:
     """The group's state machine. ``known`` maps the names of all topics to (id, partition count)."""
 
-    def __init__(self, group: str, settings: Settings) -> None:
+    def __init__(self, group: str, settings: GroupsSection) -> None:
         self.group = group
         self.settings = settings
         self.group_epoch: int = 0

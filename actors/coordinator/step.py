@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
 import msgspec
 
 from ..messages import InTransaction, Message
+from ..settings.config import GroupsSection
 from .records import GroupRecord
 
 Token = int
@@ -42,25 +43,6 @@ class Step(msgspec.Struct):
         self.replies.append((token, message))
 
 
-class Settings(msgspec.Struct, frozen=True, kw_only=True):
-    """The group settings of the node (Kafka's names, dots for underscores)."""
-
-    min_session_timeout_ms: int = 6_000
-    max_session_timeout_ms: int = 1_800_000
-    initial_rebalance_delay_ms: int = 0
-    max_size: int = 2**31 - 1
-    offset_metadata_max_bytes: int = 4096
-    offsets_retention_ms: int = 7 * 24 * 3600 * 1000
-    consumer_session_timeout_ms: int = 45_000
-    consumer_heartbeat_interval_ms: int = 5_000
-    consumer_max_size: int = 2**31 - 1
-    share_session_timeout_ms: int = 45_000
-    share_heartbeat_interval_ms: int = 5_000
-    share_max_size: int = 200
-    may_describe: Callable[[str, str, str], bool] | None = None
-    """With an authorizer: whether a principal at a host may describe a topic."""
-
-
 # What can be set on a single group while it runs (KIP-848), by Kafka's names.
 OF_A_GROUP = {
     "consumer.heartbeat.interval.ms": "consumer_heartbeat_interval_ms",
@@ -70,7 +52,7 @@ OF_A_GROUP = {
 }
 
 
-def settings_for(node: Settings, configs: Mapping[str, str]) -> Settings:
+def settings_for(node: GroupsSection, configs: Mapping[str, str]) -> GroupsSection:
     """The node's settings with what was set on one group put over them."""
     own = {OF_A_GROUP[key]: int(value) for key, value in configs.items() if key in OF_A_GROUP}
     return msgspec.structs.replace(node, **own) if own else node

@@ -12,8 +12,8 @@ from typing import NamedTuple
 from logeion.wire import errors
 
 from .. import messages as m
-from ..lanes.kept_lane import raise_errors
-from ..lanes.lane import Lane, LaneError, LaneListener, LaneTimeout, RefusedError, socket_path
+from ..component import handles
+from ..lanes.lane import Lane, LaneError, LaneTimeout, RefusedError
 from ..lanes.stream import Frame
 from ..messages.exit_codes import EXIT_IDLE
 from ..messages.groups import IDLE
@@ -92,8 +92,7 @@ class QueueShell(CompanionShell):
         state = await self.ask(self._partition, m.Watch(epoch=self._epoch, offset=-1), m.Advanced)
         key = spec.topic_id, spec.partition
         self._batches = Batches(self.system, spec.directory, spec.run_dir, key, state, self._plan)
-        path = socket_path(spec.run_dir, queue_socket(spec.group, spec.topic_id, spec.partition))
-        self.listener: LaneListener | None = self.system.listen(path, self._on_lane)
+        self.listen(queue_socket(spec.group, spec.topic_id, spec.partition))
         self._end_if_idle()
 
     async def stop(self) -> None:
@@ -151,28 +150,32 @@ class QueueShell(CompanionShell):
 
     # Requests
 
-    def _on_lane(self, lane: Lane) -> None:
-        lane.on_message = self._on_message
-        lane.on_closed = self._on_closed
-
-    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+    def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        """Each message of a gateway is a use of this Queue, and may make work due."""
         self._used_at = self.loop.time()
-        if type(message) is m.Acquire:
-            self._configure(message.configs)
-            self._wishes.append(_Wish(lane, request, message, self._used_at))
-            self._serve()
-        elif type(message) is m.Acknowledge:
-            self._configure(message.configs)
-            self._acknowledge(lane, request, message)
-        elif type(message) is m.ReleaseLocks:
-            self._release(lane, message.member)
-        elif type(message) is m.ReturnUnsent:
-            self._batches.forget()
-            if self.machine is not None:
-                self.machine.return_unsent(message.member, message.ranges)
-        else:
-            _refuse(lane, request, errors.InvalidRequestError(f"a queue does not answer {type(message).__name__}"))
+        self.dispatch(lane, request, message)
         self._plan()
+
+    @handles(m.Acquire)
+    def _on_acquire(self, lane: Lane, request: int, message: m.Acquire) -> None:
+        self._configure(message.configs)
+        self._wishes.append(_Wish(lane, request, message, self._used_at))
+        self._serve()
+
+    @handles(m.Acknowledge)
+    def _on_acknowledge(self, lane: Lane, request: int, message: m.Acknowledge) -> None:
+        self._configure(message.configs)
+        self._acknowledge(lane, request, message)
+
+    @handles(m.ReleaseLocks)
+    def _on_release(self, lane: Lane, request: int, message: m.ReleaseLocks) -> None:
+        self._release(lane, message.member)
+
+    @handles(m.ReturnUnsent)
+    def _on_unsent(self, lane: Lane, request: int, message: m.ReturnUnsent) -> None:
+        self._batches.forget()
+        if self.machine is not None:
+            self.machine.return_unsent(message.member, message.ranges)
 
     def _configure(self, configs: dict[str, str]) -> None:
         if configs != self._configs:
@@ -181,8 +184,7 @@ class QueueShell(CompanionShell):
         if self.machine is not None:
             self.machine.settings = self._settings
         if self._storing is None:
-            self._storing = self.loop.create_task(self._store())
-            self._storing.add_done_callback(raise_errors)
+            self._storing = self.spawn(self._store())
 
     async def _store(self) -> None:
         self._end(await self.writer.run())
@@ -210,7 +212,8 @@ class QueueShell(CompanionShell):
         cause = self.writer.obstacle or "its partition of __share_group_state commits nothing"
         return errors.RequestTimedOutError(f"the group's progress was not stored within {STORE_S:.0f} s: {cause}")
 
-    def _on_closed(self, lane: Lane, reason: str) -> None:
+    def on_lane_closed(self, lane: Lane, reason: str) -> None:
+        """Release the locks of this gateway's workers."""
         self._hungry.pop(lane, None)
         if not self._ending:
             self._release(lane, None)
@@ -311,8 +314,7 @@ class QueueShell(CompanionShell):
         if machine.due_ms < math.inf:
             self._alarm.set((math.ceil(machine.due_ms / STEP_MS) * STEP_MS + 1 - self._clock_ms) / 1000)
         if machine.archiving.all and (self._mailing is None or self._mailing.done()):
-            self._mailing = self.loop.create_task(self._dead_letters.write_all())
-            self._mailing.add_done_callback(raise_errors)
+            self._mailing = self.spawn(self._dead_letters.write_all())
 
     def _on_watched(self, reply: m.AnyMessage | LaneError) -> None:
         self._watching = False
@@ -340,7 +342,7 @@ class QueueShell(CompanionShell):
         idle_s, machine = self.config.groups.idle_exit_ms / 1000, self.machine
         has_work = machine is not None and bool(machine.locked.all or machine.archiving.all or not self.writer.settled)
         if has_work or self._hungry or self._wishes or self.loop.time() < self._used_at + idle_s:
-            self.loop.call_later(max(idle_s / 2, AGAIN_S), self._end_if_idle)
+            self.after(max(idle_s / 2, AGAIN_S), self._end_if_idle)
         else:
             self._end("it is idle")
 
@@ -351,7 +353,7 @@ class QueueShell(CompanionShell):
         self.report("stopping", IDLE)
         if self.listener is not None:
             self.listener.close()
-        self.loop.call_later(GOODBYE_S, self.system.exit, EXIT_IDLE)
+        self.after(GOODBYE_S, self.system.exit, EXIT_IDLE)
 
 
 def _refuse(lane: Lane, request: int, error: errors.KafkaError) -> None:

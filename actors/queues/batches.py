@@ -19,6 +19,7 @@ from logeion.log.reading.view import SWEEP_S, ByteRange, Descriptor, Descriptors
 from logeion.wire.batch import CONTROL, LENGTH_OVERHEAD
 from logeion.wire.errors import OffsetOutOfRangeError, StorageError
 
+from ..component import Component
 from ..lanes.alarm import Alarm
 from ..messages import Advanced, FileSpan
 from ..metadata.image import Key
@@ -39,7 +40,7 @@ BETWEEN_MAX = 16 * 1024
 _LAST = attrgetter("last")
 
 
-class Batches:
+class Batches(Component):
     """Never waits for the disk: while ``loading``, a thread reads, and then ``on_loaded`` is called.
 
     The same holds for a remote chunk while ``downloading``, which may take long.
@@ -48,6 +49,7 @@ class Batches:
     def __init__(
         self, system: System, directory: str, run_dir: Path, key: Key, state: Advanced, on_loaded: Callable[[], None]
     ) -> None:
+        super().__init__(system.loop)
         self.state: Advanced = state
         self.loading: bool = False
         self.downloading: bool = False
@@ -55,7 +57,7 @@ class Batches:
         self.damage: tuple[Exception, int] | None = None
         self._system = system
         self._on_loaded = on_loaded
-        self._view = LogView(directory, descriptors=Descriptors(system.files, limit=8, later=system.loop.call_later))
+        self._view = LogView(directory, descriptors=Descriptors(system.files, limit=8, later=self.after))
         self._cold = ColdReads(system)
         self._remote_reads = RemoteReads(system, run_dir)
         self._remote = RemoteView(self._remote_reads, key, state.epoch, self._on_downloaded)
@@ -112,7 +114,7 @@ class Batches:
             file.retain()
         self._pages.appendleft((page, file))
         self._keep_pages(PAGES_MAX)
-        self._expiry.set(self._system.loop.time() + SWEEP_S)
+        self._expiry.set(self.loop.time() + SWEEP_S)
         return page[0]
 
     def close(self) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Hashable, Iterable
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from logeion.wire import errors
@@ -92,13 +93,22 @@ class Account:
         )
 
 
+class Step(Struct):
+    """The effects of one event. The answer waits for the commit of all records so far."""
+
+    answer: m.Message = m.Done()
+    records: list[tuple[QueueKey, Value]] = []
+    dismissed: list[Hashable] = []
+    """The lanes to close."""
+    leased: bool = False
+    """Whether a Queue may still have a lease. The answer then also waits for the lease's end."""
+
+
 class Ledger:
-    """The shell appends ``records``, and closes the lanes in ``dismissed``. ``end`` is the end of the replayed log."""
+    """Each event is a method that returns a ``Step``. ``end`` is the end of the replayed log."""
 
     def __init__(self, end: int) -> None:
         self.accounts: dict[QueueKey, Account] = {}
-        self.records: list[tuple[QueueKey, Value]] = []
-        self.dismissed: list[Hashable] = []
         # A state epoch is the offset of the record that begins it, so none is used twice.
         self._offset = end
         self._keys: dict[Hashable, QueueKey] = {}
@@ -115,62 +125,66 @@ class Ledger:
         elif key in self.accounts:
             self.accounts[key].update(value.changes)
 
-    def _note(self, key: QueueKey, value: Value) -> None:
+    def _note(self, step: Step, key: QueueKey, value: Value) -> None:
         self._offset += 1
-        self.records.append((key, value))
+        step.records.append((key, value))
 
-    def _write(self, key: QueueKey, value: Value) -> None:
+    def _write(self, step: Step, key: QueueKey, value: Value) -> None:
         self.apply(key, value)
-        self._note(key, value)
+        self._note(step, key, value)
 
     # Queues
 
-    def open(self, lane: Hashable, queue: m.Hello, message: m.OpenProgress) -> m.ProgressOpened:
+    def open(self, lane: Hashable, queue: m.Hello, message: m.OpenProgress) -> Step:
         """Make this lane the writer. Raises ``KafkaError``."""
         assert queue.topic_id is not None and queue.partition is not None and queue.epoch is not None
-        key = QueueKey(message.group, queue.topic_id, queue.partition)
+        step, key = Step(), QueueKey(message.group, queue.topic_id, queue.partition)
         account = self.accounts.get(key)
         if message.state_epoch >= 0 and (account is None or account.head.state_epoch != message.state_epoch):
             raise errors.FencedStateEpochError("the group's progress was reset or deleted")
         if account is None:
             self._check_room([key])
-            self._write(key, Snapshot(self._offset, queue.epoch))
+            self._write(step, key, Snapshot(self._offset, queue.epoch))
             account = self.accounts[key]
         elif (queue.epoch, queue.incarnation) < (account.head.leader_epoch, account.incarnation):
             raise errors.FencedLeaderEpochError(f"a newer queue runs, in leader epoch {account.head.leader_epoch}")
         elif queue.epoch > account.head.leader_epoch:
             account.head = replace(account.head, leader_epoch=queue.epoch)
-            self._note(key, account.snapshot())
-        self._dismiss(account)
+            self._note(step, key, account.snapshot())
+        self._dismiss(step, account)
         account.writer, account.incarnation, self._keys[lane] = lane, queue.incarnation, key
         self._topics[key.topic_id] = max(self._topics[key.topic_id], message.applied)
         head = account.head
-        return m.ProgressOpened(
+        step.answer = m.ProgressOpened(
             state_epoch=head.state_epoch,
             progress=account.progress if message.state_epoch < 0 else None,
             written_in=head.written_in,
             moved=head.written_on not in (-1, queue.node),
         )
+        return step
 
-    def store(self, lane: Hashable, node: int, message: m.StoreProgress) -> None:
+    def store(self, lane: Hashable, node: int, message: m.StoreProgress) -> Step:
         """Take a write of a Queue on this node. Raises ``KafkaError``."""
-        key = self._keys.get(lane)
+        step, key = Step(m.ProgressStored()), self._keys.get(lane)
         if key is None:
             raise errors.FencedLeaderEpochError("this lane may not write the group's progress any more")
         if message.whole:
             head = self.accounts[key].head
-            self._write(key, replace(head, written_in=head.leader_epoch, written_on=node, progress=message.progress))
+            self._write(
+                step, key, replace(head, written_in=head.leader_epoch, written_on=node, progress=message.progress)
+            )
         else:
-            self._write(key, Update(message.progress))
+            self._write(step, key, Update(message.progress))
+        return step
 
     def lane_closed(self, lane: Hashable) -> None:
         """A lane has closed, which may have been a writer."""
         if (key := self._keys.pop(lane, None)) is not None:
             self.accounts[key].writer = None
 
-    def _dismiss(self, account: Account) -> None:
+    def _dismiss(self, step: Step, account: Account) -> None:
         if account.writer is not None:
-            self.dismissed.append(account.writer)
+            step.dismissed.append(account.writer)
             self.lane_closed(account.writer)
 
     def _check_room(self, keys: Iterable[QueueKey]) -> None:
@@ -182,50 +196,50 @@ class Ledger:
 
     # Operators and topics
 
-    def reset(self, message: m.ResetQueues) -> bool:
-        """Replace the progress, in a new state epoch. Raises ``KafkaError``, and then changes nothing.
-
-        Returns whether a Queue may still have a lease.
-        """
+    def reset(self, message: m.ResetQueues) -> Step:
+        """Replace the progress, in a new state epoch. Raises ``KafkaError``, and then changes nothing."""
         wanted = {QueueKey(message.group, topic_id, number): new for topic_id, number, new in message.partitions}
         for progress in wanted.values():
             _check_progress(progress)
         self._check_room(wanted)
+        step = Step(leased=self._were_leased(wanted))
         for key, progress in wanted.items():
             account = self.accounts.get(key) or Account()
-            self._dismiss(account)
+            self._dismiss(step, account)
             head = account.head
-            self._write(key, Snapshot(self._offset, head.leader_epoch, -1, head.written_on, progress))
+            self._write(step, key, Snapshot(self._offset, head.leader_epoch, -1, head.written_on, progress))
             self._topics[key.topic_id] = max(self._topics[key.topic_id], message.applied)
-        return self._were_leased(wanted)
+        return step
 
-    def delete(self, message: m.DeleteQueues) -> bool:
-        """Forget a group's progress. Returns whether a Queue may still have a lease."""
+    def delete(self, message: m.DeleteQueues) -> Step:
+        """Forget a group's progress."""
         topic_ids = self._topics if message.topic_ids is None else set(message.topic_ids)
-        keys = [key for key in self.accounts if key.group == message.group and key.topic_id in topic_ids]
-        leased = self._were_leased(keys)
-        self._delete(keys)
-        return leased
+        return self._delete([key for key in self.accounts if key.group == message.group and key.topic_id in topic_ids])
 
     def _were_leased(self, keys: Iterable[QueueKey]) -> bool:
-        return any(self.accounts[key].head.written_on >= 0 for key in keys)
+        return any(self.accounts[key].head.written_on >= 0 for key in keys if key in self.accounts)
 
-    def forget_deleted(self, existing: Container[str], applied: int) -> None:
+    def forget_deleted(self, existing: Container[str], applied: int) -> Step:
         """Forget the progress in deleted topics. The metadata log is read up to ``applied``, and has these topics."""
         gone = {topic_id for topic_id, needed in self._topics.items() if topic_id not in existing and needed <= applied}
-        if gone:
-            self._delete([key for key in self.accounts if key.topic_id in gone])
-            self._topics = {topic_id: needed for topic_id, needed in self._topics.items() if topic_id not in gone}
+        for topic_id in gone:
+            del self._topics[topic_id]
+        return self._delete([key for key in self.accounts if key.topic_id in gone] if gone else [])
 
-    def _delete(self, keys: list[QueueKey]) -> None:
+    def _delete(self, keys: list[QueueKey]) -> Step:
+        step = Step(leased=self._were_leased(keys))
         for key in keys:
-            self._dismiss(self.accounts[key])
-            self._write(key, None)
+            self._dismiss(step, self.accounts[key])
+            self._write(step, key, None)
+        return step
 
-    def write_again(self, key: QueueKey) -> None:
-        """Write a snapshot of this key, if it still exists. Its earlier records are not needed afterwards."""
-        if key in self.accounts:
-            self._note(key, self.accounts[key].snapshot())
+    def write_again(self, keys: list[QueueKey]) -> Step:
+        """Write a snapshot of each key that still exists. Its earlier records are not needed afterwards."""
+        step = Step()
+        for key in keys:
+            if key in self.accounts:
+                self._note(step, key, self.accounts[key].snapshot())
+        return step
 
 
 def _check_progress(progress: m.Progress) -> None:

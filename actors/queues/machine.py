@@ -3,7 +3,9 @@
 Only unfinished records are kept, as runs. Every other record below ``end`` is finished, and no record from ``end`` on
 was ever delivered. So memory does not depend on the backlog.
 
-Acquiring is not stored. Any other change of a record's state is added to the changes, which the shell stores.
+Each event is a method that returns what the shell must send. A write is not the effect of one event: ``changes`` is the
+part of the state that is not stored yet. It merges many events, and the writer takes it when there is room for a write.
+Acquiring is not stored.
 """
 
 from __future__ import annotations

@@ -16,9 +16,9 @@ from functools import partial
 from logeion.wire.errors import FencedLeaderEpochError, FencedStateEpochError
 
 from .. import messages as m
+from ..component import Component, handles
 from ..lanes.alarm import Alarm
 from ..lanes.lane import Lane, LaneError, RefusedError
-from ..lanes.stream import Frame
 from ..rules.offsets_topic import partition_of
 from ..rules.queues_topic import QUEUES_TOPIC, store_socket
 from ..runtime.companion import CompanionShell
@@ -38,19 +38,19 @@ STORE_S = 5.0
 _FENCED = (FencedLeaderEpochError.code, FencedStateEpochError.code)
 
 
-class ProgressWriter:
+class ProgressWriter(Component):
     """``load`` makes the machine from what the store has."""
 
     def __init__(
         self, shell: CompanionShell, group: str, load: Callable[[m.ProgressOpened], Awaitable[QueueMachine]]
     ) -> None:
+        super().__init__(shell.loop)
         self.machine: QueueMachine | None = None
         # A fetch that has come by this time of the loop may be served.
         self.lease_end: float = -math.inf
         # Why the store was last out of reach.
         self.obstacle: str = ""
         self._shell = shell
-        self._loop = shell.loop
         self._group = group
         self._load = load
         self._state_epoch = -1
@@ -79,7 +79,7 @@ class ProgressWriter:
             done = self._done
             try:
                 found = await find_leader(self._shell, question)
-                store = await LeaderLane.dial(self._shell, question, found, store_socket, self._on_message)
+                store = await LeaderLane.dial(self._shell, question, found, store_socket, self.on_message)
                 try:
                     await self._serve(store)
                 finally:
@@ -109,9 +109,9 @@ class ProgressWriter:
         self.flush()
         await closed.wait()
 
-    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-        """The store only asks for the number of locks."""
-        lane.reply(request, m.LocksCounted(locked=self.machine.locked.size if self.machine is not None else 0))
+    @handles(m.CountLocks)
+    def _count_locks(self, lane: Lane, request: int, message: m.CountLocks) -> m.LocksCounted:
+        return m.LocksCounted(locked=self.machine.locked.size if self.machine is not None else 0)
 
     def when_stored(self, done: Callable[[bool], None], *, new_write: bool = False) -> None:
         """Call ``done(True)`` once all changes so far are durable, which may be now; or ``done(False)`` at a deadline.
@@ -123,7 +123,7 @@ class ProgressWriter:
         if self._done >= self._needed:
             done(True)
             return
-        deadline = self._loop.time() + STORE_S
+        deadline = self.loop.time() + STORE_S
         self._waiting.append((self._needed, deadline, done))
         self._alarm.set(deadline)
         if self._alone and not self._under_way:
@@ -139,7 +139,7 @@ class ProgressWriter:
             self._under_way += 1
             message = m.StoreProgress(progress=machine.take_changes(whole=self._whole), whole=self._whole)
             self._whole = False
-            store.call(message, partial(self._on_reply, store, self._sent, self._loop.time()))
+            store.call(message, partial(self._on_reply, store, self._sent, self.loop.time()))
 
     def _on_reply(self, store: LeaderLane, number: int, sent_at: float, reply: m.AnyMessage | LaneError) -> None:
         self._under_way -= 1
@@ -154,7 +154,7 @@ class ProgressWriter:
         self.flush()
 
     def _give_up(self) -> None:
-        now = self._loop.time()
+        now = self.loop.time()
         while self._waiting and self._waiting[0][1] <= now:
             self._waiting.popleft()[2](False)
         if self._waiting:

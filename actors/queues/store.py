@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
+from collections.abc import AsyncIterator, Iterable
 from functools import partial
 from typing import cast
 
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from logeion.wire import errors
 
 from .. import messages as m
-from ..lanes.kept_lane import raise_errors
+from ..component import handles
 from ..lanes.lane import Lane
 from ..lanes.stream import Frame
 from ..rules.queue_settings import QueueSettings
@@ -24,7 +24,7 @@ from ..runtime.system import System
 from ..runtime.topics import Topics
 from ..storage.state_log import StateLogShell
 from . import records
-from .ledger import Account, Ledger
+from .ledger import Account, Ledger, Step
 from .progress_writer import LEASE_OVER_S
 from .records import QueueKey
 
@@ -49,7 +49,6 @@ class StoreShell(StateLogShell):
         super().__init__(spec, system)
         self._leaders = LeaderLanes(self.system, spec.node, spec.run_dir, m.leader_socket, self.suspicion)
         self._topics: Topics = Topics(self.system, spec.run_dir, self._topics_changed)
-        self._tasks: set[asyncio.Task[None]] = set()
         # The bytes of the records from the log's start on, and how many make a checkpoint due.
         self._bytes, self._bytes_max = 0, CHECKPOINT_BYTES
         self._checkpointing = False
@@ -70,61 +69,59 @@ class StoreShell(StateLogShell):
     # Requests
 
     def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-        """Take a request from a Queue, or from a gateway of any host."""
-        assert lane.peer is not None
-        answer: Callable[[], object]
+        """Take a request from a Queue, or from a gateway of any host. The ledger's errors are refusals."""
         try:
             if type(message) is m.StoreProgress:
-                self.ledger.store(lane, lane.peer.node, message)
-                answer = partial(lane.reply, request, m.ProgressStored())
-            elif type(message) is m.OpenProgress:
-                answer = partial(lane.reply, request, self.ledger.open(lane, lane.peer, message))
-                lane.on_closed = lambda closed, reason: self.ledger.lane_closed(closed)
-                self._forget_deleted()
-            elif isinstance(message, m.ResetQueues | m.DeleteQueues):
-                leased = (
-                    self.ledger.reset(message) if isinstance(message, m.ResetQueues) else self.ledger.delete(message)
-                )
-                self._forget_deleted()
-                answer = partial(self.loop.call_later, LEASE_OVER_S if leased else 0, lane.reply, request, m.Done())
-            elif type(message) is m.DescribeQueues:
-                self._begin(self._describe(lane, request, message))
-                return
+                assert lane.peer is not None
+                step = self.ledger.store(lane, lane.peer.node, message)
+                self._carry_out(step, at_once=frame.alone)
+                self.writer.when_committed(partial(lane.reply, request, step.answer))
             else:
-                raise errors.InvalidRequestError(f"a queue store does not answer {type(message).__name__}")
+                self.dispatch(lane, request, message)
         except errors.KafkaError as error:
             lane.reply(request, m.Refused(code=error.code, reason=str(error)))
-            return
-        self._carry_out(at_once=frame.alone)
-        self.writer.when_committed(cast("Callable[[], None]", answer))
+
+    def on_lane_closed(self, lane: Lane, reason: str) -> None:
+        """See ``Ledger.lane_closed``."""
+        self.ledger.lane_closed(lane)
+
+    @handles(m.OpenProgress)
+    def _open(self, lane: Lane, request: int, message: m.OpenProgress) -> None:
+        assert lane.peer is not None
+        self._answer(lane, request, self.ledger.open(lane, lane.peer, message))
+
+    @handles(m.ResetQueues)
+    def _reset(self, lane: Lane, request: int, message: m.ResetQueues) -> None:
+        self._answer(lane, request, self.ledger.reset(message))
+
+    @handles(m.DeleteQueues)
+    def _delete(self, lane: Lane, request: int, message: m.DeleteQueues) -> None:
+        self._answer(lane, request, self.ledger.delete(message))
+
+    def _answer(self, lane: Lane, request: int, step: Step) -> None:
+        self._carry_out(step)
+        self._forget_deleted()
+        reply = partial(lane.reply, request, step.answer)
+        self.writer.when_committed(partial(self.after, LEASE_OVER_S, reply) if step.leased else reply)
 
     def _topics_changed(self) -> None:
         self._leaders.follow(self._topics.image)
         self._forget_deleted()
-        self._carry_out()
 
     def _forget_deleted(self) -> None:
         if self._topics.known.is_set():
-            self.ledger.forget_deleted(self._topics.image.topics, self._topics.applied)
+            self._carry_out(self.ledger.forget_deleted(self._topics.image.topics, self._topics.applied))
 
-    def _carry_out(self, *, at_once: bool = False) -> None:
-        ledger = self.ledger
-        made, ledger.records = ledger.records, []
-        for key, value in made:
+    def _carry_out(self, step: Step, *, at_once: bool = False) -> None:
+        for key, value in step.records:
             record = records.encode(key, value)
             self._bytes += len(record.key or b"") + len(record.value or b"")
-            self.writer.write([record], at_once=at_once and len(made) == 1)
-        while ledger.dismissed:
-            cast("Lane", ledger.dismissed.pop()).close("the progress has another writer, or was reset")
+            self.writer.write([record], at_once=at_once)
+        for lane in step.dismissed:
+            cast("Lane", lane).close("the progress has another writer, or was reset")
         if self._bytes > self._bytes_max and not self._checkpointing:
             self._checkpointing = True
-            self._begin(self._checkpoint())
-
-    def _begin(self, work: Coroutine[None, None, None]) -> None:
-        task = self.loop.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        task.add_done_callback(raise_errors)
+            self.spawn(self._checkpoint())
 
     async def _committed(self) -> None:
         self.writer.when_committed((committed := asyncio.Event()).set)
@@ -135,9 +132,7 @@ class StoreShell(StateLogShell):
         assert isinstance(before, m.Advanced)
         self._bytes, keys = 0, list(self.ledger.accounts)
         for at in range(0, len(keys), STEP_KEYS):
-            for key in keys[at : at + STEP_KEYS]:
-                self.ledger.write_again(key)
-            self._carry_out()
+            self._carry_out(self.ledger.write_again(keys[at : at + STEP_KEYS]))
             await self._committed()
         self._bytes_max = self._bytes + max(CHECKPOINT_BYTES, 2 * self._bytes)
         # A key that was deleted before this checkpoint has no snapshot in it. That deletion must be durable too.
@@ -147,11 +142,12 @@ class StoreShell(StateLogShell):
 
     # Describing
 
+    @handles(m.DescribeQueues)
     async def _describe(self, lane: Lane, request: int, message: m.DescribeQueues) -> None:
         accounts = self.ledger.accounts
         keys = sorted(key for key in accounts if message.group in (None, key.group))
         if keys and not self._topics.known.is_set():
-            await asyncio.wait([known := self.loop.create_task(self._topics.known.wait())], timeout=DESCRIBE_S)
+            await asyncio.wait([known := self.spawn(self._topics.known.wait())], timeout=DESCRIBE_S)
             known.cancel()
         asked = {key: (self._ask_leader(key), self._ask_queue(accounts[key])) async for key in self._begun(keys)}
         if asked:

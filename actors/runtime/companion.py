@@ -39,6 +39,10 @@ class CompanionShell(Shell):
         self.listener: LaneListener | None = None
         self.suspicion: Suspicion = Suspicion(self.loop, self.tell_node)
 
+    def listen(self, name: str) -> None:
+        """Take requests at the socket of this name."""
+        self.listener = self.system.listen(socket_path(self.spec.run_dir, name), self.accept)
+
     async def stop(self) -> None:
         """Stop listening. Everything that was answered is in the log already."""
         if self.listener is not None:

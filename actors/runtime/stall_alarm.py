@@ -9,6 +9,7 @@ import asyncio
 import math
 from collections.abc import Callable
 
+from ..component import Component
 from ..lanes.alarm import Alarm
 
 # Only a late timer shows a stall. So the alarm goes off after this share of the time that is left, and a stall can take
@@ -18,7 +19,7 @@ SHARE, LEAST_S = 0.25, 0.25
 LATE_S = 0.05
 
 
-class StallAlarm:
+class StallAlarm(Component):
     """Calls ``due`` on the way to a deadline and at it; ``due`` sets the alarm again.
 
     ``stalled(seconds)`` is called as soon as a stall shows. The owner then moves its deadlines by so much.
@@ -27,7 +28,7 @@ class StallAlarm:
     def __init__(
         self, loop: asyncio.AbstractEventLoop, due: Callable[[], object], stalled: Callable[[float], object]
     ) -> None:
-        self._loop = loop
+        super().__init__(loop)
         self._due = due
         self._stalled = stalled
         self._alarm = Alarm(loop, self._ring)
@@ -35,7 +36,7 @@ class StallAlarm:
 
     def time(self) -> float:
         """The loop's time. A stall is reported first, so that it moves no deadline which is set after it."""
-        now = self._loop.time()
+        now = self.loop.time()
         if now > self._late_at:
             seconds, self._late_at = now - self._late_at, now + LATE_S
             self._stalled(seconds)
@@ -43,7 +44,7 @@ class StallAlarm:
 
     def set(self, at: float) -> None:
         """Call ``due`` at this time of the loop's clock at the latest."""
-        now = self._loop.time()
+        now = self.loop.time()
         at = min(at, now + max(LEAST_S, SHARE * (at - now)))
         if at < self._alarm.at:
             self._alarm.set(at)

@@ -15,7 +15,8 @@ After a failed or doubtful append the content of the log is unknown. So the acto
             await self.replay(await self.fence("counter"), self.machine.load)
             self.listen("counter")
 
-        def on_message(self, lane, request, message, frame):
+        @handles(Count)
+        def count(self, lane, request, message):
             records, answer = self.machine.handle(message)
             self.writer.write(records)
             self.writer.when_committed(partial(lane.reply, request, answer))
@@ -24,7 +25,6 @@ After a failed or doubtful append the content of the log is unknown. So the acto
 from __future__ import annotations
 
 import dataclasses
-from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
 from pathlib import Path
@@ -42,8 +42,7 @@ from logeion.wire.errors import (
 )
 from logeion.wire.records import Record, build_batch
 
-from ..lanes.lane import Lane, LaneError, LaneListener, OnReply, RefusedError, socket_path
-from ..lanes.stream import Frame
+from ..lanes.lane import Lane, LaneError, OnReply, RefusedError
 from ..lanes.suspicion import Suspicion
 from ..messages import AnyMessage, Append, Appended, OpenWriter, Watch, WriterOpened
 from ..messages.groups import InTransaction
@@ -65,7 +64,7 @@ NOT_WRITTEN: tuple[int, ...] = (InvalidProducerEpochError.code, InvalidTxnStateE
 STEP_RECORDS = 100
 
 
-class StateLogShell(CompanionShell, ABC):
+class StateLogShell(CompanionShell):
     """A subclass calls ``fence``, ``replay`` and ``listen`` in its ``start``, in this order."""
 
     writer: StateWriter
@@ -92,17 +91,6 @@ class StateLogShell(CompanionShell, ABC):
         except (LaneError, RequestTimedOutError) as error:
             self.lost(f"the log cannot be read: {error}", error)
         tail.close()
-
-    def listen(self, name: str) -> None:
-        """Take requests at the socket of this name."""
-        self.listener: LaneListener | None = self.system.listen(socket_path(self.spec.run_dir, name), self._on_lane)
-
-    @abstractmethod
-    def on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
-        """Take a request. The answer goes to ``lane.reply(request, ...)``."""
-
-    def _on_lane(self, lane: Lane) -> None:
-        lane.on_message = self.on_message
 
     def _append_failed(self, reply: AnyMessage | LaneError) -> None:
         self.lost(f"an append to {self.spec.topic}-{self.spec.partition} failed: {reply}", reply)
@@ -178,7 +166,7 @@ class StateWriter:
         # A refusal may overtake the answers for earlier batches, and waits here.
         self._finished: set[int] = set()
         # The calls of ``when_committed``, each with the batch that it waits for, in order.
-        self._waiting: deque[tuple[int, Callable[[], None]]] = deque()
+        self._waiting: deque[tuple[int, Callable[[], object]]] = deque()
 
     @property
     def has_room(self) -> bool:
@@ -216,7 +204,7 @@ class StateWriter:
             self._flushing = True
             self._system.loop.call_soon(self._flush)
 
-    def when_committed(self, call: Callable[[], None]) -> None:
+    def when_committed(self, call: Callable[[], object]) -> None:
         """Make this call once all that was written so far is committed. That may be now."""
         if self.made == self.done:
             call()

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import logging
+from collections import deque
 from functools import partial
 from typing import cast
 
 from logeion.log.steps import Steps
-from logeion.wire.errors import InvalidRequestError
 from logeion.wire.records import Record
 
 from .. import messages as m
+from ..component import handles
 from ..lanes.lane import Lane
-from ..lanes.stream import Frame
 from ..rules.transactions_topic import transactions_socket
 from ..runtime.leader_lanes import LeaderLanes
 from ..runtime.pacer import Line
@@ -21,8 +21,9 @@ from ..runtime.system import System
 from ..runtime.topics import Topics
 from ..storage.state_log import StateLogShell
 from . import records
-from .machine import Answer, TransactionMachine
+from .machine import Answer, Effect, Mark, TransactionMachine, Write
 from .markers import Markers
+from .states import Request
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -50,6 +51,7 @@ class TransactionShell(StateLogShell):
         self._leaders = LeaderLanes(self.system, spec.node, spec.run_dir, m.leader_socket, self.suspicion)
         self._topics: Topics = Topics(self.system, spec.run_dir, lambda: self._leaders.follow(self._topics.image))
         self._markers = Markers(self.loop, self._topics, self._leaders, spec.epoch, self._marked)
+        self._unsent: deque[Write] = deque()
         self._flushing = self._ticking = False
 
     async def start(self) -> None:
@@ -60,42 +62,45 @@ class TransactionShell(StateLogShell):
         newest: dict[bytes, bytes | None] = {}
         await self.replay(end, newest.__setitem__)
         self.machine = TransactionMachine(self.config.transactions, end, self._epoch)
-        await Line(self.system.pacer, self.loop).run(self._load(newest))
+        effects = await Line(self.system.pacer, self.loop).run(self._load(newest))
         self.listen(transactions_socket(spec.topic_id, spec.partition))
-        self._wake()
+        self._carry_out(effects)
+        self.after(IDLE_TICK_S, self._wake)
 
-    def _load(self, newest: dict[bytes, bytes | None]) -> Steps[None]:
+    def _load(self, newest: dict[bytes, bytes | None]) -> Steps[list[Effect]]:
+        effects: list[Effect] = []
         while newest:
             if (stored := records.decode(*newest.popitem())) is not None:
-                self.machine.load(*stored)
+                effects += self.machine.load(*stored)
             yield None
+        return effects
 
     # Events
 
-    def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-        """Take a request from a gateway."""
+    @handles(m.Enlist, m.EndTransaction, m.InitProducer)
+    def _request(self, lane: Lane, request: int, message: Request) -> None:
         if isinstance(message, m.Enlist):
             self._markers.metadata_needed = max(self._markers.metadata_needed, message.applied)
-        if isinstance(message, (m.Enlist, m.EndTransaction, m.InitProducer)):
-            self.machine.handle((lane, request), message, self.system.now_ms())
-        elif isinstance(message, m.ListTransactions):
-            self.machine.describe((lane, request), message)
-        else:
-            reason = f"a transaction coordinator does not answer {type(message).__name__}"
-            lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=reason))
-        self._carry_out()
+        self._carry_out(self.machine.handle((lane, request), message, self.system.now_ms()))
+
+    @handles(m.ListTransactions)
+    def _describe(self, lane: Lane, request: int, message: m.ListTransactions) -> None:
+        self._carry_out(self.machine.describe((lane, request), message))
 
     def _marked(self, transactional_id: str) -> None:
-        self.machine.marked(transactional_id, self.system.now_ms())
-        self._carry_out()
+        self._carry_out(self.machine.marked(transactional_id, self.system.now_ms()))
 
     def _committed(self, end: int) -> None:
-        self.machine.committed(end)
-        self._carry_out()
+        self._carry_out(self.machine.committed(end))
 
     def _wake(self) -> None:
-        self.loop.call_later(IDLE_TICK_S, self._wake)
-        self._carry_out()
+        self.after(IDLE_TICK_S, self._wake)
+        self._tick_soon()
+
+    def _tick_soon(self) -> None:
+        if not self._ticking:
+            self._ticking = True
+            self.after(TICK_S, self._tick, self.loop.time() + TICK_S)
 
     def _tick(self, planned: float) -> None:
         """A late tick ends only what was due at its planned time: a commit may lie unread since then.
@@ -103,34 +108,33 @@ class TransactionShell(StateLogShell):
         A stall extends no timeout beyond the next tick, because consumers wait for each open transaction.
         """
         now_ms = self.system.now_ms() - int((self.loop.time() - planned) * 1000)
-        for name in self.machine.elapsed(now_ms):
-            log.info("the transaction of %r has timed out and is aborted", name)
+        self._carry_out(self.machine.elapsed(now_ms))
         self._flush()
         self._ticking = False
-        if self.machine.effects or self.machine.records or self.machine.has_deadlines(now_ms + int(IDLE_TICK_S * 1000)):
-            self._carry_out()
+        if self._unsent or self.machine.has_deadlines(now_ms + int(IDLE_TICK_S * 1000)):
+            self._tick_soon()
 
     # Effects
 
-    def _carry_out(self) -> None:
-        machine = self.machine
-        while machine.effects:
-            effect = machine.effects.popleft()
-            if isinstance(effect, Answer):
+    def _carry_out(self, effects: list[Effect]) -> None:
+        for effect in effects:
+            if isinstance(effect, Write):
+                self._unsent.append(effect)
+            elif isinstance(effect, Answer):
                 lane, request = cast("tuple[Lane, int]", effect.token)
                 lane.reply(request, effect.message)
-            else:
+            elif isinstance(effect, Mark):
                 self._markers.write(effect)
-        if not self._flushing and machine.awaited > machine.made - len(machine.records):
+            else:
+                log.info("the transaction of %r has timed out and is aborted", effect.transactional_id)
+        if not self._flushing and self.machine.awaited > self.machine.made - len(self._unsent):
             self._flushing = True
             self.loop.call_soon(self._flush)
-        if not self._ticking:
-            self._ticking = True
-            self.loop.call_later(TICK_S, self._tick, self.loop.time() + TICK_S)
+        self._tick_soon()
 
     def _flush(self) -> None:
         self._flushing = False
-        waiting = self.machine.records
+        waiting = self._unsent
         while waiting and self.writer.has_room:
             batch: list[Record] = []
             size = 0

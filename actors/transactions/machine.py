@@ -9,7 +9,6 @@ nothing writes the id's state again. ``_needs_proof`` has the exceptions.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Hashable
 from itertools import islice
 from typing import NamedTuple
@@ -53,7 +52,20 @@ class Mark(NamedTuple):
     serial: int
 
 
-Effect = Answer | Mark
+class Write(NamedTuple):
+    """Append this id's state, or its tombstone. That may be put off while no effect waits for it (``awaited``)."""
+
+    transactional_id: str
+    transaction: Transaction | None
+
+
+class TimedOut(NamedTuple):
+    """This id's transaction is being aborted."""
+
+    transactional_id: str
+
+
+Effect = Answer | Mark | Write | TimedOut
 # A time in milliseconds, and a transactional id.
 _Deadline = tuple[int, str]
 
@@ -65,7 +77,7 @@ class _Parked(NamedTuple):
 
 
 class TransactionMachine:
-    """After each call the shell takes the ``records`` and the ``effects``.
+    """Each event is a method that returns its effects.
 
     A record's number is the end of the log behind that record. ``made`` is the number of the newest record, and
     ``awaited`` is the highest number for which an effect has waited.
@@ -76,8 +88,6 @@ class TransactionMachine:
         self._epoch = epoch
         self.settings: TransactionsSection = settings
         self.transactions: dict[str, Transaction] = {}
-        self.records: deque[tuple[str, Transaction | None]] = deque()
-        self.effects: deque[Effect] = deque()
         self.made: int = end
         self.awaited: int = end
         self._sorted: SortedList[str] = SortedList()
@@ -89,16 +99,75 @@ class TransactionMachine:
         self._uncommitted: dict[int, tuple[str, list[Effect]]] = {}
         self._newest: dict[str, int] = {}
         self._committed = end
+        # The effects of the current event.
+        self._effects: list[Effect] = []
 
     # Events
 
-    def load(self, name: str, transaction: Transaction) -> None:
+    def load(self, name: str, transaction: Transaction) -> list[Effect]:
         """Take an id's newest state from the log. All ids come before the first request."""
         self._sorted.add(name)
         self._enter(name, transaction)
+        return self._done()
 
-    def handle(self, token: Hashable, request: Request, now_ms: int) -> None:
+    def handle(self, token: Hashable, request: Request, now_ms: int) -> list[Effect]:
         """Decide a producer's request. Exactly one ``Answer`` with this token follows."""
+        self._decide(token, request, now_ms)
+        return self._done()
+
+    def describe(self, token: Hashable, request: m.ListTransactions) -> list[Effect]:
+        """Answer with one id, or with a page of all ids."""
+        if request.only is None:
+            names = list(islice(self._sorted.irange(request.after, inclusive=(False, True)), PAGE))
+        else:
+            names = [request.only] if request.only in self.transactions else []
+        entries = [_entry(name, self.transactions[name], whole=request.only is not None) for name in names]
+        last_changed = max(names, key=lambda name: self._newest.get(name, 0), default="")
+        self._when_durable(last_changed, Answer(token, m.TransactionsListed(entries=entries, more=len(names) == PAGE)))
+        return self._done()
+
+    def committed(self, end: int) -> list[Effect]:
+        """The records up to this number are committed."""
+        while self._committed < end:
+            self._committed += 1
+            name, effects = self._uncommitted.pop(self._committed)
+            if self._newest[name] == self._committed:
+                del self._newest[name]
+            self._effects += effects
+        return self._done()
+
+    def marked(self, name: str, now_ms: int) -> list[Effect]:
+        """All markers of this id's prepared transaction are committed."""
+        self._change(name, states.completed(self.transactions[name], now_ms))
+        for parked in self._parked.pop(name, ()):
+            self._decide(parked.token, parked.request, now_ms)
+        return self._done()
+
+    def elapsed(self, now_ms: int) -> list[Effect]:
+        """Abort late transactions, refuse requests that have waited too long, and forget unused ids."""
+        for name in _due(self._timeouts, now_ms):
+            self._effects.append(TimedOut(name))
+            self._change(name, states.fenced(self.transactions[name], now_ms, may_return=True))
+        for name in [name for name, waiting in self._parked.items() if waiting[0].until_ms <= now_ms]:
+            for parked in self._parked.pop(name):
+                self._turn_away(parked)
+        for name in _due(self._expiries, now_ms):
+            self._record(name, None)
+            self._sorted.remove(name)
+            del self.transactions[name], self._expiries[0]
+        return self._done()
+
+    def has_deadlines(self, until_ms: int) -> bool:
+        """Whether ``elapsed`` may have work before this time."""
+        return bool(self._timeouts or self._parked) or bool(self._expiries and self._expiries[0][0] < until_ms)
+
+    def _done(self) -> list[Effect]:
+        effects, self._effects = self._effects, []
+        return effects
+
+    # Requests. None means that the request waits for the markers of the previous transaction.
+
+    def _decide(self, token: Hashable, request: Request, now_ms: int) -> None:
         name, made = request.transactional_id, self.made
         answer: m.Message | None
         try:
@@ -116,54 +185,6 @@ class TransactionMachine:
         if made == self.made and self._needs_proof(request, answer):
             self._record(name, self.transactions.get(name))
         self._when_durable(name, Answer(token, answer))
-
-    def describe(self, token: Hashable, request: m.ListTransactions) -> None:
-        """Answer with one id, or with a page of all ids."""
-        if request.only is None:
-            names = list(islice(self._sorted.irange(request.after, inclusive=(False, True)), PAGE))
-        else:
-            names = [request.only] if request.only in self.transactions else []
-        entries = [_entry(name, self.transactions[name], whole=request.only is not None) for name in names]
-        last_changed = max(names, key=lambda name: self._newest.get(name, 0), default="")
-        self._when_durable(last_changed, Answer(token, m.TransactionsListed(entries=entries, more=len(names) == PAGE)))
-
-    def committed(self, end: int) -> None:
-        """The records up to this number are committed."""
-        while self._committed < end:
-            self._committed += 1
-            name, effects = self._uncommitted.pop(self._committed)
-            if self._newest[name] == self._committed:
-                del self._newest[name]
-            self.effects += effects
-
-    def marked(self, name: str, now_ms: int) -> None:
-        """All markers of this id's prepared transaction are committed."""
-        self._change(name, states.completed(self.transactions[name], now_ms))
-        for parked in self._parked.pop(name, ()):
-            self.handle(parked.token, parked.request, now_ms)
-
-    def elapsed(self, now_ms: int) -> list[str]:
-        """Abort late transactions, refuse requests that have waited too long, and forget unused ids.
-
-        Returns the ids of the aborted transactions.
-        """
-        late = _due(self._timeouts, now_ms)
-        for name in late:
-            self._change(name, states.fenced(self.transactions[name], now_ms, may_return=True))
-        for name in [name for name, waiting in self._parked.items() if waiting[0].until_ms <= now_ms]:
-            for parked in self._parked.pop(name):
-                self._turn_away(parked)
-        for name in _due(self._expiries, now_ms):
-            self._record(name, None)
-            self._sorted.remove(name)
-            del self.transactions[name], self._expiries[0]
-        return late
-
-    def has_deadlines(self, until_ms: int) -> bool:
-        """Whether ``elapsed`` may have work before this time."""
-        return bool(self._timeouts or self._parked) or bool(self._expiries and self._expiries[0][0] < until_ms)
-
-    # Requests. None means that the request waits for the markers of the previous transaction.
 
     def _init(self, request: m.InitProducer, now_ms: int) -> m.Message | None:
         name, longest = request.transactional_id, self.settings.max_timeout_ms
@@ -219,7 +240,7 @@ class TransactionMachine:
 
     def _turn_away(self, parked: _Parked) -> None:
         reason = "the markers of the previous transaction are not written yet"
-        self.effects.append(Answer(parked.token, m.Refused(code=ConcurrentTransactionsError.code, reason=reason)))
+        self._effects.append(Answer(parked.token, m.Refused(code=ConcurrentTransactionsError.code, reason=reason)))
 
     # Changes
 
@@ -230,7 +251,7 @@ class TransactionMachine:
 
     def _record(self, name: str, transaction: Transaction | None) -> None:
         self.made += 1
-        self.records.append((name, transaction))
+        self._effects.append(Write(name, transaction))
         self._uncommitted[self.made] = (name, [])
         self._newest[name] = self.made
 
@@ -255,7 +276,7 @@ class TransactionMachine:
     def _when_durable(self, name: str, effect: Effect) -> None:
         number = self._newest.get(name)
         if number is None:
-            self.effects.append(effect)
+            self._effects.append(effect)
         else:
             self._uncommitted[number][1].append(effect)
             self.awaited = max(self.awaited, number)

@@ -10,6 +10,8 @@ from functools import partial
 
 from logeion.wire.errors import InvalidProducerEpochError
 
+from ..backoff import pause_s
+from ..component import Component
 from ..lanes.lane import LaneError, RefusedError
 from ..messages import AnyMessage, Appended, NamedPartition, WriteMarker
 from ..runtime.leader_lanes import LeaderLanes
@@ -25,13 +27,13 @@ TOGETHER, BETWEEN_S = 32, 0.002
 # The most first attempts of one transaction that are unanswered. With more, slow leaders would get to each marker only
 # after its time-out, and the repeats would keep them slow.
 WINDOW = 256
-# The pause before the next attempt grows by ``PAUSE_S`` with each failure.
+# The first and the longest pause before another attempt.
 PAUSE_S, PAUSE_MAX_S = 0.01, 0.5
 # The failed attempts between two warnings about one marker.
 WARN_EVERY = 50
 
 
-class Markers:
+class Markers(Component):
     """Calls ``done(transactional_id)`` when each partition of a transaction has committed its marker or is deleted."""
 
     def __init__(
@@ -42,10 +44,10 @@ class Markers:
         coordinator_epoch: int,
         done: Callable[[str], None],
     ) -> None:
+        super().__init__(loop)
         # How far the gateways had read the metadata log when they added partitions. An older image may lack a new
         # topic, which would count as deleted.
         self.metadata_needed: int = 0
-        self._loop = loop
         self._topics = topics
         self._lanes = lanes
         self._coordinator_epoch = coordinator_epoch
@@ -64,7 +66,7 @@ class Markers:
         for _ in range(min(TOGETHER, len(unsent), WINDOW - self._unanswered[mark.transactional_id])):
             self._send(mark, unsent.pop(), 0)
         if unsent:
-            self._loop.call_later(BETWEEN_S, self._send_some, mark, unsent)
+            self.after(BETWEEN_S, self._send_some, mark, unsent)
 
     def _send(self, mark: Mark, partition: NamedPartition, failures: int) -> None:
         topics, transaction = self._topics, mark.transaction
@@ -105,11 +107,11 @@ class Markers:
         failures += 1
         if not failures % WARN_EVERY:
             log.warning("%s-%d still lacks the marker of %r: %s", *partition, mark.transactional_id, cause)
-        self._loop.call_later(min(failures * PAUSE_S, PAUSE_MAX_S), self._send, mark, partition, failures)
+        self.after(pause_s(failures, PAUSE_S, PAUSE_MAX_S), self._send, mark, partition, failures)
 
     def _count(self, mark: Mark) -> None:
         name = mark.transactional_id
         self._missing[name] -= 1
         if not self._missing[name]:
             del self._missing[name], self._unanswered[name]
-            self._loop.call_soon(self._done, name)
+            self.loop.call_soon(self._done, name)

@@ -10,14 +10,14 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.coordinator.machine import GroupMachine
-from logeion.actors.coordinator.step import Now, Settings
+from logeion.actors.coordinator.step import Now
 from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.metadata_lane import pack_records
 from logeion.actors.metadata.image import TopicCreated
 from logeion.actors.metadata.security import Acl, AclChanged
 from logeion.actors.rules import topic_patterns
-from logeion.actors.settings.config import Config
+from logeion.actors.settings.config import Config, GroupsSection
 from logeion.wire.batch import read_header
 from logeion.wire.records import batch_records
 from tests.actors.coordinator.test_service import APPENDED, serving
@@ -80,7 +80,7 @@ async def test_a_large_commit_is_one_batch_and_no_answer_overtakes_it() -> None:
 
 
 def test_a_pattern_that_was_matched_ahead_costs_the_decision_no_match(monkeypatch: pytest.MonkeyPatch) -> None:
-    machine = GroupMachine("g", Settings())
+    machine = GroupMachine("g", GroupsSection())
     machine.topics = {f"t{number}": (f"{number:032}", 1) for number in range(100)}
     assert len([*machine.match_ahead(machine.topics, "t1.")]) == 100
     monkeypatch.setattr(topic_patterns, "compiled", Mock(side_effect=AssertionError))

@@ -9,7 +9,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.controller import elections
 from logeion.actors.controller.entries import pack_records, unpack_records
-from logeion.actors.coordinator.step import Settings, settings_for
+from logeion.actors.coordinator.step import settings_for
 from logeion.actors.gateway.admin.config_rows import client_metrics_rows, group_rows, logger_rows, topic_rows
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node.machine import throttles
@@ -59,7 +59,7 @@ def check(image: MetadataImage, topic_id: str) -> None:
     elections.rules_of(image, topic_id)
     topic = image.topics[topic_id]
     throttles.throttle_of(image, topic, topic.partitions[0], image.node or 0, throttles.shares(image))
-    settings_for(Settings(), image.configs_of(GROUP, "g"))
+    settings_for(GroupsSection(), image.configs_of(GROUP, "g"))
     for key in ("max.connections", "max.connections.per.ip"):
         assert int(image.broker_config(key) or 1) > 0
     for level in log_levels.effective("info", image.configs_of(LOGGER, str(image.node))).values():

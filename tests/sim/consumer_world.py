@@ -22,8 +22,9 @@ from unittest import mock
 
 from logeion.actors import messages as m
 from logeion.actors.coordinator.machine import GroupMachine
-from logeion.actors.coordinator.step import Now, Settings, Step
+from logeion.actors.coordinator.step import Now, Step
 from logeion.actors.gateway.groups import membership
+from logeion.actors.settings.config import GroupsSection
 from logeion.client import clock
 from logeion.client.aio.subscriber import Subscriber, typed
 from logeion.client.consumer import joining
@@ -80,7 +81,7 @@ class Coordinator:
     """The group's machine, as the gateway's handlers ask it."""
 
     def __init__(self) -> None:
-        settings = Settings(consumer_session_timeout_ms=SESSION_MS, consumer_heartbeat_interval_ms=HEARTBEAT_MS)
+        settings = GroupsSection(consumer_session_timeout_ms=SESSION_MS, consumer_heartbeat_interval_ms=HEARTBEAT_MS)
         self.machine = GroupMachine("g", settings)
         self.machine.topics = {"a": (TOPIC_ID, PARTITIONS)}
         self._tokens = itertools.count(1)

@@ -22,8 +22,9 @@ from logeion.actors.coordinator.classic import ClassicGroup
 from logeion.actors.coordinator.consumer import ConsumerGroup
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupRecord, Key, OffsetKey, OffsetValue, decode, encode
-from logeion.actors.coordinator.step import Now, Settings
+from logeion.actors.coordinator.step import Now
 from logeion.actors.messages import GroupAnswered, Message
+from logeion.actors.settings.config import GroupsSection
 from tests.sim.clients.members import NOT_COORDINATOR, ClassicMember, ConsumerMember, MemberBase
 from tests.sim.world.configs import Pace
 from tests.sim.world.engine import Stuck, Violated
@@ -123,7 +124,7 @@ class World:
         self.tokens = itertools.count(1)
         self.waiting: dict[int, Callable[[Message], None]] = {}
         self.log = OffsetsLog()
-        self.settings = Settings(
+        self.settings = GroupsSection(
             initial_rebalance_delay_ms=self.random.choice([0, 300]),
             consumer_session_timeout_ms=6_000,
             consumer_heartbeat_interval_ms=500,

@@ -7,9 +7,10 @@ from typing import Any
 from logeion.actors.coordinator.index import PAGE_RECORDS, GroupIndex
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupKey, GroupRecord, OffsetKey, OffsetValue, encode
-from logeion.actors.coordinator.step import Now, Settings
+from logeion.actors.coordinator.step import Now
 from logeion.actors.coordinator.stored import Stored, assemble, pack, unpack
 from logeion.actors.messages import GroupPositions
+from logeion.actors.settings.config import GroupsSection
 from logeion.log.steps import finish
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
 
@@ -17,7 +18,7 @@ NOW = Now(0.0, 10_000_000_000)
 
 
 def indexed(*logs: list[GroupRecord]) -> GroupIndex:
-    index = GroupIndex(Settings())
+    index = GroupIndex(GroupsSection())
     for log in logs:
         for record in log:
             index.apply(Stored(*encode(record)))
@@ -45,7 +46,7 @@ def test_a_coordinator_that_is_handed_its_group_stands_where_the_last_one_stood(
     group = Driver()
     members = group.stable("a", "b")
     index = indexed(group.log)
-    heir = GroupMachine("g", Settings())
+    heir = GroupMachine("g", GroupsSection())
     for record in assemble(stored for stored, _ in unpack(pack(index.read("g")))):
         heir.replay(record)
     assert heir.describe() == group.machine.describe()
@@ -60,7 +61,7 @@ def test_a_group_without_records_is_gone_from_the_index() -> None:
 
 
 def test_upkeep_is_due_for_what_is_past_retention_or_of_a_deleted_topic_or_has_members() -> None:
-    week = Settings().offsets_retention_ms
+    week = GroupsSection().offsets_retention_ms
     members = Driver()
     members.stable("a")
     index = indexed(
@@ -89,7 +90,7 @@ def test_positions_are_told_a_page_at_a_time_with_the_members_of_each_group() ->
 
 def test_ten_thousand_groups_are_indexed_and_listed() -> None:
     records = [encode(position(f"group-{number}", number)) for number in range(10_000)]
-    index = GroupIndex(Settings())
+    index = GroupIndex(GroupsSection())
     for key, value in records:
         index.apply(Stored(key, value))
     assert len(finish(index.entries())) == 10_000

@@ -13,8 +13,9 @@ from logeion.actors.coordinator.assignors import range_, uniform
 from logeion.actors.coordinator.classic import subscribed_topics
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupRecord, decode, encode
-from logeion.actors.coordinator.step import Now, Settings, Step
+from logeion.actors.coordinator.step import Now, Step
 from logeion.actors.coordinator.stored import GroupStore, assemble
+from logeion.actors.settings.config import GroupsSection
 from logeion.wire import errors
 
 TOPIC_ID = "0" * 31 + "1"
@@ -29,7 +30,7 @@ class Driver:
     """The machine with a clock, a log and the answers by token."""
 
     def __init__(self, **settings: Any) -> None:
-        self.settings = Settings(**settings)
+        self.settings = GroupsSection(**settings)
         self.machine = GroupMachine("g", self.settings)
         self.machine.topics = {"t": (TOPIC_ID, 4)}
         self.time = 0.0

@@ -12,12 +12,12 @@ import pytest
 
 from logeion.actors.coordinator import group_service
 from logeion.actors.coordinator.machine import MANY, GroupMachine
-from logeion.actors.coordinator.step import Settings
 from logeion.actors.coordinator.stored import GroupStore
 from logeion.actors.lanes.lane import RefusedError
 from logeion.actors.lanes.suspicion import Suspicion
 from logeion.actors.messages import Appended, CommitOffsets, ConsumerHeartbeat, FetchOffsets, OffsetsFetched, OpenWriter
 from logeion.actors.runtime.pacer import Pacer
+from logeion.actors.settings.config import GroupsSection
 from logeion.actors.storage.state_log import StateWriter
 from logeion.wire.batch import read_header
 from logeion.wire.errors import InvalidTxnStateError
@@ -37,12 +37,12 @@ async def serving(*requests: Any) -> tuple[group_service.GroupService, Mock]:
     pacer.turn_s = 60  # or a pause puts off to the next turn what the tests expect at once
     system, session = Mock(loop=loop, now_ms=lambda: 1, pacer=pacer), OpenWriter(epoch=1, writer="g", incarnation=1)
     writer = StateWriter(system, lanes.partition, session, Suspicion(loop), pytest.fail)
-    machine = GroupMachine("g", Settings())
+    machine = GroupMachine("g", GroupsSection())
     service = group_service.GroupService(
-        system, writer, machine, store=GroupStore(), index=lanes.index, idle_s=60, went_idle=Mock()
+        system, writer, machine, store=GroupStore(), index=lanes.index, idle_s=60, went_idle=Mock(), on_state=Mock()
     )
     for number, request in enumerate(requests):
-        service.on_message(lanes.gateway, number, request)
+        service.take(lanes.gateway, number, request)
     while not lanes.partition.call.called or writer.line.jobs or writer._flushing:
         await asyncio.sleep(0)
     return service, lanes
@@ -106,7 +106,7 @@ def test_a_thread_assigns_many_partitions_while_later_requests_wait(monkeypatch:
         )
         fetch = FetchOffsets(group="g", partitions=None)
         for number, request in enumerate((join, fetch, fetch), 1):
-            service.on_message(lanes.gateway, number, request)
+            service.take(lanes.gateway, number, request)
         await asyncio.sleep(0.05)  # nothing may happen
         assert decided == [] and lanes.gateway.reply.call_args.args[1].code == 14
         go_on.set()

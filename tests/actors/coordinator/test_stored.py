@@ -12,9 +12,10 @@ from hypothesis import strategies as st
 from logeion.actors.coordinator import records
 from logeion.actors.coordinator.index import GroupIndex
 from logeion.actors.coordinator.kafka_schemas import read_key
-from logeion.actors.coordinator.step import Now, Settings
+from logeion.actors.coordinator.step import Now
 from logeion.actors.coordinator.stored import UNREADABLE, GroupStore, Stored, assemble, is_msgpack
 from logeion.actors.messages import FetchOffsets, GroupProtocol, TopicPartitions
+from logeion.actors.settings.config import GroupsSection
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.log.steps import finish
@@ -80,7 +81,7 @@ class History:
         config = LogConfig.from_topic({"cleanup.policy": "compact", "delete.retention.ms": "10", "segment.ms": "8"})
         self.log = Log.open(folder, config, now_ms=0)
         self.log.become_leader(1)
-        self.store, self.live = GroupStore(), GroupIndex(Settings())
+        self.store, self.live = GroupStore(), GroupIndex(GroupsSection())
         self.counted: list[tuple[int, records.GroupRecord]] = []
         self.open: dict[int, list[tuple[int, records.GroupRecord]]] = {}
         self.epochs = dict.fromkeys(range(3), 0)
@@ -129,7 +130,7 @@ class History:
         self.log.advance_high_watermark(self.log.end_offset)
         compact(self.log, self.now)
         data = memoryview(b"".join(path.read_bytes() for path in sorted(self.folder.glob("*.log"))))
-        self.live = GroupIndex(Settings())
+        self.live = GroupIndex(GroupsSection())
         for at, header in iter_headers(data):
             assert not self.live.take(data[at : at + header.size], header)
         self.store = GroupStore(stored_record for stored_record, _ in self.live.read("g"))
@@ -198,7 +199,7 @@ def test_strings_that_are_too_long_for_kafkas_usual_records_are_kept(record: rec
 
 
 def test_an_idle_group_with_msgpack_records_needs_upkeep_once_the_feature_is_finalised() -> None:
-    index = GroupIndex(Settings())
+    index = GroupIndex(GroupsSection())
     for stored in GroupStore().write(position(1, group="old")) + in_kafkas_format(position(1, group="new")):
         index.apply(stored)
     assert not index.due("old", {TOPIC_ID}, Now(0, 5))
@@ -222,7 +223,7 @@ def test_a_damaged_record_is_refused_or_leaves_the_index_readable(
 ) -> None:
     parts = [stored_record.key, stored_record.value or b"", stored_record.extra]
     parts[part] = parts[part][:at] + junk + parts[part][at + 3 :]
-    index = GroupIndex(Settings())
+    index = GroupIndex(GroupsSection())
     for whole in SAMPLES[:-1]:
         index.apply(whole)
     try:

@@ -11,7 +11,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.coordinator.machine import GroupMachine
-from logeion.actors.coordinator.step import Now, Settings
+from logeion.actors.coordinator.step import Now
 from logeion.actors.gateway.core.requests import Deadline
 from logeion.actors.gateway.groups import membership
 from logeion.actors.gateway.groups.admin import (
@@ -21,6 +21,7 @@ from logeion.actors.gateway.groups.admin import (
     list_groups,
 )
 from logeion.actors.gateway.groups.offsets import offset_commit, offset_delete, offset_fetch
+from logeion.actors.settings.config import GroupsSection
 from logeion.wire import apis, errors
 from tests.actors.gateway.gateway_world import ORDERS, World
 
@@ -40,7 +41,7 @@ class Coordinators:
         assert timeout_s > 0
         if self.refusal is not None:
             raise self.refusal
-        machine = self.machines.setdefault(group, GroupMachine(group, Settings()))
+        machine = self.machines.setdefault(group, GroupMachine(group, GroupsSection()))
         machine.topics = {"orders": (ORDERS, 3)}
         token = next(self.tokens)
         message = m.decode(m.encode(message))

@@ -48,7 +48,7 @@ class World:
         self.epoch = 0
         self.ledger = Ledger(0)
         self.machine = QueueMachine(m.Progress(0), QueueSettings(**settings), self.now)
-        self.ledger.open("lane", hello(), m.OpenProgress(group="g"))
+        self.log = self.ledger.open("lane", hello(), m.OpenProgress(group="g")).records
         self.store(whole=True)
         self.append(*sizes)
 
@@ -82,15 +82,16 @@ class World:
         self.machine.elapsed(self.now)
 
     def store(self, *, whole: bool = False) -> None:
-        self.ledger.store("lane", 1, m.StoreProgress(progress=self.machine.take_changes(whole=whole), whole=whole))
+        message = m.StoreProgress(progress=self.machine.take_changes(whole=whole), whole=whole)
+        self.log += self.ledger.store("lane", 1, message).records
 
     def change_leaders(self) -> None:
         """Store the changes. Then the Queue and its store end, and new ones go on from the log."""
         self.store()
-        log, self.epoch = self.ledger.records, self.epoch + 1
-        self.ledger = replayed(log)
-        self.ledger.records = log
-        opened = self.ledger.open("lane", hello(self.epoch), m.OpenProgress(group="g"))
+        self.ledger, self.epoch = replayed(self.log), self.epoch + 1
+        step = self.ledger.open("lane", hello(self.epoch), m.OpenProgress(group="g"))
+        self.log += step.records
+        opened = step.answer
         assert opened.progress is not None
         self.machine = QueueMachine(opened.progress, self.machine.settings, self.now, self.end)
         self.store(whole=True)

@@ -17,50 +17,50 @@ KEY = QueueKey("g", TOPIC, 0)
 OPEN = m.OpenProgress(group="g")
 
 
-def begun(end: int = 5) -> tuple[Ledger, int]:
-    """A ledger that the lane "old" writes to in leader epoch 3, and its state epoch."""
+def begun(end: int = 5) -> tuple[Ledger, int, list]:
+    """A ledger that the lane "old" writes to in leader epoch 3, its state epoch, and its records."""
     ledger = Ledger(0)
     opened = ledger.open("old", hello(3), OPEN)
-    ledger.store("old", 1, m.StoreProgress(progress=m.Progress(end), whole=True))
-    return ledger, opened.state_epoch
+    stored = ledger.store("old", 1, m.StoreProgress(progress=m.Progress(end), whole=True))
+    return ledger, opened.answer.state_epoch, opened.records + stored.records
 
 
 def test_a_newer_queue_fences_the_older_one_also_at_the_next_store() -> None:
-    ledger, state_epoch = begun()
-    assert ledger.open("new", hello(4), OPEN).progress == m.Progress(5)
-    assert ledger.dismissed == ["old"]
+    ledger, state_epoch, log = begun()
+    step = ledger.open("new", hello(4), OPEN)
+    assert (step.answer.progress, step.dismissed) == (m.Progress(5), ["old"])
     with pytest.raises(errors.FencedLeaderEpochError):
         ledger.store("old", 1, m.StoreProgress(progress=m.Progress(9)))
     with pytest.raises(errors.FencedLeaderEpochError):
-        replayed(ledger.records).open("old", hello(3), m.OpenProgress(group="g", state_epoch=state_epoch))
+        replayed(log + step.records).open("old", hello(3), m.OpenProgress(group="g", state_epoch=state_epoch))
 
 
 def test_the_late_request_of_an_earlier_incarnation_is_refused() -> None:
-    ledger, _ = begun()
+    ledger, *_ = begun()
     ledger.open("new", hello(3, incarnation=2), OPEN)
     with pytest.raises(errors.FencedLeaderEpochError):
         ledger.open("late", hello(3, incarnation=1), OPEN)
 
 
 def test_each_queue_on_another_node_waits_for_the_lease_until_one_has_written() -> None:
-    ledger, _ = begun()
-    assert not ledger.open("same", hello(4), OPEN).moved
-    assert ledger.open("first", hello(5, node=2), OPEN).moved
-    assert ledger.open("second", hello(5, node=2, incarnation=2), OPEN).moved
+    ledger, *_ = begun()
+    assert not ledger.open("same", hello(4), OPEN).answer.moved
+    assert ledger.open("first", hello(5, node=2), OPEN).answer.moved
+    assert ledger.open("second", hello(5, node=2, incarnation=2), OPEN).answer.moved
     ledger.store("second", 2, m.StoreProgress(progress=m.Progress(5), whole=True))
-    assert not ledger.open("third", hello(5, node=2, incarnation=3), OPEN).moved
+    assert not ledger.open("third", hello(5, node=2, incarnation=3), OPEN).answer.moved
 
 
 @pytest.mark.parametrize("deleted", [False, True])
 def test_a_queue_cannot_write_over_a_reset_or_a_deletion(deleted: bool) -> None:
-    ledger, state_epoch = begun()
+    ledger, state_epoch, log = begun()
     if deleted:
-        assert ledger.delete(m.DeleteQueues(group="g")), "the answer waits for the lease"
+        step = ledger.delete(m.DeleteQueues(group="g"))
     else:
-        assert ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.Progress(2))]))
-    assert ledger.dismissed == ["old"]
-    ledger = replayed(ledger.records)
-    opened = ledger.open("new", hello(3, incarnation=2), OPEN)
+        step = ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.Progress(2))]))
+    assert step.leased and step.dismissed == ["old"]
+    ledger = replayed(log + step.records)
+    opened = ledger.open("new", hello(3, incarnation=2), OPEN).answer
     assert (opened.progress, opened.written_in) == (None if deleted else m.Progress(2), -1)
     with pytest.raises(errors.FencedStateEpochError):
         ledger.open("old", hello(3), m.OpenProgress(group="g", state_epoch=state_epoch))
@@ -81,30 +81,33 @@ def test_a_reset_with_a_faulty_progress_changes_nothing(progress: m.Progress) ->
     ledger = Ledger(0)
     with pytest.raises(errors.InvalidRequestError):
         ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.Progress(1)), (TOPIC, 1, progress)]))
-    assert not ledger.accounts and not ledger.records
+    assert not ledger.accounts
 
 
 def test_a_deletion_takes_only_its_group_and_its_topics() -> None:
-    ledger = Ledger(0)
+    ledger, log = Ledger(0), []
     for group in "gh":
-        ledger.reset(m.ResetQueues(group=group, partitions=[(topic, 0, m.Progress(1)) for topic in "xy"]))
-    assert not ledger.delete(m.DeleteQueues(group="g", topic_ids=["x"])), "no Queue has had a lease"
-    assert [key[:2] for key in replayed(ledger.records).accounts] == [("g", "y"), ("h", "x"), ("h", "y")]
+        log += ledger.reset(
+            m.ResetQueues(group=group, partitions=[(topic, 0, m.Progress(1)) for topic in "xy"])
+        ).records
+    step = ledger.delete(m.DeleteQueues(group="g", topic_ids=["x"]))
+    assert not step.leased, "no Queue has had a lease"
+    assert [key[:2] for key in replayed(log + step.records).accounts] == [("g", "y"), ("h", "x"), ("h", "y")]
 
 
 def test_a_topic_counts_as_deleted_only_in_an_image_that_is_new_enough() -> None:
     ledger = Ledger(0)
-    ledger.open("lane", hello(), m.OpenProgress(group="g", applied=40))
+    log = ledger.open("lane", hello(), m.OpenProgress(group="g", applied=40)).records
     ledger.forget_deleted((), 39)
     ledger.forget_deleted((TOPIC,), 40)
     assert KEY in ledger.accounts
-    ledger.forget_deleted((), 41)
-    assert not replayed(ledger.records).accounts and ledger.dismissed == ["lane"]
+    step = ledger.forget_deleted((), 41)
+    assert not replayed(log + step.records).accounts and step.dismissed == ["lane"]
 
 
 def test_the_number_of_keys_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ledgers, "KEYS_MAX", 1)
-    ledger, _ = begun()
+    ledger, *_ = begun()
     with pytest.raises(errors.GroupMaxSizeReachedError, match="delete queues"):
         ledger.open("other", hello(), m.OpenProgress(group="h"))
     ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.Progress(1))]))
@@ -117,10 +120,10 @@ def test_the_log_may_be_cut_anywhere_below_a_new_snapshot() -> None:
         world.ack((offset, offset + 1, ACCEPT, RELEASE))
         world.store()
         if offset == 4:
-            snapshot_at = len(world.ledger.records)
-            world.ledger.write_again(KEY)
+            snapshot_at = len(world.log)
+            world.log += world.ledger.write_again([KEY]).records
     for start in range(snapshot_at + 1):
-        assert replayed(world.ledger.records[start:]).accounts[KEY].snapshot() == world.ledger.accounts[KEY].snapshot()
+        assert replayed(world.log[start:]).accounts[KEY].snapshot() == world.ledger.accounts[KEY].snapshot()
 
 
 def test_the_lag_is_the_sum_of_the_waiting_locked_delayed_and_archiving_records() -> None:

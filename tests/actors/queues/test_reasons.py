@@ -56,7 +56,7 @@ def test_a_reason_lasts_until_its_record_is_finished_and_is_never_stored(copies:
     world.ack((0, 2, ACCEPT, REJECT, RELEASE))
     assert kept == {1: failure, 2: failure}
     world.store()
-    assert "4111" not in repr(world.ledger.records)
+    assert "4111" not in repr(world.log)
     world.machine.trim(2**60)
     assert kept == {1: failure}
     world.machine.archived(1, 1)

@@ -14,7 +14,16 @@ from logeion.actors import messages as m
 from logeion.actors.rules.transactions_topic import LAST_EPOCH
 from logeion.actors.settings.config import TransactionsSection
 from logeion.actors.transactions import records, states
-from logeion.actors.transactions.machine import EXPIRING, PAGE, PARKED_MAX, PARKED_MS, Answer, Mark, TransactionMachine
+from logeion.actors.transactions.machine import (
+    EXPIRING,
+    PAGE,
+    PARKED_MAX,
+    PARKED_MS,
+    Answer,
+    Mark,
+    TransactionMachine,
+    Write,
+)
 from logeion.actors.transactions.states import Transaction
 from logeion.wire.errors import WireError
 
@@ -62,34 +71,30 @@ class World:
 
     def restart(self) -> None:
         self.machine = TransactionMachine(self.settings, len(self.log), COORDINATOR_EPOCH)
-        for stored in decode_all(self.log).items():
-            self.machine.load(*stored)
         self.marks: list[Mark] = []
+        # All effects since the last commit.
+        self.effects = [effect for stored in decode_all(self.log).items() for effect in self.machine.load(*stored)]
         self.commit()
 
     def commit(self) -> list[Any]:
         """Commit all records. Returns the answers: a code, the missing partitions, or a producer id and epoch."""
-        machine = self.machine
-        self.log += [records.encode(*record) for record in machine.records]
-        machine.records.clear()
-        machine.committed(len(self.log))
-        assert decode_all(self.log) == machine.transactions
-        effects = list(machine.effects)
-        machine.effects.clear()
+        self.log += [records.encode(*effect) for effect in self.effects if isinstance(effect, Write)]
+        effects, self.effects = self.effects + self.machine.committed(len(self.log)), []
+        assert decode_all(self.log) == self.machine.transactions
         self.marks += [effect for effect in effects if isinstance(effect, Mark)]
         return [brief(effect.message) for effect in effects if isinstance(effect, Answer)]
 
     def ask(self, *requests: states.Request) -> list[Any]:
         for request in requests:
-            self.machine.handle(None, request, 0)
+            self.effects += self.machine.handle(None, request, 0)
         return self.commit()
 
     def mark(self) -> list[Any]:
-        self.machine.marked(self.marks.pop().transactional_id, 0)
+        self.effects += self.machine.marked(self.marks.pop().transactional_id, 0)
         return self.commit()
 
     def at(self, now_ms: int) -> list[Any]:
-        self.machine.elapsed(now_ms)
+        self.effects += self.machine.elapsed(now_ms)
         return self.commit()
 
 
@@ -107,10 +112,10 @@ def brief(answer: m.Message) -> Any:
 def test_no_answer_and_no_marker_leaves_before_its_record_is_committed() -> None:
     world = World()
     for request in (enlist(0, B), enlist(0, B, add=False), end(0)):
-        world.machine.handle(None, request, 0)
-    assert not world.machine.effects
-    world.machine.committed(world.machine.made - 1)
-    assert [type(effect) for effect in world.machine.effects] == [Answer, Answer]
+        world.effects += world.machine.handle(None, request, 0)
+    assert {type(effect) for effect in world.effects} == {Write}
+    world.effects += world.machine.committed(world.machine.made - 1)
+    assert [type(effect) for effect in world.effects if not isinstance(effect, Write)] == [Answer, Answer]
     assert world.commit() == [[], [], (ID, 0)]
     assert [mark.transaction.partitions for mark in world.marks] == [{A, B}]
 
@@ -130,8 +135,8 @@ def test_a_coordinator_that_cannot_commit_gives_no_answer_that_may_be_outdated()
     world, verify = World(), enlist(0, A, add=False)
 
     def answers_at_once(request: states.Request) -> bool:
-        world.machine.handle(None, request, 0)
-        at_once = bool(world.machine.effects)
+        world.effects += world.machine.handle(None, request, 0)
+        at_once = any(isinstance(effect, Answer) for effect in world.effects)
         assert len(world.commit()) == 1
         return at_once
 
@@ -228,8 +233,8 @@ def test_only_ids_without_a_transaction_expire_and_make_room() -> None:
 def test_a_long_list_comes_in_pages() -> None:
     world, names = World(), [f"{number:04}" for number in range(PAGE)]
     world.ask(*(init(name=name) for name in names))
-    world.machine.describe(None, m.ListTransactions())
-    world.machine.describe(None, m.ListTransactions(after=names[-1]))
+    world.effects += world.machine.describe(None, m.ListTransactions())
+    world.effects += world.machine.describe(None, m.ListTransactions(after=names[-1]))
     pages = [([entry.transactional_id for entry in page.entries], page.more) for page in world.commit()]
     assert pages == [(names, True), (["x"], False)]
 
@@ -251,6 +256,6 @@ def test_ids_expire_and_transactions_time_out_some_at_a_time_and_the_earliest_fi
         )
     for done in (EXPIRING, 2 * EXPIRING):
         assert machine.has_deadlines(2**50)
-        machine.elapsed(2**50)
-        assert [int(name) for name, _ in machine.records] == list(range(done))
+        written = [int(effect.transactional_id) for effect in machine.elapsed(2**50) if isinstance(effect, Write)]
+        assert written == list(range(done - EXPIRING, done))
     assert not machine.has_deadlines(2**50)

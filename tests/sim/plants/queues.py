@@ -15,7 +15,7 @@ from logeion.actors.queues import progress_writer
 from logeion.actors.queues.actor import QueueShell
 from logeion.actors.queues.batches import Batches
 from logeion.actors.queues.dead_letters import DeadLetters
-from logeion.actors.queues.ledger import Account, Ledger
+from logeion.actors.queues.ledger import Account, Ledger, Step
 from logeion.actors.queues.machine import QueueMachine
 from logeion.actors.queues.runs import Run
 from logeion.wire.errors import InvalidRecordStateError
@@ -139,7 +139,7 @@ def old_queue_writes(patch: pytest.MonkeyPatch) -> None:
     """The Queue of an old leader epoch may open the progress again."""
     honest = Ledger.open
 
-    def opened(self: Ledger, lane: Any, queue: m.Hello, message: m.OpenProgress) -> m.ProgressOpened:
+    def opened(self: Ledger, lane: Any, queue: m.Hello, message: m.OpenProgress) -> Step:
         return honest(self, lane, replace(queue, epoch=2**30, incarnation=0), message)
 
     patch.setattr(Ledger, "open", opened)
@@ -147,4 +147,4 @@ def old_queue_writes(patch: pytest.MonkeyPatch) -> None:
 
 def cut_without_snapshots(patch: pytest.MonkeyPatch) -> None:
     """A checkpoint cuts the state log, and writes no snapshots."""
-    patch.setattr(Ledger, "write_again", lambda self, key: None)
+    patch.setattr(Ledger, "write_again", lambda self, keys: Step())

@@ -25,7 +25,7 @@ def _not_waiting(patch: pytest.MonkeyPatch, is_early: Any) -> None:
 
     def when_durable(self: TransactionMachine, name: str, effect: Any) -> None:
         if is_early(effect, self.transactions.get(name)):
-            self.effects.append(effect)
+            self._effects.append(effect)
             self.awaited = self.made
         else:
             honest(self, name, effect)
@@ -52,8 +52,8 @@ def prepared_aborted(patch: pytest.MonkeyPatch) -> None:
     """A new coordinator takes a prepared transaction for an ongoing one, which then times out."""
     honest = TransactionMachine.load
 
-    def load(self: TransactionMachine, name: str, stored: Any) -> None:
-        honest(self, name, states.replace(stored, state=states.ONGOING) if stored.partitions else stored)
+    def load(self: TransactionMachine, name: str, stored: Any) -> Any:
+        return honest(self, name, states.replace(stored, state=states.ONGOING) if stored.partitions else stored)
 
     patch.setattr(TransactionMachine, "load", load)
 

@@ -37,6 +37,10 @@ class SimLane(Lane):
         port.on_closed = self._over
 
     @property
+    def owner(self) -> m.Hello:
+        return self._process.hello
+
+    @property
     def closed(self) -> bool:
         return self._given_up or not self.port.open
 

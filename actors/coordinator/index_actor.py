@@ -1,4 +1,4 @@
-"""A group index as a service: it follows its partition's log, answers from it, and asks for upkeep.
+"""The actor of a group index: it follows its partition's log, answers from it, and asks for upkeep.
 
 It writes nothing. A group without a Coordinator may need upkeep: retention, positions in deleted topics, members that
 may be dead. That is the work of the group's own Coordinator. The index asks Node to start it, for a few groups at a
@@ -9,28 +9,30 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Coroutine
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import get_args
 
 from logeion.log.reading.view import Descriptors, LogView
 from logeion.log.steps import Steps
 from logeion.wire.batch import BatchHeader
-from logeion.wire.errors import InvalidRequestError, KafkaError, NotCoordinatorError
+from logeion.wire.errors import KafkaError, NotCoordinatorError
 
 from .. import messages as m
+from ..component import handles
 from ..lanes.lane import Lane
-from ..lanes.stream import Frame
 from ..messages.groups import KAFKA_FORMAT
 from ..metadata.features import writes_kafka_format
+from ..rules.offsets_topic import index_socket
 from ..runtime.companion import CompanionShell
 from ..runtime.pacer import Line
+from ..runtime.specs import CompanionSpec
+from ..runtime.system import System
 from ..runtime.topics import Topics
 from ..storage.tail import Tail
 from .index import GroupIndex
 from .machine import OFFSETS_CHECK_MS
-from .step import Now, Settings
+from .step import Now
 from .stored import Stored, pack
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -44,29 +46,21 @@ FIRST_UPKEEP_S = 5.0
 UPKEEPS = 4
 UPKEEP_S = 20.0
 
+Question = m.ReadGroup | m.ListGroups | m.ListPositions | m.DescribeGroup | m.FetchOffsets
 
-class IndexService:
-    """One index. ``start`` returns when everything is read that the partition's leader knew to be committed."""
 
-    def __init__(self, shell: CompanionShell, partition: Lane, settings: Settings, topics: Topics) -> None:
-        spec = shell.spec
-        self.index: GroupIndex = GroupIndex(settings)
+class IndexShell(CompanionShell):
+    """Answers from the ``GroupIndex`` of one partition. It only reads, so it fences no writer."""
+
+    _tail: Tail
+
+    def __init__(self, spec: CompanionSpec, system: System) -> None:
+        super().__init__(spec, system)
+        self.index: GroupIndex = GroupIndex(self.config.groups)
         self.index.kafka_format = KAFKA_FORMAT in spec.configs
-        self._shell = shell
-        self._loop: asyncio.AbstractEventLoop = shell.loop
-        self._topics = topics
-        directory = Path(spec.directory)
+        self._topics = Topics(system, spec.run_dir, self._topics_changed)
         # All that reads or changes the index is a job of this line.
-        self._line = Line(shell.system.pacer, shell.loop)
-        self._tail = Tail(
-            partition,
-            epoch=spec.epoch,
-            view=LogView(directory, descriptors=Descriptors(shell.system.files, later=shell.loop.call_later)),
-            line=self._line,
-            on_batch=self._take,
-            suspicion=shell.suspicion,
-        )
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._line = Line(system.pacer, self.loop)
         # The groups whose Coordinator has read its group here and still runs, with that Coordinator's lane.
         self._coordinators: dict[str, Lane] = {}
         # The records of each Coordinator that is between two parts of its load.
@@ -76,58 +70,48 @@ class IndexService:
         self._look_again = asyncio.Event()
 
     async def start(self) -> None:
-        """Read the log; then keep up, and look after the groups."""
-        began = self._loop.time()
+        """Read all that the partition's leader knows to be committed; then keep up, and look after the groups."""
+        spec = self.spec
+        self._tail = Tail(
+            await self.dial_partition(),
+            epoch=spec.epoch,
+            view=LogView(Path(spec.directory), descriptors=Descriptors(self.system.files, later=self.after)),
+            line=self._line,
+            on_batch=self._take,
+            suspicion=self.suspicion,
+        )
+        began = self.loop.time()
         await self._tail.catch_up()
-        log.info("%d groups indexed in %.2f s", len(self.index.groups), self._loop.time() - began)
+        log.info("%d groups indexed in %.2f s", len(self.index.groups), self.loop.time() - began)
         self._topics.start()
-        self._spawn(self._tail.follow())
-        self._spawn(self._look_after())
+        self.spawn(self._tail.follow())
+        self.spawn(self._look_after())
+        self.listen(index_socket(spec.topic_id, spec.partition))
 
     def _take(self, batch: memoryview, header: BatchHeader) -> None:
         for skipped in self.index.take(batch, header):
             log.warning("%s", skipped)
 
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = self._loop.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._ended)
+    # Questions of gateways, and of Coordinators that load their groups
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
-        error = None if task.cancelled() else task.exception()
-        if error is not None:
-            self._shell.fail(error)
-
-    # Questions
-
-    def on_lane(self, lane: Lane) -> None:
-        """Take a lane from a gateway, or from a Coordinator that loads its group."""
-        lane.on_message = self._on_message
-        lane.on_closed = self._on_closed
-
-    def _on_closed(self, lane: Lane, reason: str) -> None:
+    def on_lane_closed(self, lane: Lane, reason: str) -> None:
+        """Forget the Coordinator at this lane."""
         self._loading.pop(lane, None)
         for group in [group for group, coordinator in self._coordinators.items() if coordinator is lane]:
             del self._coordinators[group]
 
-    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-        self._spawn(self._answer(lane, request, message))
-
-    async def _answer(self, lane: Lane, request: int, message: m.AnyMessage) -> None:
+    @handles(*get_args(Question))
+    async def _answer(self, lane: Lane, request: int, message: Question) -> m.Message:
         try:
-            lane.reply(request, await self._reply(lane, message))
+            if isinstance(message, m.ReadGroup):
+                await self._tail.reach(message.end, REACH_S)
+            elif not isinstance(message, m.ListPositions) or message.after is None:
+                await self._tail.complete(REACH_S)
+            return await self._line.run(self._look_up(lane, message))
         except KafkaError as error:
-            lane.reply(request, m.Refused(code=error.code, reason=str(error)))
+            return m.Refused(code=error.code, reason=str(error))
 
-    async def _reply(self, lane: Lane, message: m.AnyMessage) -> m.Message:
-        if isinstance(message, m.ReadGroup):
-            await self._tail.reach(message.end, REACH_S)
-        elif not isinstance(message, m.ListPositions) or message.after is None:
-            await self._tail.complete(REACH_S)
-        return await self._line.run(self._look_up(lane, message))
-
-    def _look_up(self, lane: Lane, message: m.AnyMessage) -> Steps[m.Message]:
+    def _look_up(self, lane: Lane, message: Question) -> Steps[m.Message]:
         index = self.index
         match message:
             case m.ReadGroup():
@@ -140,8 +124,6 @@ class IndexService:
                 return (yield from index.about(group, lambda: index.machine(group).describe()))
             case m.FetchOffsets():
                 return (yield from index.about(message.group, partial(index.fetch, message)))
-            case _:
-                raise InvalidRequestError(f"a group index does not answer {type(message).__name__}")
 
     def _read(self, lane: Lane, message: m.ReadGroup) -> Steps[m.GroupRead]:
         """A part of the group's records. All parts show the same moment, although markers may come between them."""
@@ -168,7 +150,7 @@ class IndexService:
 
     # Upkeep
 
-    def topics_changed(self) -> None:
+    def _topics_changed(self) -> None:
         """Have the positions in topics removed that are no longer in the metadata, and follow the feature level."""
         self._follow_format()
         before, self._existing = self._existing, set(self._topics.image.topics)
@@ -202,19 +184,23 @@ class IndexService:
                 continue
 
     def _is_due(self, group: str) -> Steps[bool]:
-        now = Now(self._loop.time(), self._shell.system.now_ms())
+        now = Now(self.loop.time(), self.system.now_ms())
         return (yield from self.index.about(group, partial(self.index.due, group, self._existing, now)))
 
     async def _have_upkeep(self, group: str) -> None:
         """Ask Node for this group's Coordinator, once fewer than ``UPKEEPS`` are under way."""
-        spec = self._shell.spec
+        spec = self.spec
         while len(self._asked) >= UPKEEPS:
-            now = self._loop.time()
+            now = self.loop.time()
             for late in [asked for asked, since in self._asked.items() if now - since > UPKEEP_S]:
                 del self._asked[late]
             await asyncio.sleep(0.05)
-        lane = self._shell.node_lane
-        if lane is None or group in self._coordinators:
-            return
-        self._asked[group] = self._loop.time()
-        lane.tell(m.EnsureCoordinator(group=group, topic_id=spec.topic_id, partition=spec.partition, upkeep=True))
+        if self.node_lane is not None and group not in self._coordinators:
+            self._asked[group] = self.loop.time()
+            self.tell_node(
+                m.EnsureCoordinator(group=group, topic_id=spec.topic_id, partition=spec.partition, upkeep=True)
+            )
+
+    @handles(m.CoordinatorRunning)
+    def _running(self, lane: Lane, request: int, message: m.CoordinatorRunning) -> None:
+        """Ignore Node's answer: the index learns that a Coordinator runs when that reads its group."""
