@@ -201,6 +201,9 @@ class Shell(Component):
             log_levels.put(self.config.log.level, message.levels)
         elif self.debug_requests is not None and isinstance(message, Asked):
             lane.reply(request, self.debug_requests.answer(message))
+        elif type(message) in self.handlers:
+            # Node's first messages may come before ``node_lane`` is set.
+            self.dispatch(lane, request, message)
         else:
             self.on_node(request, message)
 
