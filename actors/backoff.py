@@ -3,26 +3,27 @@
 from __future__ import annotations
 
 
-def pause_s(failures: int, first_s: float, longest_s: float) -> float:
-    """The pause after so many failures in a row: ``first_s`` after one, then twice as long each time."""
+def pause_s(failures: int, first_s: float, longest_s: float, growth: float = 2.0) -> float:
+    """The pause after so many failures in a row: ``first_s`` after one, then ``growth`` times as long each time."""
     # The exponent is limited, because a float overflows after some thousand failures.
-    return min(first_s * 2.0 ** min(failures - 1, 64), longest_s)
+    return min(first_s * growth ** min(failures - 1, 64), longest_s)
 
 
 class Backoff:
     """Counts failures in a row."""
 
-    __slots__ = ("failures", "first_s", "longest_s")
+    __slots__ = ("failures", "first_s", "growth", "longest_s")
 
-    def __init__(self, first_s: float, longest_s: float) -> None:
+    def __init__(self, first_s: float, longest_s: float, growth: float = 2.0) -> None:
         self.first_s = first_s
         self.longest_s = longest_s
+        self.growth = growth
         self.failures: int = 0
 
     def next(self) -> float:
         """Count a failure, and return the pause before the next attempt."""
         self.failures += 1
-        return pause_s(self.failures, self.first_s, self.longest_s)
+        return pause_s(self.failures, self.first_s, self.longest_s, self.growth)
 
     def reset(self) -> None:
         """Begin again with the first pause."""

@@ -9,7 +9,9 @@ from collections import Counter
 from pathlib import Path
 
 from .. import messages as m
+from ..component import handles
 from ..lanes.bind import bind
+from ..lanes.lane import Lane
 from ..lanes.port_file import PortFile
 from ..runtime import reserve
 from ..runtime.shell import Shell
@@ -39,8 +41,8 @@ class GatewayShell(Shell):
             node=spec.node, config=config, data_dir=Path(spec.data_dir), loop=self.loop, system=self.system
         )
         cluster = self.gateway.cluster
-        self.gateway.groups.tell_node = self.gateway.queues.links.tell_node = cluster.suspicion.tell = self._tell_node
-        self.dialler: Dialler = Dialler(self.gateway, spec.run_dir, self._tell_node)
+        cluster.tell_node = self.tell_node
+        self.dialler: Dialler = Dialler(self.gateway, spec.run_dir)
         sockets = await self.bind_port()
         self.dialler.start()
         if config.node.gateways > 1:
@@ -103,8 +105,8 @@ class GatewayShell(Shell):
 
     def on_node_lane(self) -> None:
         """Tell Node where clients connect, also a Node that has restarted."""
-        if self.node_lane is not None and hasattr(self, "port"):
-            self.node_lane.tell(m.ListenersBound(addresses=self.port.addresses))
+        if hasattr(self, "port"):
+            self.tell_node(m.ListenersBound(addresses=self.port.addresses))
 
     def work(self) -> dict[str, m.Work]:
         waiting = sum(connection.unanswered for connection in self.port.connections) if self.serves else 0
@@ -114,26 +116,28 @@ class GatewayShell(Shell):
         for connection in list(self.port.connections) if self.serves else ():
             connection.close(reason)
 
-    def _tell_node(self, message: m.Message) -> None:
-        if self.node_lane is not None:
-            self.node_lane.tell(message)
+    # What Node says
 
-    def on_node(self, request: int, message: m.AnyMessage) -> None:
-        """Learn from Node which partitions, Coordinators and group indexes run here."""
-        if isinstance(message, m.PartitionRunning | m.PartitionStopped):
-            self.dialler.node_said(message)
-        elif isinstance(message, m.QueueRefused):
-            self.gateway.queues.links.refused(message)
-        elif isinstance(message, m.DiskHangs):
-            # This host's Controller may wait for the disk. Clients would then get old metadata here, again and again.
-            if hasattr(self, "port"):
-                self.port.refuse(REFUSE_S, "the node's disk hangs")
-        elif isinstance(message, m.DescribeLogs) and self.node_lane is not None:
-            self.node_lane.reply(request, self._counters(message))
-        else:
-            self.gateway.groups.node_said(message)
+    @handles(m.PartitionRunning, m.PartitionStopped)
+    def _leader_changed(self, lane: Lane, request: int, message: m.AnyMessage) -> None:
+        self.dialler.node_said(message)
 
-    def _counters(self, asked: m.DescribeLogs) -> m.LogsDescribed:
+    @handles(m.CoordinatorRunning, m.CoordinatorStopped, m.IndexRunning, m.IndexStopped)
+    def _coordinator_changed(self, lane: Lane, request: int, message: m.AnyMessage) -> None:
+        self.gateway.groups.node_said(message)
+
+    @handles(m.QueueRefused)
+    def _queue_refused(self, lane: Lane, request: int, message: m.QueueRefused) -> None:
+        self.gateway.queues.links.refused(message)
+
+    @handles(m.DiskHangs)
+    def _disk_hangs(self, lane: Lane, request: int, message: m.DiskHangs) -> None:
+        """This host's Controller may wait for the disk. Clients would then get old metadata here, again and again."""
+        if hasattr(self, "port"):
+            self.port.refuse(REFUSE_S, "the node's disk hangs")
+
+    @handles(m.DescribeLogs)
+    def _counters(self, lane: Lane, request: int, asked: m.DescribeLogs) -> m.LogsDescribed:
         clients, access = self.gateway.clients, self.gateway.cluster.access
         connections = self.port.connections if self.serves else ()
         listeners = dict.fromkeys((listener.label for listener in self.config.listeners.all()), 0)

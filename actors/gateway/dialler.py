@@ -5,51 +5,44 @@ A leader is dialled when a link first needs it (``want_leader``): an unused part
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 from logeion.log.steps import Steps
 
 from .. import messages as m
-from ..lanes.kept_lane import raise_errors, reach
-from ..lanes.lane import Lane, socket_path
+from ..lanes.kept_lane import reach
+from ..lanes.lane import Lane, refuse, socket_path
 from ..lanes.metadata_lane import MetadataLane, records_of
+from ..lanes.pool import LanePool
 from ..lanes.stream import Frame
 from ..metadata.image import Key, MetadataRecord, PartitionChanged
 from ..metadata.security import SecurityRecord
+from ..runtime.cluster_view import CONTROLLER_S
+from ..runtime.leader_lanes import Route, dial_leader
 from ..runtime.pacer import Line
 from .core.requests import PIECE
 from .state import GatewayState
 
-# The longest pauses between two attempts to dial. The one for the Controller is short, because clients wait for it; for
-# a partition, Node says when its leader runs.
-CONTROLLER_S, PARTITION_S = 0.05, 1.0
+# The longest pause between two attempts to dial. It may be long, because Node says when a leader runs.
+LONGEST_S = 1.0
 
 
 class Dialler:
     """Opens these lanes. Node's messages (``node_said``) tell which leaders run and can be dialled."""
 
-    def __init__(
-        self, gateway: GatewayState, run_dir: Path, tell_node: Callable[[m.Message], None] = lambda message: None
-    ) -> None:
-        self._tell_node = tell_node
+    def __init__(self, gateway: GatewayState, run_dir: Path) -> None:
         self._gateway = gateway
         self._cluster = cluster = gateway.cluster
         self._partitions = gateway.partitions
         self._run_dir = run_dir
-        self._loop: asyncio.AbstractEventLoop = cluster.loop
-        # The epochs of the leaders that run according to Node, and the open lanes to some of them.
+        # The epochs of the leaders that run according to Node.
         self._running: dict[Key, int] = cluster.leaders
-        self._lanes: dict[Key, Lane] = {}
-        self._keys: dict[Lane, Key] = {}
-        self._dialling: dict[Key, asyncio.Task[None]] = {}
+        self._pool: LanePool[Key] = LanePool(cluster.loop, self._reach, on_open=self._opened, on_closed=self._closed)
         # The partitions whose link waits for a lane.
         self._wanted: dict[Key, None] = {}
         cluster.want_leader = self._want
         self._controller: MetadataLane | None = None
-        self._closed = False
         # The metadata up to this offset is applied, or waits in the line.
         self._heard = 0
         self._line = Line(cluster.system.pacer, cluster.loop)
@@ -58,7 +51,7 @@ class Dialler:
         """Dial the Controller; partitions follow when Node names them."""
         cluster = self._cluster
         self._controller = MetadataLane(
-            self._loop,
+            cluster.loop,
             partial(cluster.system.dial, socket_path(self._run_dir, "controller")),
             image=lambda: cluster.image,
             applied=lambda: max(cluster.applied, self._heard),
@@ -71,12 +64,11 @@ class Dialler:
 
     def close(self) -> None:
         """Stop dialling."""
-        self._closed = True
+        self._cluster.want_leader = lambda key: None
         self._line.close()
         if self._controller is not None:
             self._controller.close()
-        for task in list(self._dialling.values()):
-            task.cancel()
+        self._pool.close()
 
     def _take(self, message: m.Committed) -> None:
         self._heard = max(self._heard, message.next_offset)
@@ -114,8 +106,8 @@ class Dialler:
             key = (message.topic_id, message.partition)
             epoch = self._running[key] = max(message.epoch, self._running.get(key, -1))
             # An attempt that is under way may pause for long: the leader that Node names runs now.
-            self._give_up(key)
-            link, lane = self._partitions.links.get(key), self._lanes.get(key)
+            self._pool.cancel_dial(key, "Node has named a leader")
+            link, lane = self._partitions.links.get(key), self._pool.get(key)
             if link is not None:
                 link.runs(epoch)
             if lane is not None and lane.peer is not None and (lane.peer.epoch or 0) < epoch:
@@ -127,7 +119,7 @@ class Dialler:
             key = (message.topic_id, message.partition)
             if self._running.get(key, -1) <= message.epoch:
                 self._running.pop(key, None)
-                self._give_up(key)
+                self._pool.cancel_dial(key, "the leader has stopped")
                 link = self._partitions.links.get(key)
                 if link is not None:
                     link.source.unreachable()
@@ -138,74 +130,47 @@ class Dialler:
 
     def _want(self, key: Key) -> None:
         """Open a lane to this partition's leader as soon as one runs here."""
-        if key not in self._lanes and not self._closed:
+        if self._pool.get(key) is None:
             if key not in self._wanted and key not in self._running:
                 self._hurry(key)
             self._wanted[key] = None
             self._dial(key)
 
     def _hurry(self, key: Key) -> None:
-        self._tell_node(m.PartitionWanted(topic_id=key[0], partition=key[1]))
+        self._cluster.tell_node(m.PartitionWanted(topic_id=key[0], partition=key[1]))
 
     def _dial(self, key: Key) -> None:
         """Dial this partition's leader, if its link waits for a lane, a leader runs, and the image places it here."""
-        if key not in self._wanted or key not in self._running or key in self._dialling:
+        if key not in self._wanted or key not in self._running:
             return
         if key not in self._partitions.links:
             del self._wanted[key]
-            return
-        if self._cluster.leader_code(*key):
-            return
-        task = self._dialling[key] = self._loop.create_task(self._reach(key))
-        task.add_done_callback(raise_errors)
+        elif not self._cluster.leader_code(*key):
+            self._pool.need(key)
 
-    def _give_up(self, key: Key) -> None:
-        """End the attempt to reach this partition's leader, if one is under way."""
-        task = self._dialling.pop(key, None)
-        if task is not None:
-            task.cancel()
-
-    async def _reach(self, key: Key) -> None:
-        """Dial until the leader that Node named answers."""
-        path = socket_path(self._run_dir, m.leader_socket(*key))
+    async def _reach(self, key: Key) -> Lane:
+        """Dial until the leader that Node named answers, and the metadata log places it here."""
+        cluster, on_message = self._cluster, partial(self._on_message, key)
+        route, name = Route(*key, cluster.node, self._running[key]), m.leader_socket(*key)
         dial = partial(
-            self._cluster.system.dial,
-            path,
-            on_message=self._on_partition_message,
-            on_closed=self._on_partition_closed,
+            dial_leader, cluster.system, route, name, self._run_dir, on_message, or_later=True, timeout_s=None
         )
-        lane = await reach(dial, partial(self._is_leader, key), longest_s=PARTITION_S)
-        del self._dialling[key]
+        return await reach(dial, lambda lane: not cluster.leader_code(*key), longest_s=LONGEST_S)
+
+    def _opened(self, key: Key, lane: Lane) -> None:
         topic = self._cluster.image.topic_by_id(key[0])
         assert lane.peer is not None and lane.peer.epoch is not None and topic is not None
-        self._lanes[key] = lane
         self._wanted.pop(key, None)
-        self._keys[lane] = key
         self._partitions.link(topic, key[1]).connected(lane, lane.peer.epoch)
         self._partitions.changed([key])
 
-    def _is_leader(self, key: Key, lane: Lane) -> bool:
-        """Whether the process at the other end leads this partition, as Node and the metadata log say."""
-        peer = lane.peer
-        assert peer is not None
-        if self._cluster.image.topic_by_id(key[0]) is None or self._cluster.leader_code(*key):
-            return False
-        same = (peer.topic_id, peer.partition) == key
-        return same and peer.epoch is not None and peer.epoch >= self._running.get(key, -1)
-
-    def _on_partition_closed(self, lane: Lane, reason: str) -> None:
-        key = self._keys.pop(lane, None)
-        if key is None:
-            return
-        if self._lanes.get(key) is lane:
-            del self._lanes[key]
+    def _closed(self, key: Key) -> None:
         link = self._partitions.links.get(key)
-        if link is not None:
-            link.disconnected(lane)
+        if link is not None and link.lane is not None:
+            link.disconnected(link.lane)
 
-    def _on_partition_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-        key = self._keys.get(lane)
-        link = self._partitions.links.get(key) if key is not None else None
+    def _on_message(self, key: Key, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        link = self._partitions.links.get(key)
         if link is None or link.lane is not lane:
             return
         if isinstance(message, m.Advanced):
@@ -218,3 +183,5 @@ class Dialler:
             link.hold(request)
         elif isinstance(message, m.ResumeAppends):
             link.resume()
+        else:
+            refuse(lane, request, message)

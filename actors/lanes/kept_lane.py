@@ -6,7 +6,9 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
+from ..backoff import Backoff
 from .lane import Lane, LaneError, OnClosed, OnMessage
+from .tasks import spawn
 
 # The pause after the first failed attempt; each further one is twice as long. A process that was just killed is back
 # within tens of milliseconds.
@@ -25,9 +27,11 @@ def raise_errors(task: asyncio.Task[Any]) -> None:
         task.result()
 
 
-async def reach(dial: Callable[[], Awaitable[Lane]], accepts: Callable[[Lane], bool], *, longest_s: float) -> Lane:
+async def reach(
+    dial: Callable[[], Awaitable[Lane]], accepts: Callable[[Lane], bool] = lambda lane: True, *, longest_s: float
+) -> Lane:
     """The first lane that is accepted; pauses grow up to ``longest_s``. A lane that is not accepted is closed."""
-    pause_s = FIRST_S
+    backoff = Backoff(FIRST_S, longest_s)
     while True:
         try:
             lane = await dial()
@@ -37,8 +41,7 @@ async def reach(dial: Callable[[], Awaitable[Lane]], accepts: Callable[[Lane], b
             if not lane.closed and accepts(lane):
                 return lane
             lane.close("not the actor that was dialled")
-        await asyncio.sleep(pause_s)
-        pause_s = min(2 * pause_s, longest_s)
+        await asyncio.sleep(backoff.next())
 
 
 class KeptLane:
@@ -64,13 +67,11 @@ class KeptLane:
         self._on_open = on_open
         self._on_message = on_message
         self._on_closed = on_closed
-        self._first_s, self._longest_s = first_s, longest_s
-        self._pause_s = first_s
+        self._backoff = Backoff(first_s, longest_s)
         self._began = 0.0
         self._closed = False
         # There is a task only while the lane is dialled: a worker has thousands of these lanes.
-        self._task: asyncio.Task[None] | None = None
-        self._begin(again=False)
+        self._task: asyncio.Task[None] | None = spawn(loop, self._reach(again=False))
 
     def close(self, reason: str = "closed here") -> None:
         """End the lane, and dial no more."""
@@ -80,17 +81,12 @@ class KeptLane:
         if self.lane is not None:
             self.lane.close(reason)
 
-    def _begin(self, *, again: bool) -> None:
-        self._task = self._loop.create_task(self._reach(again))
-        self._task.add_done_callback(raise_errors)
-
-    async def _reach(self, again: bool) -> None:
+    async def _reach(self, *, again: bool) -> None:
         while True:
             if again:
-                if self._loop.time() - self._began > self._longest_s:
-                    self._pause_s = self._first_s
-                await asyncio.sleep(self._pause_s)
-                self._pause_s = min(2 * self._pause_s, self._longest_s)
+                if self._loop.time() - self._began > self._backoff.longest_s:
+                    self._backoff.reset()
+                await asyncio.sleep(self._backoff.next())
             again, self._began = True, self._loop.time()
             try:
                 lane = await self._dial(on_message=self._on_message, on_closed=self._ended)
@@ -107,4 +103,4 @@ class KeptLane:
             if self._on_closed is not None:
                 self._on_closed(lane, reason)
             if not self._closed:
-                self._begin(again=True)
+                self._task = spawn(self._loop, self._reach(again=True))

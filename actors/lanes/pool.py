@@ -10,10 +10,10 @@ from functools import partial
 from typing import Generic, TypeVar
 
 from ..messages import Message
-from .calls import QUEUED_MAX, OnReply
+from .calls import QUEUED_MAX, OnReply, setter
 from .errors import LaneBusy, LaneClosed, LaneError, NotReached
-from .kept_lane import raise_errors
 from .lane import Lane, OnLane
+from .tasks import spawn
 
 Key = TypeVar("Key", bound=Hashable)
 OnError = Callable[[LaneError], object]
@@ -38,8 +38,8 @@ class LanePool(Generic[Key]):
     Any other exception in a dial ends the actor.
 
     ``waiting_max`` limits the requests that wait for one dial. After a failed dial, the key is not dialled again for
-    ``redial_s``. A lane that has not been used for ``idle_s`` is closed. ``on_closed`` gets the key of a lane that has
-    closed, unless the pool has closed it.
+    ``redial_s``. A lane that has not been used for ``idle_s`` is closed. ``on_open`` gets each new lane before its
+    users do. ``on_closed`` gets the key of a lane that has closed, unless the pool has closed it.
     """
 
     def __init__(
@@ -50,12 +50,13 @@ class LanePool(Generic[Key]):
         waiting_max: int = QUEUED_MAX,
         redial_s: float = 0.0,
         idle_s: float | None = None,
+        on_open: Callable[[Key, Lane], None] = lambda key, lane: None,
         on_closed: Callable[[Key], None] = lambda key: None,
     ) -> None:
         self._loop = loop
         self._dial = dial
         self._waiting_max, self._redial_s, self._idle_s = waiting_max, redial_s, idle_s
-        self._on_closed = on_closed
+        self._on_open, self._on_closed = on_open, on_closed
         self._lanes: dict[Key, Lane] = {}
         self._dialling: dict[Key, _Dialling] = {}
         self._redial_at: dict[Key, float] = {}
@@ -77,7 +78,7 @@ class LanePool(Generic[Key]):
 
         Otherwise ``on_error`` gets ``NotReached`` or ``LaneBusy``, never before this returns.
         """
-        if (lane := self._need(key)) is not None:
+        if (lane := self.need(key)) is not None:
             on_lane(lane)
         elif (dialling := self._dialling.get(key)) is None:
             self._loop.call_soon(on_error, NotReached("there is no lane now"))
@@ -89,12 +90,7 @@ class LanePool(Generic[Key]):
     async def lane(self, key: Key) -> Lane:
         """``use`` for a task: the open lane, or the error. The dial goes on if the task is cancelled."""
         outcome: asyncio.Future[Lane | LaneError] = self._loop.create_future()
-
-        def settle(result: Lane | LaneError) -> None:
-            if not outcome.done():
-                outcome.set_result(result)
-
-        self.use(key, settle, settle)
+        self.use(key, setter(outcome), setter(outcome))
         if isinstance(result := await outcome, LaneError):
             raise result
         return result
@@ -105,7 +101,7 @@ class LanePool(Generic[Key]):
 
     def tell(self, key: Key, message: Message) -> None:
         """Send a message that may be lost, now or after the dial. A peer that does not read its lane gets none."""
-        if (lane := self._need(key)) is not None:
+        if (lane := self.need(key)) is not None:
             if not lane.congested:
                 lane.tell(message)
         elif key in self._dialling:
@@ -118,11 +114,15 @@ class LanePool(Generic[Key]):
         """
         if key in self._idle:
             self._idle.pop(key).cancel()
+        self.cancel_dial(key, reason)
+        if key in self._lanes:
+            self._lanes.pop(key).retire(reason)
+
+    def cancel_dial(self, key: Key, reason: str) -> None:
+        """Give up the dial, if one is under way. An open lane stays."""
         if key in self._dialling:
             self._dialling[key].task.cancel()
             self._give_up(key, reason)
-        if key in self._lanes:
-            self._lanes.pop(key).retire(reason)
 
     def close(self) -> None:
         """Close all lanes now, and dial no more."""
@@ -133,7 +133,7 @@ class LanePool(Generic[Key]):
         for lane in lanes.values():
             lane.close()
 
-    def _need(self, key: Key) -> Lane | None:
+    def need(self, key: Key) -> Lane | None:
         """The open lane. If there is none, a dial is begun where that is allowed."""
         if self._closed:
             return None
@@ -144,8 +144,7 @@ class LanePool(Generic[Key]):
         lane = self.get(key)
         if lane is None and key not in self._dialling and self._loop.time() >= self._redial_at.get(key, -math.inf):
             dialling = self._dialling[key] = _Dialling()
-            dialling.task = self._loop.create_task(self._connect(key, dialling))
-            dialling.task.add_done_callback(raise_errors)
+            dialling.task = spawn(self._loop, self._connect(key, dialling))
         return lane
 
     async def _connect(self, key: Key, dialling: _Dialling) -> None:
@@ -164,6 +163,7 @@ class LanePool(Generic[Key]):
         del self._dialling[key]
         self._lanes[key] = lane
         lane.on_closed = partial(self._ended, key)
+        self._on_open(key, lane)
         for message in dialling.messages:
             lane.tell(message)
         for on_lane, on_error in dialling.users:

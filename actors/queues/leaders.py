@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 
 from logeion.wire.buffers import Buffer
 
+from ..backoff import pause_s
 from ..lanes.alarm import Alarm
 from ..lanes.calls import setter
 from ..lanes.lane import Lane, LaneClosed, LaneError, OnMessage, OnReply
@@ -34,7 +35,10 @@ def route_of(found: LeaderFound) -> Route:
 
 
 class LeaderLane:
-    """A lane to a leader, or to the actor beside it. It closes when a request waits for a leader that was replaced."""
+    """A lane to a leader, or to the actor beside it. It closes when a request waits for a leader that was replaced.
+
+    It is in no pool: a store's session begins and ends with its lane, so a request must never pass to a new lane.
+    """
 
     def __init__(self, shell: CompanionShell, question: FindLeader, found: LeaderFound, lane: Lane) -> None:
         self.found: LeaderFound = found
@@ -88,8 +92,9 @@ class LeaderLane:
 class Retries:
     """The pauses between the attempts to reach a leader, and the moments at which a warning is due."""
 
-    PAUSE_S, PAUSE_MAX_S = 0.01, 0.25
-    WARN_FIRST, WARN_EVERY = 30, 240
+    # The pauses grow slowly, so that they are still short when a fail-over ends.
+    PAUSE_S, PAUSE_MAX_S, GROWTH = 0.01, 0.25, 1.08
+    WARN_FIRST, WARN_EVERY = 48, 240
 
     def __init__(self, warn: Callable[[object], None]) -> None:
         self.failures: int = 0
@@ -100,4 +105,4 @@ class Retries:
         self.failures += 1
         if self.failures % self.WARN_EVERY == self.WARN_FIRST:
             self._warn(cause)
-        await asyncio.sleep(min(self.failures * self.PAUSE_S, self.PAUSE_MAX_S))
+        await asyncio.sleep(pause_s(self.failures, self.PAUSE_S, self.PAUSE_MAX_S, self.GROWTH))

@@ -3,6 +3,8 @@
 A dial by the cluster port costs a connection and a handshake. Thousands of followers dial at the same moment, mostly
 before their leaders run. So the worker asks the other host's Node in one request where all these leaders run. Each
 follower then opens its lane on the connection that the two workers share.
+
+So this is no ``LanePool``: followers share connections, not lanes, and each follower's machine checks its epoch.
 """
 
 from __future__ import annotations
@@ -11,8 +13,9 @@ import asyncio
 import contextlib
 import logging
 
+from ..backoff import pause_s
+from ..component import Component
 from ..lanes.errors import NotReached
-from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage
 from ..lanes.lookups import to_node
 from ..lanes.multiplexer import Multiplexer
@@ -23,8 +26,8 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # How long a follower waits for its leader before the dial fails, and how long the other Node has for an answer.
 WAIT_S, ANSWER_S = 10.0, 5.0
-# The pause before a question is repeated: a tenth of the time since the last dial, within these limits.
-PAUSE_MIN_S, PAUSE_MAX_S = 0.005, 0.25
+# The pause before a question is repeated. It begins to grow when ``EAGER`` questions have followed the last dial.
+PAUSE_MIN_S, PAUSE_MAX_S, GROWTH, EAGER = 0.005, 0.25, 1.1, 10
 # A further pause for each leader that was not found. It keeps the other Node free to start these leaders.
 PAUSE_EACH_S = 0.0002
 
@@ -63,33 +66,32 @@ class Finder:
         )
 
 
-class _Host:
+class _Host(Component):
     """Another host. Its tasks belong to the process, so a follower that ends or hangs holds up no other follower."""
 
     def __init__(self, system: System, node: int, host: str, port: int) -> None:
+        super().__init__(system.loop)
         self._id = node
         self._system = system
-        self._loop = system.loop
         self._address = (host, port)
         # The leader that each follower waits for, and until when.
         self._waiting: dict[asyncio.Future[Multiplexer | None], tuple[WantedLeader, float]] = {}
-        self._dialled_at = 0.0
+        self._questions = 0
         self._news = asyncio.Event()
         self._node: Lane | None = None
         self._searching: asyncio.Task[None] | None = None
         # The connections to the host's workers, and those that are being made, by the worker's pid.
         self._multiplexers: dict[int, Multiplexer] = {}
-        self._connecting: dict[int, asyncio.Task[None]] = {}
+        self._connecting: set[int] = set()
 
     async def find(self, leader: WantedLeader, loop: asyncio.AbstractEventLoop) -> Multiplexer | None:
         """The connection to the leader's worker; None if the host's Node cannot tell. Raises ``LaneTimeout``."""
         found: asyncio.Future[Multiplexer | None] = loop.create_future()
-        self._dialled_at = loop.time()
-        self._waiting[found] = (leader, self._dialled_at + WAIT_S)
+        self._questions = 0
+        self._waiting[found] = (leader, loop.time() + WAIT_S)
         self._news.set()
         if self._searching is None or self._searching.done():
-            self._searching = self._loop.create_task(self._search())
-            self._searching.add_done_callback(raise_errors)
+            self._searching = self.spawn(self._search())
         try:
             return await found
         finally:
@@ -98,9 +100,10 @@ class _Host:
     async def _search(self) -> None:
         while self._waiting:
             self._news.clear()
+            self._questions += 1
             asked = dict(self._waiting)
             pids = await self._ask([leader for leader, _ in asked.values()])
-            now, missing = self._loop.time(), 0
+            now, missing = self.loop.time(), 0
             for index, (found, (leader, until)) in enumerate(asked.items()):
                 if found not in self._waiting or found.done():
                     continue
@@ -115,7 +118,7 @@ class _Host:
                 del self._waiting[found]
             await asyncio.sleep(min(PAUSE_MAX_S, missing * PAUSE_EACH_S))
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(min(PAUSE_MAX_S, max(PAUSE_MIN_S, (now - self._dialled_at) / 10))):
+                async with asyncio.timeout(pause_s(max(1, self._questions - EAGER), PAUSE_MIN_S, PAUSE_MAX_S, GROWTH)):
                     await self._news.wait()
 
     async def _ask(self, leaders: list[WantedLeader]) -> list[int] | None:
@@ -141,8 +144,8 @@ class _Host:
         if multiplexer is not None and not multiplexer.closed and not multiplexer.full:
             return multiplexer
         if pid not in self._connecting:
-            self._connecting[pid] = self._loop.create_task(self._connect(pid, leader))
-            self._connecting[pid].add_done_callback(raise_errors)
+            self._connecting.add(pid)
+            self.spawn(self._connect(pid, leader))
         return None
 
     async def _connect(self, pid: int, leader: WantedLeader) -> None:
@@ -152,7 +155,7 @@ class _Host:
             log.debug("no connection to the worker of %s: %s", name_of(leader), error)
             return
         finally:
-            del self._connecting[pid]
+            self._connecting.remove(pid)
         self._multiplexers = {
             known: multiplexer for known, multiplexer in self._multiplexers.items() if not multiplexer.closed
         }

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from logeion.wire import errors
 
+from ..component import Component
 from ..lanes.lane import Lane, socket_path
 from ..lanes.metadata_lane import MetadataLane
 from ..lanes.suspicion import Suspicion
@@ -25,16 +26,19 @@ from .waiters import ANYTHING, Waiters
 CONTROLLER_S = 0.05
 
 
-class ClusterView:
-    """The state that the Gateway, the mirrors, the tiering and the schema registry build on."""
+class ClusterView(Component):
+    """The state that the Gateway, the mirrors, the tiering and the schema registry build on.
+
+    Their small parts, such as the handlers of Kafka's requests, take tasks and timers from this component.
+    """
 
     def __init__(
         self, node: int, config: Config, data_dir: Path, loop: asyncio.AbstractEventLoop, system: System
     ) -> None:
+        super().__init__(loop)
         self.node = node
         self.config = config
         self.data_dir = data_dir
-        self.loop = loop
         self.system = system
         self.image: MetadataImage = MetadataImage(config.topic_defaults(), node, indexed=False)
         # The offset in the metadata log up to which ``image`` is applied (exclusive).
@@ -54,7 +58,9 @@ class ClusterView:
             Access(config.acls, self.image.security, loop.time) if config.acls.enabled else None
         )
         self.confirmation: Confirmation = Confirmation(self)
-        self.suspicion: Suspicion = Suspicion(loop)
+        # Sends Node a message that has no answer; the Gateway's shell sets it.
+        self.tell_node: Callable[[Message], None] = lambda message: None
+        self.suspicion: Suspicion = Suspicion(loop, lambda message: self.tell_node(message))
         self.waiters: Waiters = Waiters(loop)
         # The offsets of the metadata log that tasks wait for.
         self._awaited: list[int] = []
@@ -228,6 +234,6 @@ class ClusterView:
         return touched, [topic for topic in before if topic.topic_id not in self.image.topics]
 
     def close(self) -> None:
-        """End the timers and the question under way."""
+        """End the tasks and the watch over requests."""
         self.suspicion.close()
-        self.confirmation.close()
+        self.cancel_tasks()

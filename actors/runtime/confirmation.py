@@ -13,7 +13,8 @@ this.
 from __future__ import annotations
 
 import asyncio
-from typing import Protocol
+from collections.abc import Coroutine
+from typing import Any, Protocol
 
 from logeion.wire.errors import KafkaError
 
@@ -35,6 +36,7 @@ class View(Protocol):
     config: Config
     loop: asyncio.AbstractEventLoop
 
+    def spawn(self, work: Coroutine[Any, Any, bool]) -> asyncio.Task[bool]: ...
     async def ask_controller(self, message: Message, timeout_s: float) -> AnyMessage: ...
     async def wait_applied(self, committed: int, timeout_s: float) -> bool: ...
 
@@ -89,7 +91,7 @@ class Confirmation:
         self._asked_at = self._cluster.loop.time()
         if self._wanted_at is None:
             self._wanted_at = self._asked_at
-        self._asking = self._cluster.loop.create_task(self._ask(timeout_s))
+        self._asking = self._cluster.spawn(self._ask(timeout_s))
         return self._asking
 
     async def confirm(self, timeout_s: float, *, began: float | None = None) -> bool:
@@ -137,8 +139,3 @@ class Confirmation:
         recent_ms = self._cluster.config.controller.election_ms
         heard = sum(voter.voter == quorum.leader or 0 <= voter.contact_ms <= recent_ms for voter in quorum.voters)
         return 2 * heard > len(quorum.voters)
-
-    def close(self) -> None:
-        """Cancel the question under way."""
-        if self._asking is not None:
-            self._asking.cancel()

@@ -1,4 +1,8 @@
-"""Requests to the leaders of partitions, or to the actors beside these leaders, on this host and on others."""
+"""How an actor dials the leader of a partition, or the actor beside that leader, on this host or on another.
+
+``dial_leader`` makes one attempt, and checks the leader epoch. ``reach`` repeats attempts, and a ``LanePool`` shares
+the lane. ``LeaderLanes`` is such a pool for an actor that has an image of the metadata.
+"""
 
 from __future__ import annotations
 
@@ -34,25 +38,38 @@ class Route(NamedTuple):
 
 
 async def dial_leader(
-    system: System, route: Route, name: str, where: Path | tuple[str, int], on_message: OnMessage | None = None
+    system: System,
+    route: Route,
+    name: str,
+    where: Path | tuple[str, int],
+    on_message: OnMessage | None = None,
+    *,
+    or_later: bool = False,
+    timeout_s: float | None = DIAL_S,
 ) -> Lane:
-    """A lane to the actor with this socket name, if that actor has the route's epoch. Raises ``LaneClosed``.
+    """A lane to the actor with this socket name, if it has the route's epoch (``or_later``). Raises ``LaneClosed``.
 
-    ``where`` is this node's run directory, or the cluster port of another node.
+    ``where`` is this node's run directory, or the cluster port of another node. Without ``timeout_s``, only the
+    timeouts of the handshakes end the attempt.
     """
     try:
-        async with asyncio.timeout(DIAL_S):
+        async with asyncio.timeout(timeout_s):
             if isinstance(where, Path):
                 lane = await system.dial(socket_path(where, name), on_message=on_message)
             else:
                 lane = await system.dial_host(*where, name, on_message=on_message)
     except (OSError, LaneError) as error:
         raise LaneClosed(f"{name} on node {route.leader} cannot be reached: {error}") from error
-    if lane.peer is None or lane.peer.epoch != route.epoch:
+    peer = lane.peer
+    epoch = peer.epoch if peer and (peer.topic_id, peer.partition) == (route.topic_id, route.partition) else None
+    if epoch is None or epoch < route.epoch or (epoch > route.epoch and not or_later):
         reason = f"{name} does not have the leader epoch {route.epoch}"
-        lane.close(reason)
-        raise LaneClosed(reason)
-    return lane
+    elif lane.closed:
+        reason = f"the lane to {name} has closed at once"
+    else:
+        return lane
+    lane.close(reason)
+    raise LaneClosed(reason)
 
 
 class LeaderLanes:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -59,28 +59,27 @@ OFFSETS_CONFIGS: dict[str, str | None] = {
 }
 
 
+@dataclass(eq=False)
 class Site:
-    """One running Coordinator or group index."""
+    """One running Coordinator, whose ``key`` is its group, or the group index of the partition ``key``."""
 
-    def __init__(self, incarnation: int, path: Path) -> None:
-        self.incarnation = incarnation
-        self.path = path
-        # Whether it refuses requests because it is about to end.
-        self.leaving: bool = False
+    key: str | Key
+    incarnation: int
+    path: Path
+    # Whether it refuses requests because it is about to end.
+    leaving: bool = False
 
 
 class Groups(CoordinatorTopic):
-    """The Coordinators and group indexes that this gateway knows. ``tell_node`` is set by the shell."""
+    """The Coordinators and group indexes that this gateway knows."""
 
     def __init__(self, cluster: ClusterView, run_dir: Path) -> None:
         settings = cluster.config.groups
         super().__init__(
             cluster, OFFSETS_TOPIC, settings.offsets_partitions, settings.offsets_replication_factor, OFFSETS_CONFIGS
         )
-        self.tell_node: Callable[[m.Message], None] = lambda message: None
         self._run_dir = run_dir
-        self._coordinators: dict[str, Site] = {}
-        self._indexes: dict[Key, Site] = {}
+        self._sites: dict[str | Key, Site] = {}
         self._failed: dict[str, str] = {}
 
     @cached_property
@@ -90,7 +89,7 @@ class Groups(CoordinatorTopic):
     @property
     def running(self) -> list[str]:
         """The groups whose Coordinator is known to run here."""
-        return list(self._coordinators)
+        return [key for key in self._sites if isinstance(key, str)]
 
     # What Node says
 
@@ -99,46 +98,39 @@ class Groups(CoordinatorTopic):
         match message:
             case m.CoordinatorRunning(group=group):
                 self._failed.pop(group, None)
-                self._arrived(self._coordinators, group, message.incarnation, coordinator_socket(group))
+                self._arrived(group, message.incarnation, coordinator_socket(group))
             case m.CoordinatorStopped(group=group):
-                self._ended(self._coordinators, group, message.incarnation)
+                self._ended(group, message.incarnation)
                 if message.cause:
                     self._failed[group] = message.cause
             case m.IndexRunning():
                 key = (message.topic_id, message.partition)
-                self._arrived(self._indexes, key, message.incarnation, index_socket(*key))
+                self._arrived(key, message.incarnation, index_socket(*key))
             case m.IndexStopped():
-                self._ended(self._indexes, (message.topic_id, message.partition), message.incarnation)
-            case _:
-                return
+                self._ended((message.topic_id, message.partition), message.incarnation)
         self._cluster.changed()
 
-    def _arrived(self, sites: dict[str, Site] | dict[Key, Site], key: str | Key, incarnation: int, name: str) -> None:
-        site: Site | None = sites.get(key)  # type: ignore[arg-type]
-        if site is None or site.incarnation < incarnation:
-            if site is not None:
-                self._retire(site)
-            sites[key] = Site(incarnation, socket_path(self._run_dir, name))  # type: ignore[index]
+    def _arrived(self, key: str | Key, incarnation: int, name: str) -> None:
+        self._ended(key, incarnation - 1)
+        self._sites.setdefault(key, Site(key, incarnation, socket_path(self._run_dir, name)))
 
-    def _ended(self, sites: dict[str, Site] | dict[Key, Site], key: str | Key, incarnation: int) -> None:
-        site: Site | None = sites.get(key)  # type: ignore[arg-type]
+    def _ended(self, key: str | Key, incarnation: int) -> None:
+        """This incarnation and all before it have ended: close the lane, after its last answers."""
+        site = self._sites.get(key)
         if site is not None and site.incarnation <= incarnation:
-            del sites[key]  # type: ignore[arg-type]
-            self._retire(site)
+            del self._sites[key]
+            site.leaving = True
+            self._pool.retire(site, "this coordinator has ended")
 
-    def _retire(self, site: Site) -> None:
-        """The process has ended: close the lane to it, after its last answers."""
-        site.leaving = True
-        self._pool.retire(site, "this coordinator has ended")
-
-    async def _lane(self, site: Site) -> Lane | None:
-        """The lane to this process, dialled if need be; None if the process does not answer."""
+    async def _lane(self, site: Site | None) -> Lane | None:
+        """The lane to this actor, dialled if need be; None if there is no actor, or it does not answer."""
         try:
-            return self._pool.get(site) or await self._pool.lane(site)
+            return None if site is None else self._pool.get(site) or await self._pool.lane(site)
         except LaneError:
             return None
 
     async def _dial(self, site: Site) -> Lane:
+        """Not ``dial_leader``: a Coordinator may start many times in one leader epoch, so its incarnation counts."""
         lane = await self._cluster.system.dial(site.path)
         assert lane.peer is not None
         if site.leaving or lane.peer.incarnation != site.incarnation:
@@ -149,9 +141,13 @@ class Groups(CoordinatorTopic):
 
     def _closed(self, site: Site) -> None:
         """Forget a Coordinator whose lane has closed: most likely it has ended, and Node will name the next one."""
-        for group in [group for group, known in self._coordinators.items() if known is site]:
-            del self._coordinators[group]
+        if isinstance(site.key, str):
+            self._forget(site)
         self._cluster.changed()
+
+    def _forget(self, site: Site) -> None:
+        if self._sites.get(site.key) is site:
+            del self._sites[site.key]
 
     def close(self) -> None:
         """Close all lanes."""
@@ -184,44 +180,40 @@ class Groups(CoordinatorTopic):
 
     async def _coordinator(self, group: str, deadline: Deadline) -> tuple[Site, Lane]:
         cluster = self._cluster
-        site = self._coordinators.get(group)
-        if site is not None and not site.leaving and (lane := self._pool.get(site)) is not None:
+        if (site := self._serving(group)) is not None and (lane := self._pool.get(site)) is not None:
             return site, lane
         topic_id, partition = await self.home(group, deadline)
         while deadline.left:
-            site = self._coordinators.get(group)
-            if site is not None and not site.leaving:
-                lane = await self._lane(site)
-                if lane is not None:
+            if (site := self._serving(group)) is not None:
+                if (lane := await self._lane(site)) is not None:
                     return site, lane
-                if self._coordinators.get(group) is site:
-                    del self._coordinators[group]
+                self._forget(site)
             self._failed.pop(group, None)
-            self.tell_node(m.EnsureCoordinator(group=group, topic_id=topic_id, partition=partition))
+            cluster.tell_node(m.EnsureCoordinator(group=group, topic_id=topic_id, partition=partition))
             await cluster.wait_until(lambda: self._settled(group), min(REMIND_S, deadline.left))
             if group in self._failed:
                 raise CoordinatorNotAvailableError(f"the coordinator of {group} cannot start: {self._failed[group]}")
         raise CoordinatorLoadInProgressError(f"the coordinator of {group} is starting")
 
     def _settled(self, group: str) -> bool:
-        site = self._coordinators.get(group)
-        return group in self._failed or (site is not None and not site.leaving)
+        return group in self._failed or self._serving(group) is not None
+
+    def _serving(self, group: str) -> Site | None:
+        site = self._sites.get(group)
+        return None if site is None or site.leaving else site
 
     async def ask_reader(self, group: str, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
         """The answer to a reading request, from the group's Coordinator if one runs, otherwise from the group index."""
-        site = self._coordinators.get(group)
-        if site is not None and not site.leaving:
-            lane = await self._lane(site)
-            if lane is not None:
-                try:
-                    return checked(await self._request(lane, message, deadline.left), expected)
-                except RefusedError as refused:
-                    if refused.code != NotCoordinatorError.code:
-                        raise as_kafka(refused, COORDINATOR) from refused
-                except LaneClosed:
-                    log.debug("the coordinator of %s has ended; the group index answers instead", group)
-                except LaneError as error:
-                    raise as_kafka(error, COORDINATOR) from error
+        if (lane := await self._lane(self._serving(group))) is not None:
+            try:
+                return checked(await self._request(lane, message, deadline.left), expected)
+            except RefusedError as refused:
+                if refused.code != NotCoordinatorError.code:
+                    raise as_kafka(refused, COORDINATOR) from refused
+            except LaneClosed:
+                log.debug("the coordinator of %s has ended; the group index answers instead", group)
+            except LaneError as error:
+                raise as_kafka(error, COORDINATOR) from error
         return await self.ask_index(await self.home(group, deadline), message, expected, deadline)
 
     async def positions(self, message: m.FetchOffsets, deadline: Deadline) -> m.OffsetsFetched:
@@ -250,10 +242,9 @@ class Groups(CoordinatorTopic):
     async def ask_index(self, key: Key, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
         """The answer of this partition's group index; waits while the index restarts. Raises ``KafkaError``."""
         while deadline.left:
-            if not await self._cluster.wait_until(lambda: key in self._indexes, deadline.left):
+            if not await self._cluster.wait_until(lambda: key in self._sites, deadline.left):
                 break
-            site = self._indexes.get(key)
-            if site is None:
+            if (site := self._sites.get(key)) is None:
                 continue  # the index has ended again
             lane = await self._lane(site)
             if lane is None:
@@ -284,9 +275,7 @@ class Groups(CoordinatorTopic):
             entries.update((entry.group, entry) for entry in listed.groups)
 
         async def ask_one(group: str) -> None:
-            site = self._coordinators.get(group)
-            lane = await self._lane(site) if site is not None and not site.leaving else None
-            if lane is None:
+            if (lane := await self._lane(self._serving(group))) is None:
                 return
             try:
                 reply = await self._request(lane, message, max(0.05, deadline.left))

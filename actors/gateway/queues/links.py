@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from functools import cached_property
+from contextlib import suppress
 from typing import NamedTuple, Protocol
 
 from logeion.wire.buffers import Buffer
@@ -17,13 +17,14 @@ from logeion.wire.errors import KafkaError
 from logeion.wire.reasons import Reason
 
 from ... import messages as m
-from ...lanes.lane import Lane, LaneClosed, LaneError, OnReply, socket_path
+from ...backoff import Backoff
+from ...lanes.lane import Lane, LaneClosed, LaneError, OnReply, refuse
 from ...lanes.pool import LanePool
 from ...lanes.stream import Frame
 from ...metadata.image import Key
 from ...rules.queues_topic import queue_socket
 from ...runtime.cluster_view import ClusterView
-from ...runtime.leader_lanes import UNANSWERED_MAX
+from ...runtime.leader_lanes import UNANSWERED_MAX, Route, dial_leader
 from ...runtime.log_limit import LogLimit
 from ..core.requests import Deadline
 
@@ -118,6 +119,8 @@ class QueueLink:
         if type(message) is m.RecordsAvailable:
             self.dry = False
             self._wake(1)
+        else:
+            refuse(lane, request, message)
 
     def _wake(self, count: int) -> None:
         while count and self.waiters:
@@ -168,16 +171,10 @@ class QueueLinks:
 
     def __init__(self, cluster: ClusterView, prepare: Callable[[Deadline], Awaitable[object]]) -> None:
         self.cluster = cluster
-        # Set by the shell.
-        self.tell_node: Callable[[m.Message], None] = lambda message: None
+        self.pool: LanePool[QueueLink] = LanePool(cluster.loop, self._dial, on_closed=QueueLink.lost)
         self._prepare = prepare
         self._links: dict[tuple[str, Key], QueueLink] = {}
         self._log_limit = LogLimit(cluster.loop.time)
-
-    @cached_property
-    def pool(self) -> LanePool[QueueLink]:
-        """The lanes."""
-        return LanePool(self.cluster.loop, self._dial, on_closed=QueueLink.lost)
 
     def use(self, group: str, key: Key) -> QueueLink:
         """The link, with one more user."""
@@ -200,35 +197,26 @@ class QueueLinks:
             link.refusal = message.cause
 
     async def _dial(self, link: QueueLink) -> Lane:
+        cluster, (topic_id, partition), deadline = self.cluster, link.key, Deadline(START_S)
         try:
-            return await self._reach(link, Deadline(START_S))
+            await self._prepare(deadline)
         except KafkaError as error:
             raise LaneClosed(str(error)) from error
-
-    async def _reach(self, link: QueueLink, deadline: Deadline) -> Lane:
-        cluster, (topic_id, partition) = self.cluster, link.key
-        await self._prepare(deadline)
-        path = socket_path(cluster.data_dir / "run", queue_socket(link.group, topic_id, partition))
-        link.refusal, pause_s, remind_at = "", FIRST_PAUSE_S, 0.0
+        name, run_dir = queue_socket(link.group, topic_id, partition), cluster.data_dir / "run"
+        link.refusal, backoff, remind_at = "", Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S, growth=1.5), 0.0
         while deadline.left and not link.refusal:
             state = cluster.image.partition(topic_id, partition)
             if state is None or state.leader != cluster.node:
                 raise LaneClosed("this node does not lead the partition any more")
-            try:
-                async with asyncio.timeout(deadline.left):
-                    lane = await cluster.system.dial(path, on_message=link.on_message)
-            except (OSError, LaneError):
-                pass  # the Queue does not run yet
-            else:
-                if not lane.closed and lane.peer is not None and lane.peer.epoch == state.leader_epoch:
-                    lane.requests_max = UNANSWERED_MAX
-                    return lane
-                lane.close("the queue has another leader epoch")
+            route = Route(topic_id, partition, state.leader, state.leader_epoch)
+            with suppress(LaneClosed):  # the Queue does not run yet
+                lane = await dial_leader(cluster.system, route, name, run_dir, link.on_message, timeout_s=deadline.left)
+                lane.requests_max = UNANSWERED_MAX
+                return lane
             if cluster.loop.time() >= remind_at:
                 remind_at = cluster.loop.time() + REMIND_S
-                self.tell_node(m.EnsureQueue(group=link.group, topic_id=topic_id, partition=partition))
-            await asyncio.sleep(pause_s)
-            pause_s = min(1.5 * pause_s, LONGEST_PAUSE_S)
+                cluster.tell_node(m.EnsureQueue(group=link.group, topic_id=topic_id, partition=partition))
+            await asyncio.sleep(backoff.next())
         cause = link.refusal or f"it did not answer within {START_S:.0f} s"
         if self._log_limit.due("queues", cause):
             log.warning("the queue of group %r cannot start: %s", link.group[:200], cause)

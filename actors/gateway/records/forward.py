@@ -7,19 +7,20 @@ forwarded batches.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from functools import partial
 from typing import Protocol
 
 from logeion.wire.errors import ConfigError
 
-from ...lanes.kept_lane import raise_errors, reach
-from ...lanes.lane import Lane
+from ...lanes.kept_lane import reach
+from ...lanes.lane import Lane, LaneClosed, refuse
+from ...lanes.pool import LanePool
 from ...lanes.stream import Frame
 from ...messages import AnyMessage, VerifyTransaction, leader_socket
 from ...metadata.image import BrokerRegistered, Key
 from ...runtime.cluster_view import ClusterView
+from ...runtime.leader_lanes import Route, dial_leader
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -45,56 +46,41 @@ class Forward:
         self.node: int = leader.node
         self.epoch = epoch
         self.lane: Lane | None = None
-        self._cluster = link.cluster
         self._link = link
-        self._host, self._port = leader.cluster_host, leader.cluster_port
-        self._closed = False
-        self._task: asyncio.Task[None] = self._begin()
+        self._address = (leader.cluster_host, leader.cluster_port)
+        self._pool: LanePool[Route] = LanePool(
+            link.cluster.loop, self._reach, on_open=self._opened, on_closed=self._gone
+        )
+        self._pool.need(Route(*link.key, leader.node, epoch))
 
-    def _begin(self) -> asyncio.Task[None]:
-        task = self._cluster.loop.create_task(self._reach())
-        task.add_done_callback(raise_errors)
-        return task
-
-    async def _reach(self) -> None:
-        topic_id, partition = self._link.key
-        target = leader_socket(topic_id, partition)
-        dial = partial(self._cluster.system.dial_host, self._host, self._port, target, on_closed=self._gone)
+    async def _reach(self, route: Route) -> Lane:
+        system, name = self._link.cluster.system, leader_socket(*self._link.key)
+        dial = partial(dial_leader, system, route, name, self._address, self._on_message, or_later=True, timeout_s=None)
         try:
-            self.lane = await reach(dial, self._is_newest, longest_s=LONGEST_S)
+            return await reach(dial, longest_s=LONGEST_S)
         except ConfigError as error:
             # A missing secret file must not end the gateway for all clients. The held batches fail when they expire.
             log.error("nothing can be forwarded to node %d: %s", self.node, error)
-            return
-        self.lane.on_message = self._on_message
-        peer = self.lane.peer
-        assert peer is not None and peer.epoch is not None
-        self._link.reached(self, peer.epoch)
+            raise LaneClosed(str(error)) from error
+
+    def _opened(self, route: Route, lane: Lane) -> None:
+        assert lane.peer is not None and lane.peer.epoch is not None
+        self.lane = lane
+        self._link.reached(self, lane.peer.epoch)
 
     def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if isinstance(message, VerifyTransaction):
             self._link.verify(lane, request, message)
+        else:
+            refuse(lane, request, message)
 
-    def _is_newest(self, lane: Lane) -> bool:
-        """Whether the partition is led there in this epoch or a later one."""
-        peer = lane.peer
-        assert peer is not None
-        mine = (peer.topic_id, peer.partition) == self._link.key
-        return mine and peer.epoch is not None and peer.epoch >= self.epoch
-
-    def _gone(self, lane: Lane, reason: str) -> None:
-        if lane is not self.lane:
-            return
+    def _gone(self, route: Route) -> None:
+        log.info("the lane to %s on node %d closed", self._link.key, self.node)
         self.lane = None
-        if not self._closed:
-            log.info("the lane to %s on node %d closed: %s", self._link.key, self.node, reason)
-            self._task = self._begin()
-            self._link.unreached(self)
+        self._pool.need(route)
+        self._link.unreached(self)
 
     def close(self) -> None:
         """Stop forwarding, and close the lane."""
-        self._closed = True
-        self._task.cancel()
-        lane, self.lane = self.lane, None
-        if lane is not None:
-            lane.close("nothing is left to forward")
+        self.lane = None
+        self._pool.close()

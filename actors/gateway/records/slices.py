@@ -47,7 +47,7 @@ def take_slice(
         if piece is None:
             raise RemoteReadError(f"offset {offset} has just left the local disk") from None
     except errors.StorageError as error:
-        link.cluster.suspicion.tell(ReadFailed(topic_id=link.key[0], partition=link.key[1], offset=offset))
+        link.cluster.tell_node(ReadFailed(topic_id=link.key[0], partition=link.key[1], offset=offset))
         raise errors.KafkaStorageError(str(error)) from error
     if piece is None or piece.size % HEADER_SIZE or not passes or (end := _padding_end(piece)) is None:
         return piece, aborted

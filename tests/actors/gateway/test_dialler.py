@@ -114,7 +114,8 @@ async def test_node_hears_once_of_each_missing_leader_for_which_a_client_waits(t
     gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
     gateway.apply(0, len(RECORDS), RECORDS, False)
     told: list[Any] = []
-    dialler = Dialler(gateway, tmp_path, told.append)
+    gateway.cluster.tell_node = told.append
+    dialler = Dialler(gateway, tmp_path)
     park(gateway).need()
     assert told == [m.PartitionWanted(topic_id=ORDERS, partition=0)]
     dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
@@ -277,7 +278,7 @@ def test_a_leader_that_nothing_needs_runs_and_has_no_lane(tmp_path: Path) -> Non
     async def body(world: OnDemand) -> None:
         assert world.gateway.cluster.running(ORDERS, 0) and not world.gateway.cluster.running(ORDERS, 1)
         assert await world.gateway.cluster.wait_running([ORDERS], 0)
-        assert not world.gateway.partitions.links and not world.dialler._dialling
+        assert not world.gateway.partitions.links and not world.dialler._pool.in_use
         found = await world.gateway.partitions.ask_partition(
             ORDERS, 0, lambda epoch: m.Watch(epoch=epoch, offset=-1), 5
         )
@@ -330,7 +331,7 @@ def test_who_waits_for_a_leader_that_ends_while_it_is_dialled_gets_the_next_one(
         request, told = producing(world.gateway, producer_id=7), list[bool]()
         world.link.source.refresh(told.append)
         world.dialler.node_said(m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3))
-        assert told == [False] and not world.gateway.cluster.running(ORDERS, 0) and not world.dialler._dialling
+        assert told == [False] and not world.gateway.cluster.running(ORDERS, 0) and not world.dialler._pool.in_use
         introduce(leader(4))
         world.dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
         await until(lambda: request.answers)
