@@ -5,20 +5,18 @@ See docs/design/mirrors.md#the-mirror-process.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from logeion.wire.errors import InvalidRequestError, KafkaError, RequestTimedOutError
+from logeion.wire.errors import KafkaError, RequestTimedOutError
 
 from .. import messages as m
+from ..component import handles
 from ..gateway.core.lane_errors import MIRROR, as_kafka
 from ..gateway.core.requests import Deadline, until_applied
-from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, socket_path
-from ..lanes.stream import Frame
 from ..node.monitor.peers import Peers
 from ..runtime.cluster_view import ClusterView
 from ..runtime.shell import Shell
@@ -41,37 +39,25 @@ class MirrorShell(Shell):
             self.system, spec.node, spec.run_dir, alone=not config.cluster.voters, image=lambda: cluster.image
         )
         self.mirrors: Mirrors = Mirrors(cluster, peers)
-        self._answers: set[asyncio.Task[None]] = set()
         self._metadata = cluster.follow(spec.run_dir, self._on_applied)
         while not await cluster.confirmation.catch_up():
             log.warning("waiting for the leader of the metadata quorum, which knows the state of each mirror")
         self.mirrors.follow()
-        self.system.listen(socket_path(spec.run_dir, m.MIRROR), self._on_lane)
+        self.system.listen(socket_path(spec.run_dir, m.MIRROR), self.accept)
 
     def _on_applied(self, message: m.Committed) -> None:
         if self.serves:
             self.mirrors.follow()
 
-    def _on_lane(self, lane: Lane) -> None:
-        lane.on_message = self._on_message
-
-    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-        task = self.loop.create_task(self._reply(lane, request, message))
-        self._answers.add(task)
-        task.add_done_callback(self._answers.discard)
-        task.add_done_callback(raise_errors)
-
-    async def _reply(self, lane: Lane, request: int, message: m.AnyMessage) -> None:
+    @handles(m.DescribeMirror, m.PreparePromotion)
+    async def on_question(self, lane: Lane, request: int, message: m.DescribeMirror | m.PreparePromotion) -> m.Message:
         try:
-            answer = await self._answer(message)
+            return await self._answer(message)
         except KafkaError as error:
-            answer = m.Refused(code=error.code, reason=str(error))
-        lane.reply(request, answer)
+            return m.Refused(code=error.code, reason=str(error))
 
-    async def _answer(self, message: m.AnyMessage) -> m.Message:
-        if not isinstance(message, m.DescribeMirror | m.PreparePromotion):
-            raise InvalidRequestError(f"{self.spec.actor} does not answer {type(message).__name__}")
-        if len(self._answers) > QUESTIONS_MAX:
+    async def _answer(self, message: m.DescribeMirror | m.PreparePromotion) -> m.Message:
+        if len(self.tasks) > QUESTIONS_MAX:
             raise RequestTimedOutError(f"{self.spec.actor} is busy with other questions")
         await until_applied(self._cluster, message.applied, Deadline(REPORT_S))
         if isinstance(message, m.PreparePromotion):

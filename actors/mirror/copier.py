@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Coroutine, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby
 from typing import NamedTuple, cast
 
@@ -22,6 +22,7 @@ from logeion.wire.fields import ZERO_UUID
 from logeion.wire.mirrors import PartitionStatus
 
 from ..metadata.mirrors import MirrorStop
+from .job import Job
 from .machine import Assigned, Copy, Step
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -66,10 +67,11 @@ class Copier:
         self.bytes_per_s: float | None = None
         self._source, self._target = source, target
         self._mirror, self._node, self._created_ms, self._now_ms = mirror, node, created_ms, now_ms
-        self._now = asyncio.get_running_loop().time
+        self._job = Job(asyncio.get_running_loop())
+        self._now = self._job.loop.time
         # The partition that has waited longest for records comes first, because a broker fills its answer in order.
         self._copies: dict[tuple[str, int], Copy] = {}
-        self._fetchers: dict[int, asyncio.Task[None]] = {}
+        self._fetchers: set[int] = set()
         self._debt_bytes = self._debt_at = 0.0
         self._on_news, self._woken = on_news, asyncio.Event()
 
@@ -101,30 +103,23 @@ class Copier:
             async with asyncio.timeout_at(min(times, default=None)):
                 await self._woken.wait()
 
-    def _start(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
-        task = asyncio.create_task(work)
-        task.add_done_callback(lambda _: self._wake())
-        return task
-
     def status(self) -> list[PartitionStatus]:
         """The progress of each assigned partition."""
         return sorted((copy.status() for copy in self._copies.values()), key=lambda row: (row.topic, row.partition))
 
     async def run(self) -> None:
         """Copies until it is cancelled. The errors of both clusters are retried, and shown in ``status``."""
-        tasks = [self._start(self._read_logs()), self._start(self._follow_metadata())]
-        try:
-            while True:
-                for task in (*tasks, *self._fetchers.values()):
-                    if task.done():
-                        task.result()
-                self._fetchers = {broker: task for broker, task in self._fetchers.items() if not task.done()}
-                for copy in self._copies.values():
-                    if copy.leader >= 0 and copy.leader not in self._fetchers and copy.step is not Step.STOPPED:
-                        self._fetchers[copy.leader] = self._start(self._copy_from(copy.leader))
-                await self._rest()
-        finally:
-            await _cancel(*tasks, *self._fetchers.values())
+        for work in (self._read_logs, self._follow_metadata, self._start_fetchers):
+            self._job.start(work)
+        await self._job.wait()
+
+    async def _start_fetchers(self) -> None:
+        while True:
+            for copy in self._copies.values():
+                if copy.leader >= 0 and copy.leader not in self._fetchers and copy.step is not Step.STOPPED:
+                    self._fetchers.add(copy.leader)
+                    self._job.start(self._copy_from, copy.leader)
+            await self._rest()
 
     def _at(self, *steps: Step, broker: int | None = None) -> list[Copy]:
         copies = self._copies.values()
@@ -215,7 +210,7 @@ class Copier:
 
     async def _copy_from(self, broker: int) -> None:
         purpose = f"{self._own_purpose} from {broker}"
-        appending = asyncio.create_task(self._append([], purpose))
+        appending = self._job.start(self._append, [], purpose)
         try:
             while any(copy.leader == broker and copy.step is not Step.STOPPED for copy in self._copies.values()):
                 await self._keep_rate()
@@ -225,10 +220,9 @@ class Copier:
                 # A request must not name a partition twice, so a deletion goes alone.
                 if copies := [] if appends else self._due(Step.FETCH, broker=broker):
                     appends = await self._read_batches(broker, purpose, copies)
-                if appends or appending.done():
-                    await appending
                 if appends:
-                    appending = asyncio.create_task(self._append(appends, purpose))
+                    await appending
+                    appending = self._job.start(self._append, appends, purpose)
                 if not bounds and not copies:
                     await self._rest(copy.due_at for copy in self._at(Step.BOUNDS, Step.FETCH, broker=broker))
                 elif sum(len(append.request.records) for append in appends) < SMALL_BYTES:
@@ -237,7 +231,8 @@ class Copier:
         finally:
             self._source.release(purpose)
             self._target.release(purpose)
-            await _cancel(appending)
+        self._fetchers.remove(broker)
+        self._wake()
 
     async def _keep_rate(self) -> None:
         """Waits until the limit allows all that was fetched."""
@@ -399,9 +394,3 @@ def _failure(result: apis.PartitionCopied) -> str:
 
 def _records(data: apis.PartitionData) -> memoryview:
     return memoryview(cast("bytes | None", data.records) or b"")
-
-
-async def _cancel(*tasks: asyncio.Task[None]) -> None:
-    for task in tasks:
-        task.cancel()
-    await asyncio.gather(*tasks, return_exceptions=True)

@@ -17,6 +17,7 @@ from logeion.wire.errors import ConfigError, KafkaError, LogeionError
 from logeion.wire.mirrors import PAUSED, RUNNING, MirrorDescription, PartitionStatus
 
 from .. import messages as m
+from ..component import Component
 from ..gateway.core.requests import Deadline, ask_applied
 from ..metadata.features import MIRROR_OPTIONS, all_support
 from ..metadata.mirrors import CopyProgress, MirrorChanged, MirrorStop
@@ -26,6 +27,7 @@ from ..runtime.cluster_view import ClusterView
 from . import shares, starts
 from .copier import Copier, source_error
 from .ends import Place, ends_of
+from .job import Job
 from .memory import Memory
 from .sync import Sync
 
@@ -59,10 +61,11 @@ class PinnedMetadata(Metadata):
         super().apply(response, everything=everything)
 
 
-class LocalMirror:
+class LocalMirror(Component):
     """It is replaced when the mirror's state or its access to the source changes."""
 
     def __init__(self, stored: MirrorChanged, cluster: ClusterView, peers: Peers, memory: Memory) -> None:
+        super().__init__(cluster.loop)
         self.stored: MirrorChanged = stored
         self.name: str = stored.definition.name
         self._cluster, self._run_dir, self._memory = cluster, peers.run_dir, memory
@@ -142,7 +145,7 @@ class LocalMirror:
         """Repeat the job. Whatever one source answers, the process must go on for the other mirrors."""
         while True:
             # A failure stays visible until the job has run for a while, so that an alert sees one that repeats.
-            recovered = self._cluster.loop.call_later(4 * RESTART_S, self._failures.pop, what, "")
+            recovered = self.after(4 * RESTART_S, self._failures.pop, what, "")
             try:
                 await job()
             except Exception as error:
@@ -251,18 +254,15 @@ class LocalMirror:
         except LogeionError as error:
             # The first round would tell this only after all its retries.
             sync.problems = [f"at the source: {source_error(error)}"]
-        task = asyncio.create_task(sync.run())
-        turn = asyncio.create_task(self._until(lambda: shares.syncing_node(cluster.image) != cluster.node))
+        job = Job(self.loop)
+        job.start(sync.run)
+        turn = job.start(self._until, lambda: shares.syncing_node(cluster.image) != cluster.node)
+        turn.add_done_callback(lambda _: job.end())
         self._syncs = True
         try:
-            await asyncio.wait([task, turn], return_when=asyncio.FIRST_COMPLETED)
-            if task.done():
-                task.result()
+            await job.wait()
         finally:
             self._syncs = False
-            task.cancel()
-            turn.cancel()
-            await asyncio.gather(task, turn, return_exceptions=True)
 
 
 def _fixed_part(stored: MirrorChanged) -> tuple[object, ...]:

@@ -19,7 +19,6 @@ import zlib
 from enum import Enum
 from typing import NamedTuple
 
-from logeion.client.net.retries import backoff_s
 from logeion.wire import mirrors
 from logeion.wire.apis import PartitionCopied, PartitionCopy
 from logeion.wire.batch import HEADER_SIZE, MAGIC, MAGIC_AT, BatchHeader, iter_headers
@@ -27,9 +26,12 @@ from logeion.wire.copies import COPIED_PRODUCER
 from logeion.wire.errors import CorruptMessageError
 from logeion.wire.fields import ZERO_UUID
 
+from ..backoff import pause_s
 from ..metadata.mirrors import CopyProgress, MirrorStop
 
 WAY_OUT = "delete the topic here to copy it again, or promote the mirror with --force"
+# The shortest and the longest pause after an error.
+RETRY_S, RETRY_MAX_S = 0.02, 1.0
 # Errors are shown once they have lasted this long. Each new topic and each change of a leader causes a few.
 SHOWN_AFTER_S = 1.0
 # Kafka Streams and Logeion's processors end the names of the topics that they purge with this.
@@ -403,7 +405,7 @@ class Copy:
                 self._failing_since = asked_at
             self._failures += 1
             self._error = error if now - self._failing_since >= SHOWN_AFTER_S else ""
-            self.due_at = now + backoff_s(self._failures)
+            self.due_at = now + pause_s(self._failures, RETRY_S, RETRY_MAX_S)
 
     def _doubt(self) -> None:
         self.turn += 1

@@ -9,7 +9,7 @@ from logeion.wire.errors import RequestTimedOutError
 from logeion.wire.mirrors import PROMOTED, MirrorDescription
 
 from .. import messages as m
-from ..lanes.kept_lane import raise_errors
+from ..component import Component
 from ..node.monitor.peers import Peers
 from ..rules.mirrors import mirror_named
 from ..runtime.cluster_view import ClusterView
@@ -23,10 +23,11 @@ log: logging.Logger = logging.getLogger(__name__)
 REPORT_S = 2.0
 
 
-class Mirrors:
+class Mirrors(Component):
     """Runs a ``LocalMirror`` for each mirror that is not promoted."""
 
     def __init__(self, cluster: ClusterView, peers: Peers) -> None:
+        super().__init__(cluster.loop)
         self.cluster: ClusterView = cluster
         self.peers: Peers = peers
         self._running: dict[str, tuple[LocalMirror, asyncio.Task[None]]] = {}
@@ -45,9 +46,7 @@ class Mirrors:
             if wanted.state != PROMOTED and name not in self._running:
                 log.info("mirror %s of %s is %s", name, wanted.definition.source.bootstrap_servers, wanted.state)
                 mirror = LocalMirror(wanted, self.cluster, self.peers, self._memories[wanted.mirror_id])
-                task = self.cluster.loop.create_task(mirror.run())
-                task.add_done_callback(raise_errors)
-                self._running[name] = (mirror, task)
+                self._running[name] = (mirror, self.spawn(mirror.run()))
 
     def named(self, name: str) -> LocalMirror:
         """Raises ``KafkaError``. The Gateway answers for a promoted mirror, when the client asks again."""
