@@ -5,11 +5,9 @@ from __future__ import annotations
 import logging
 from pathlib import Path
 
-from logeion.wire.errors import InvalidRequestError
-
 from .. import messages as m
-from ..lanes.lane import Lane, socket_path
-from ..lanes.stream import Frame
+from ..component import handles
+from ..lanes.lane import Lane, refuse, socket_path
 from ..runtime.cluster_view import ClusterView
 from ..runtime.shell import Shell
 from .context import Context
@@ -31,7 +29,7 @@ class TieringShell(Shell):
         """Begin once the metadata is current: an old image may have a shorter retention."""
         spec = self.spec
         cluster = ClusterView(spec.node, self.config, Path(spec.data_dir), self.loop, self.system)
-        self.context: Context = Context(cluster, self.system.object_store(), self._tell_node)
+        self.context: Context = Context(cluster, self.system.object_store(), self.tell_node)
         self.partitions: Partitions = Partitions(self.context)
         self.reads: Reads = Reads(self.system, spec.run_dir, self.partitions.claimed)
         self._removals = Removals(self.context)
@@ -40,7 +38,7 @@ class TieringShell(Shell):
         while not await cluster.confirmation.catch_up():
             log.warning("waiting for the leader of the metadata quorum, which knows the settings of the tiered topics")
         self._follow()
-        self.system.listen(socket_path(spec.run_dir, m.TIERING), self._on_lane)
+        self.system.listen(socket_path(spec.run_dir, m.TIERING), self.accept)
 
     async def stop(self) -> None:
         """Give the cache's space back."""
@@ -49,36 +47,34 @@ class TieringShell(Shell):
     def _on_applied(self, message: m.Committed) -> None:
         if message.records and not self._will_follow:
             self._will_follow = True
-            self.loop.call_later(FOLLOW_S, self._follow)
+            self.after(FOLLOW_S, self._follow)
 
     def _follow(self) -> None:
         self._will_follow = False
         self.partitions.follow()
         self._removals.follow()
 
-    def _tell_node(self, message: m.Message) -> None:
-        if self.node_lane is not None:
-            self.node_lane.tell(message)
+    def on_lane_closed(self, lane: Lane, reason: str) -> None:
+        self.partitions.drop(lane)
 
-    def _on_lane(self, lane: Lane) -> None:
-        lane.on_message = self._on_message
-        lane.on_closed = lambda lane, reason: self.partitions.drop(lane)
+    @handles(m.LocalTier)
+    def on_report(self, lane: Lane, request: int, message: m.LocalTier) -> None:
+        if not lane.closed:
+            self.partitions.report(lane, message)
 
-    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-        match message:
-            case m.LocalTier() if not lane.closed:
-                self.partitions.report(lane, message)
-            case m.FindRemoteState() if (follower := self.partitions.follower(lane)) is not None:
-                follower.find_state(request, message)
-            case m.ReadRemote() | m.SearchRemote():
-                self.reads.take(lane, request, message)
-            case m.DescribeTiering():
-                lane.reply(request, self._describe())
-            case _:
-                reason = f"{self.spec.actor} does not answer {type(message).__name__} on this lane"
-                lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=reason))
+    @handles(m.FindRemoteState)
+    def find_state(self, lane: Lane, request: int, message: m.FindRemoteState) -> None:
+        if (follower := self.partitions.follower(lane)) is None:
+            refuse(lane, request, message)
+        else:
+            follower.find_state(request, message)
 
-    def _describe(self) -> m.TieringDescribed:
+    @handles(m.ReadRemote, m.SearchRemote)
+    def read(self, lane: Lane, request: int, message: m.ReadRemote | m.SearchRemote) -> None:
+        self.reads.take(lane, request, message)
+
+    @handles(m.DescribeTiering)
+    def describe(self, lane: Lane, request: int, message: m.DescribeTiering) -> m.TieringDescribed:
         return m.TieringDescribed(
             partitions=self.partitions.statuses(),
             problems=[*self._removals.problems(), *self.partitions.problems(), *self.reads.problems()][:PROBLEMS_MAX],

@@ -19,8 +19,8 @@ from logeion.tiering.remote_log import RemoteLog
 from logeion.tiering.stores import StoreError
 from logeion.wire.errors import StorageError
 
+from ..component import Component
 from ..lanes.alarm import Alarm
-from ..lanes.kept_lane import raise_errors
 from ..messages import ChunkCached
 from ..runtime.system import System
 from ..storage import chunk_file
@@ -44,10 +44,11 @@ class _File:
         self.prefix, self.chunk, self.size, self.used_at = prefix, chunk, size, used_at
 
 
-class Cache:
+class Cache(Component):
     """Chunks by the keys of their objects. ``size`` is the bytes of all files."""
 
     def __init__(self, system: System, run_dir: Path) -> None:
+        super().__init__(system.loop)
         self.directory: str = chunk_file.cache_directory(run_dir)
         self.size: int = 0
         self._system = system
@@ -68,9 +69,8 @@ class Cache:
     async def close(self) -> None:
         """End the downloads, and remove all files."""
         self._alarm.close()
-        for download in self._downloads.values():
-            download.cancel()
-        await self._system.loop.run_in_executor(self._thread, self._clear)
+        self.cancel_tasks()
+        await self.loop.run_in_executor(self._thread, self._clear)
         self._thread.shutdown(wait=False)
 
     def _clear(self) -> None:
@@ -88,7 +88,7 @@ class Cache:
         self._passed.pop(key, None)
         if (file := self._files.get(key)) is not None:
             if self._system.files.exists(f"{self.directory}/{file.chunk.name}"):
-                file.used_at = self._system.loop.time()
+                file.used_at = self.loop.time()
                 self._files.move_to_end(key)
                 return file.chunk
             self._remove(key)
@@ -118,12 +118,11 @@ class Cache:
 
     def _begin(self, key: str, remote: RemoteLog, index: Index, chunk: Chunk) -> asyncio.Task[ChunkCached | Failure]:
         aborted = index.aborted_in(chunk.start, chunk.end)
-        task = self._downloads[key] = self._system.loop.create_task(self._download(key, remote, chunk, aborted))
-        task.add_done_callback(raise_errors)
+        task = self._downloads[key] = self.spawn(self._download(key, remote, chunk, aborted))
         return task
 
     async def _download(self, key: str, remote: RemoteLog, chunk: Chunk, aborted: list[Ended]) -> ChunkCached | Failure:
-        loop = self._system.loop
+        loop = self.loop
         try:
             async with self._places:
                 batches = await remote.read(chunk.ref)
@@ -169,7 +168,7 @@ class Cache:
             self._remove(next(iter(self._passed or self._files)))
 
     def _trim(self) -> None:
-        now = self._system.loop.time()
+        now = self.loop.time()
         while self._files and self._files[oldest := next(iter(self._files))].used_at + UNUSED_S <= now:
             self._remove(oldest)
         for key in [key for key in self._ahead if key in self._files and self._files[key].used_at + AHEAD_S <= now]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from logeion.log.disk.store import DamageError
 from logeion.tiering.manifest import Source
@@ -14,12 +14,11 @@ from logeion.tiering.remote_log import Decoded, RemoteLog
 from logeion.tiering.stores import ObjectStore, StoreError
 from logeion.wire.errors import StorageError
 
-from ..lanes.kept_lane import raise_errors
 from ..messages import LocalTier, Message
 from ..runtime.cluster_view import ClusterView
 from ..runtime.system import System
 from .flow import Flow
-from .machine import Backoff
+from .machine import Retry
 from .proof import Proof
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -73,26 +72,20 @@ class Context:
         """The objects of a partition."""
         return RemoteLog(self.store, prefix, self._decoded)
 
-    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """A task whose exception ends the process."""
-        task = self.loop.create_task(work)
-        task.add_done_callback(raise_errors)
-        return task
-
     async def in_thread(self, call: Callable[[], T]) -> T:
         """The result of a call that reads the disk."""
         return await self.loop.run_in_executor(self._threads, call)
 
     @contextmanager
-    def attempt(self, backoff: Backoff, doing: str) -> Iterator[None]:
-        """Note a failure of the store or the disk in ``backoff``. Only the first of a series is logged."""
+    def attempt(self, retry: Retry, doing: str) -> Iterator[None]:
+        """Note a failure of the store or the disk in ``retry``. Only the first of a series is logged."""
         began = self.loop.time()
         try:
             yield
         except (StoreError, StorageError) as error:
-            if not backoff.error:
+            if not retry.error:
                 log.warning("cannot %s, and will try again: %s", doing, error)
             self.errors += 1
-            backoff.delay(self.loop.time(), f"cannot {doing}: {error}")
+            retry.delay(self.loop.time(), f"cannot {doing}: {error}")
             if isinstance(error, DamageError):
-                backoff.at += min(DAMAGE_FACTOR * (self.loop.time() - began), DAMAGE_MAX_S)
+                retry.at += min(DAMAGE_FACTOR * (self.loop.time() - began), DAMAGE_MAX_S)

@@ -16,7 +16,7 @@ from .. import messages as m
 from ..lanes.lane import Lane
 from . import fingerprints, machine
 from .context import Context
-from .machine import Backoff
+from .machine import Retry
 from .role import Role
 
 PART_BYTES = 4 << 20
@@ -27,7 +27,7 @@ class Follower(Role):
 
     def __init__(self, context: Context, lane: Lane, local: m.LocalTier) -> None:
         super().__init__(context, lane, local)
-        self._polls, self._finds = Backoff(), Backoff()
+        self._polls, self._finds = Retry(), Retry()
         self._finding: asyncio.Task[None] | None = None
         # The manifest that was read last. It counts while the store does not answer.
         self._seen: Manifest | None = None
@@ -44,11 +44,6 @@ class Follower(Role):
         if local.announced_end > self.local.announced_end and not self._polls.error:
             self._polls.reset()
         super().report(local)
-
-    def close(self) -> None:
-        super().close()
-        if self._finding is not None:
-            self._finding.cancel()
 
     async def work(self, source: Source) -> float:
         context, permitted = self.context, self.told.remote_end if self.told else -1
@@ -84,7 +79,7 @@ class Follower(Role):
         """Answer this request instead of an earlier one, which the follower has given up."""
         if self._finding is not None:
             self._finding.cancel()
-        self._finding = self.context.spawn(self._answer(request, message))
+        self._finding = self.spawn(self._answer(request, message))
 
     async def _answer(self, request: int, message: m.FindRemoteState) -> None:
         if (source := self.context.source(self.local)) is not None:

@@ -1,7 +1,7 @@
 """The work for a leader: claim, total retention, uploads and sweeps.
 
 One task does all of it, but for sending a segment's objects, which may take hours. Each kind of work has its own
-backoff, so one that keeps failing does not stop the others.
+back-off, so one that keeps failing does not stop the others.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from ..messages import ClosedSegment, LocalTier, ReadFailed, TierStatus
 from . import histories, machine, sweeps
 from .claim import Claim, read_claim
 from .context import Context
-from .machine import Backoff
+from .machine import Retry
 from .role import Role
 from .sweeps import Sweep
 from .uploads import ATTEMPTS, Upload, Uploader
@@ -49,7 +49,7 @@ class Leader(Role):
         self.claim: Claim | None = None
         # Whether the store has lost what ``claim`` says. The local segments may be the last copy then.
         self._lost = False
-        self._backoffs: defaultdict[str, Backoff] = defaultdict(Backoff)
+        self._retries: defaultdict[str, Retry] = defaultdict(Retry)
         self._waits_since = now = context.loop.time()
         # The log start that total retention asks for, and when it asks for the next.
         self._retained, self._expires_at = 0, math.inf
@@ -66,18 +66,14 @@ class Leader(Role):
         # While the store takes no manifest: a log start and since when it holds, and the last one that has made room.
         self._start_since, self._freed = (0, now), 0
 
-    def close(self) -> None:
-        super().close()
-        self._drop_upload()
-
     def report(self, local: LocalTier) -> None:
         if not self.local.lag_segments:
-            self._waits_since = self.context.loop.time()
+            self._waits_since = self.loop.time()
         super().report(local)
 
     def status(self) -> TierStatus:
         local, manifest = self.local, self.claim.manifest if self.claim else None
-        backoffs = [*([self._pending.backoff] if self._pending else []), *self._backoffs.values()]
+        retries = [*([self._pending.retry] if self._pending else []), *self._retries.values()]
         return TierStatus(
             topic_id=local.topic_id,
             partition=local.partition,
@@ -88,13 +84,13 @@ class Leader(Role):
             remote_bytes=manifest.size if manifest else 0,
             lag_segments=local.lag_segments,
             lag_bytes=local.lag_bytes,
-            waiting_ms=int((self.context.loop.time() - self._waits_since) * 1000) if local.lag_segments else 0,
-            error=next((backoff.error for backoff in backoffs if backoff.error), ""),
+            waiting_ms=int((self.loop.time() - self._waits_since) * 1000) if local.lag_segments else 0,
+            error=next((retry.error for retry in retries if retry.error), ""),
             set_aside=[manifest.source.prefix + aside.ref.name for aside in manifest.set_aside] if manifest else [],
         )
 
     async def work(self, source: Source) -> float:
-        began = self.context.loop.time()
+        began = self.loop.time()
         await self._try("claim the manifest", source, partial(self._take_claim, source))
         if (claim := self.claim) is not None:
             await self._try("apply the retention", source, partial(self._retain, claim))
@@ -108,17 +104,17 @@ class Leader(Role):
             if not self._lost:
                 await self._try("check the set-aside segments", source, partial(self._release, claim))
                 await self._try("make room in the store", source, partial(self._make_room, claim))
-        times = (self._expires_at, self._sweep_at, *(backoff.at for backoff in self._backoffs.values()))
+        times = (self._expires_at, self._sweep_at, *(retry.at for retry in self._retries.values()))
         return min(at for at in (*times, began + machine.IDLE_S) if at > began)
 
     async def _try(self, doing: str, source: Source, job: Callable[[], Awaitable[None]]) -> None:
-        backoff, now = self._backoffs[doing], self.context.loop.time()
-        if now < backoff.at:
+        retry, now = self._retries[doing], self.loop.time()
+        if now < retry.at:
             return
-        with self.context.attempt(backoff, f"{doing} of {source.topic}-{source.partition}"):
+        with self.context.attempt(retry, f"{doing} of {source.topic}-{source.partition}"):
             await job()
-            backoff.reset()
-        if backoff.error:
+            retry.reset()
+        if retry.error:
             self._sweep_at = min(self._sweep_at, now + machine.GRACE_S)
         if self.claim is not None:
             manifest = self.claim.manifest
@@ -175,11 +171,11 @@ class Leader(Role):
                 spans = [*await claim.remote.page(spans[0]), *spans[1:]]
         if spans and config.delete and config.retention_ms >= 0:
             left_ms = spans[0].youngest_ms + config.retention_ms + 1 - now_ms
-            self._expires_at = self.context.loop.time() + left_ms / 1000
+            self._expires_at = self.loop.time() + left_ms / 1000
 
     async def _confirm_settings(self) -> None:
         """A node that is cut off may have missed a longer retention."""
-        if not await self.context.cluster.confirmation.confirm(machine.CONFIRM_S, began=self.context.loop.time()):
+        if not await self.context.cluster.confirmation.confirm(machine.CONFIRM_S, began=self.loop.time()):
             raise StoreError("the metadata quorum does not confirm the topic's settings")
 
     async def _update(self, claim: Claim, source: Source) -> None:
@@ -198,19 +194,19 @@ class Leader(Role):
                 return
             upload = self._pending = Upload(claim.uploader.stem(manifest.remote_end, segment.end), self._may_send)
         if upload.span is None:
-            if (self._sending is None or self._sending.done()) and self.context.loop.time() >= upload.backoff.at:
-                self._sending = self.context.spawn(self._send(claim, upload, segment))
+            if (self._sending is None or self._sending.done()) and self.loop.time() >= upload.retry.at:
+                self._sending = self.spawn(self._send(claim, upload, segment))
             return
         span, has_waited, upload.has_waited = upload.span, upload.has_waited, True
         if has_waited:
             await claim.uploader.confirm(upload)
         await claim.write(replace(manifest, spans=await claim.uploader.paged([*manifest.spans, span])), local, ATTEMPTS)
-        self._pending, self._waits_since = None, self.context.loop.time()
+        self._pending, self._waits_since = None, self.loop.time()
         self.wake()
 
     async def _send(self, claim: Claim, upload: Upload, segment: ClosedSegment) -> None:
-        local, source, backoff = self.local, claim.manifest.source, upload.backoff
-        with self.context.attempt(backoff, f"{UPLOAD} of {source.topic}-{source.partition}"):
+        local, source, retry = self.local, claim.manifest.source, upload.retry
+        with self.context.attempt(retry, f"{UPLOAD} of {source.topic}-{source.partition}"):
             try:
                 await claim.uploader.segment(upload, segment, local.epochs)
             except StorageError as error:
@@ -219,14 +215,14 @@ class Leader(Role):
                 offset = segment.base if file is None else file.base
                 self.context.tell_node(ReadFailed(topic_id=local.topic_id, partition=local.partition, offset=offset))
                 raise
-            backoff.reset()
+            retry.reset()
         upload.has_waited |= upload.span is None or not claim.held
         if upload.has_waited:
-            self._sweep_at = min(self._sweep_at, self.context.loop.time() + machine.GRACE_S)
+            self._sweep_at = min(self._sweep_at, self.loop.time() + machine.GRACE_S)
         if upload.span is None:
-            await asyncio.sleep(backoff.at - self.context.loop.time())
-            backoff.at = 0.0
-        self.context.loop.call_soon(self.wake)
+            await asyncio.sleep(retry.at - self.loop.time())
+            retry.at = 0.0
+        self.loop.call_soon(self.wake)
 
     async def _may_send(self) -> None:
         """Nobody would delete what is uploaded after the topic's removal."""
@@ -247,7 +243,7 @@ class Leader(Role):
         if self._sending is not None:
             self._sending.cancel()
         if self._pending is not None:
-            self._sweep_at = min(self._sweep_at, self.context.loop.time() + machine.GRACE_S)
+            self._sweep_at = min(self._sweep_at, self.loop.time() + machine.GRACE_S)
         self._pending = self._sending = None
 
     @property
@@ -256,7 +252,7 @@ class Leader(Role):
 
     async def _make_room(self, claim: Claim) -> None:
         """A full store takes no manifest before something is deleted. Each failed claim leads here."""
-        (log_start, since), now = self._start_since, self.context.loop.time()
+        (log_start, since), now = self._start_since, self.loop.time()
         if claim.held or self.local.log_start <= self._freed:
             return
         if log_start <= self._freed:
@@ -270,7 +266,7 @@ class Leader(Role):
 
     async def _release(self, claim: Claim) -> None:
         """Delete the segments of the set-aside manifests that an operator has deleted, and then forget those."""
-        now, manifest, kept = self.context.loop.time(), claim.manifest, []
+        now, manifest, kept = self.loop.time(), claim.manifest, []
         if not manifest.set_aside or now < self._release_at:
             return
         async with self.context.requests:
@@ -287,7 +283,7 @@ class Leader(Role):
         self._release_at = now + machine.IDLE_S
 
     async def _delete(self, claim: Claim) -> None:
-        now, log_start = self.context.loop.time(), claim.manifest.log_start
+        now, log_start = self.loop.time(), claim.manifest.log_start
         if self._sweep is None:
             whole = now >= self._sweep_at
             if not whole and log_start <= self._swept_start:

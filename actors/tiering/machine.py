@@ -10,6 +10,7 @@ from logeion.log.formats.epochs import EpochCache
 from logeion.tiering.manifest import Manifest, Span
 from logeion.tiering.names import Stem
 
+from .. import backoff
 from ..messages import ClosedSegment, LocalTier
 
 # The shortest and the longest pause before another attempt.
@@ -28,7 +29,7 @@ CONFIRM_S = 1.0
 
 
 @dataclass(slots=True)
-class Backoff:
+class Retry:
     """When one kind of work may be tried again, and why it has failed."""
 
     at: float = 0.0
@@ -36,8 +37,8 @@ class Backoff:
     error: str = ""
 
     def delay(self, now: float, error: str = "", *, longest_s: float = 0.0) -> None:
-        """Wait twice as long as last time."""
-        self.pause_s = min(max(2 * self.pause_s, RETRY_S), longest_s or RETRY_MAX_S)
+        """Wait twice as long as last time. No count of failures would do: polls and errors have different limits."""
+        self.pause_s = backoff.pause_s(2, self.pause_s, longest_s or RETRY_MAX_S) if self.pause_s else RETRY_S
         self.at, self.error = now + self.pause_s, error
 
     def reset(self) -> None:

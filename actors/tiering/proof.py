@@ -9,7 +9,7 @@ from logeion.tiering import names, probe
 from logeion.tiering.stores import ObjectStore, StoreError
 
 from ..runtime.cluster_view import ClusterView
-from .machine import Backoff
+from .machine import Retry
 
 
 class Proof:
@@ -20,18 +20,18 @@ class Proof:
         self._cluster, self._store = cluster, store
         # The versions that are still to be refused. A failed request repeats only itself, so a throttled store passes.
         self._stale: list[str | None] = []
-        self._backoff, self._lock = Backoff(), asyncio.Lock()
+        self._retry, self._lock = Retry(), asyncio.Lock()
 
     async def require(self) -> None:
         """Raise ``StoreError`` unless it passes. All partitions share one attempt."""
         async with self._lock:
-            if not self.passed and self._cluster.loop.time() >= self._backoff.at:
+            if not self.passed and self._cluster.loop.time() >= self._retry.at:
                 try:
                     await self._try()
                 except StoreError as error:
-                    self._backoff.delay(self._cluster.loop.time(), str(error))
+                    self._retry.delay(self._cluster.loop.time(), str(error))
         if not self.passed:
-            raise StoreError(f"records stay on disk until the store has passed its check: {self._backoff.error}")
+            raise StoreError(f"records stay on disk until the store has passed its check: {self._retry.error}")
 
     async def _try(self) -> None:
         store, cluster = self._store, self._cluster

@@ -12,7 +12,7 @@ from logeion.tiering.stores import StoreError
 from logeion.wire.errors import KafkaStorageError, StorageError
 
 from .. import messages as m
-from ..lanes.kept_lane import raise_errors
+from ..component import Component
 from ..lanes.lane import Lane
 from ..runtime.pacer import Line
 from ..runtime.system import System
@@ -31,16 +31,16 @@ AHEAD = 4
 FAILURES_MAX, FAILURE_S = 10, 60.0
 
 
-class Reads:
+class Reads(Component):
     """``claimed`` finds the claim of a topic id and partition."""
 
     def __init__(self, system: System, run_dir: Path, claimed: Callable[[str, int], Claim | None]) -> None:
+        super().__init__(system.loop)
         self.cache: Cache = Cache(system, run_dir)
         self._system = system
         self._claimed = claimed
         self._line = Line(system.pacer, system.loop)
         self._lookups, self._searches = asyncio.Semaphore(LOOKUPS_MAX), asyncio.Semaphore(SEARCHES_MAX)
-        self._tasks: dict[asyncio.Task[None], None] = {}
         # When and why reads have failed, by topic id, partition and offset.
         self._failures: dict[tuple[str, int, int], tuple[float, str]] = {}
         self._warn_at = 0.0
@@ -49,8 +49,7 @@ class Reads:
     async def close(self) -> None:
         """Answer no more, and empty the cache."""
         self._claimed = lambda topic_id, partition: None
-        for task in self._tasks:
-            task.cancel()
+        self.cancel_tasks()
         self._line.close()
         await self.cache.close()
 
@@ -59,13 +58,10 @@ class Reads:
         claim = self._claimed(message.topic_id, message.partition)
         if claim is None or claim.manifest.epoch != message.epoch:
             _refuse(lane, request, f"this node has not claimed the manifest in leader epoch {message.epoch}")
-        elif len(self._tasks) >= REQUESTS_MAX:
+        elif len(self.tasks) >= REQUESTS_MAX:
             _refuse(lane, request, f"{REQUESTS_MAX} reads wait for the store")
         else:
-            task = self._system.loop.create_task(self._answer(lane, request, message, claim))
-            self._tasks[task] = None
-            task.add_done_callback(self._tasks.pop)
-            task.add_done_callback(raise_errors)
+            self.spawn(self._answer(lane, request, message, claim))
 
     async def _answer(self, lane: Lane, request: int, message: m.ReadRemote | m.SearchRemote, claim: Claim) -> None:
         offset = message.offset if isinstance(message, m.ReadRemote) else message.start
@@ -83,7 +79,7 @@ class Reads:
             self._failures.pop((message.topic_id, message.partition, offset), None)
 
     def _note(self, claim: Claim, offset: int, error: Failure) -> None:
-        source, now = claim.manifest.source, self._system.loop.time()
+        source, now = claim.manifest.source, self.loop.time()
         problem = f"{source.topic}-{source.partition} cannot be read from offset {offset}: {error}"
         self.errors += 1
         self._failures[source.topic_id, source.partition, offset] = now, problem
@@ -95,7 +91,7 @@ class Reads:
 
     def problems(self) -> list[str]:
         """The reads that have failed lately, unless they have succeeded since, or their records are gone."""
-        since = self._system.loop.time() - FAILURE_S
+        since = self.loop.time() - FAILURE_S
         return [
             problem
             for (topic_id, partition, offset), (failed_at, problem) in self._failures.items()

@@ -15,13 +15,14 @@ from logeion.tiering.objects import DamagedObjectError
 from logeion.tiering.stores import MissingObjectError, StoreError
 from logeion.wire.errors import KafkaError
 
+from ..component import Component
 from ..lanes.lane import LaneError
 from ..messages import FinishRemoval
 from ..metadata.features import without_store
 from ..metadata.tiers import TierEnded
 from . import machine
 from .context import Context
-from .machine import Backoff
+from .machine import Retry
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -29,12 +30,13 @@ REMOVALS_MAX = 4
 FINISH_S = 5.0
 
 
-class Removals:
+class Removals(Component):
     """A task for each pending removal, on the first unfenced node that has a store."""
 
     def __init__(self, context: Context) -> None:
+        super().__init__(context.loop)
         self._context = context
-        self._running: dict[str, tuple[asyncio.Task[None], Backoff]] = {}
+        self._running: dict[str, tuple[asyncio.Task[None], Retry]] = {}
         self._turns = asyncio.Semaphore(REMOVALS_MAX)
 
     def follow(self) -> None:
@@ -46,22 +48,22 @@ class Removals:
             self._running.pop(tier_id)[0].cancel()
         for tier_id, ended in pending.items():
             if tier_id not in self._running:
-                backoff = Backoff()
-                self._running[tier_id] = self._context.spawn(self._run(ended, backoff)), backoff
+                retry = Retry()
+                self._running[tier_id] = self.spawn(self._run(ended, retry)), retry
 
     def problems(self) -> list[str]:
-        return [backoff.error for _, backoff in self._running.values() if backoff.error]
+        return [retry.error for _, retry in self._running.values() if retry.error]
 
-    async def _run(self, ended: TierEnded, backoff: Backoff) -> None:
+    async def _run(self, ended: TierEnded, retry: Retry) -> None:
         """Ends by ``follow``, when the removal is no longer pending."""
         context, first = self._context, True
         prefix = names.tier_prefix(context.cluster.image.cluster_id, ended.name, ended.topic_id, ended.tier_id)
         log.info("removing remote records topic=%s prefix=%s", ended.name, prefix)
         while True:
-            with context.attempt(backoff, f"remove the objects of {ended.name}"):
+            with context.attempt(retry, f"remove the objects of {ended.name}"):
                 async with self._turns:
                     found = await remove(context, prefix)
-                backoff.reset()
+                retry.reset()
                 if first and not found:
                     log.warning("found no objects to remove: check tiering.url url=%s/%s", context.store.url, prefix)
                 # The first pass may run before the last requests of the leaders arrive.
@@ -69,7 +71,7 @@ class Removals:
                     with contextlib.suppress(LaneError, KafkaError):
                         await context.cluster.ask_controller(FinishRemoval(tier_id=ended.tier_id), FINISH_S)
                 first = False
-            await asyncio.sleep(backoff.pause_s or machine.SETTLE_S)
+            await asyncio.sleep(retry.pause_s or machine.SETTLE_S)
 
 
 async def remove(context: Context, prefix: str) -> bool:

@@ -3,26 +3,29 @@
 from __future__ import annotations
 
 import asyncio
-import math
 from abc import ABC, abstractmethod
 
 from logeion.tiering.manifest import Manifest, Source
 
+from ..component import Component
+from ..lanes.alarm import Alarm
 from ..lanes.lane import Lane
 from ..messages import LocalTier, RemoteTier
 from .context import Context
 
 
-class Role(ABC):
+class Role(Component, ABC):
     """``local`` is the replica's newest report, and ``told`` the last message to it."""
 
     def __init__(self, context: Context, lane: Lane, local: LocalTier) -> None:
+        super().__init__(context.loop)
         self.context = context
         self.lane = lane
         self.local: LocalTier = local
         self.told: RemoteTier | None = None
         self._woken = asyncio.Event()
-        self._task = context.spawn(self._run())
+        self._alarm = Alarm(self.loop, self._woken.set)
+        self.spawn(self._run())
 
     @abstractmethod
     async def work(self, source: Source) -> float:
@@ -39,7 +42,8 @@ class Role(ABC):
 
     def close(self) -> None:
         """Stop at once. Like a crash, that may leave objects for a sweep."""
-        self._task.cancel()
+        self.cancel_tasks()
+        self._alarm.close()
 
     def tell(self, manifest: Manifest, log_start: int, remote_end: int) -> None:
         """Tell the replica what the store has, if that is news."""
@@ -51,14 +55,9 @@ class Role(ABC):
             self.lane.tell(told)
 
     async def _run(self) -> None:
-        loop = self.context.loop
         while True:
             self._woken.clear()
-            source = self.context.source(self.local)
-            at = math.inf if source is None else await self.work(source)
-            timer = loop.call_at(max(at, loop.time()), self.wake) if at < math.inf else None
-            try:
-                await self._woken.wait()
-            finally:
-                if timer is not None:
-                    timer.cancel()
+            self._alarm.cancel()
+            if (source := self.context.source(self.local)) is not None:
+                self._alarm.set(max(await self.work(source), self.loop.time()))
+            await self._woken.wait()

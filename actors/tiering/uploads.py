@@ -20,9 +20,11 @@ from logeion.tiering.remote_log import RemoteLog
 from logeion.tiering.stores import PAGE_MAX, ConflictError, MissingObjectError, StoreError
 from logeion.wire.errors import StorageError
 
+from ..backoff import pause_s
 from ..messages import ClosedSegment, LocalTier
+from . import machine
 from .context import Context
-from .machine import Backoff
+from .machine import Retry
 from .segments import Batches, Outcomes, SegmentReader, between
 
 # The chunks of one segment that are sent at the same time.
@@ -37,15 +39,14 @@ T = TypeVar("T")
 
 async def repeated(write: Callable[[], Awaitable[T]], attempts: int) -> T:
     """Try a write again after pauses. A throttled store may never take two writes in a row."""
-    backoff = Backoff()
-    for _ in range(attempts - 1):
+    for failures in range(1, attempts):
         try:
             return await write()
         except ConflictError:
             raise
         except StoreError:
-            backoff.delay(0.0)
-        await asyncio.sleep(backoff.pause_s)
+            pause = pause_s(failures, machine.RETRY_S, machine.RETRY_MAX_S)
+        await asyncio.sleep(pause)
     return await write()
 
 
@@ -56,7 +57,7 @@ class Upload:
     stem: Stem
     # Raises ``StoreError`` if nothing more may be sent.
     check: Callable[[], Awaitable[None]] | None = None
-    backoff: Backoff = field(default_factory=Backoff)
+    retry: Retry = field(default_factory=Retry)
     # What each name was first tried with; the names that the store has taken; those that were read back.
     refs: dict[str, Ref] = field(default_factory=dict)
     written: set[str] = field(default_factory=set)
@@ -180,18 +181,18 @@ class Uploader:
         failures = 0
         while lacking := [name for name in named if name not in upload.verified]:
             if failures >= FAILURES_MAX:
-                raise StoreError(upload.backoff.error.partition(": ")[2])
+                raise StoreError(upload.retry.error.partition(": ")[2])
             if failures:
                 upload.has_waited = True
-                await asyncio.sleep(upload.backoff.pause_s)
-            with self._context.attempt(upload.backoff, "upload a segment"):
+                await asyncio.sleep(upload.retry.pause_s)
+            with self._context.attempt(upload.retry, "upload a segment"):
                 if failures and upload.check is not None:
                     await upload.check()
                 sends = [self._send_once(upload, name, named[name]) for name in lacking]
                 for error in await asyncio.gather(*sends, return_exceptions=True):
                     if error is not None:
                         raise error
-                upload.backoff.reset()
+                upload.retry.reset()
             failures = failures + 1 if upload.verified.isdisjoint(lacking) else 1
 
     async def _send_once(self, upload: Upload, name: str, data: bytes) -> None:
