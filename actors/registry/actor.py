@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from pathlib import Path
+from typing import get_args
 
-from logeion.wire.errors import InvalidRequestError, LogeionError, RequestTimedOutError
+from logeion.wire.errors import LogeionError, RequestTimedOutError
 
 from .. import messages as m
-from ..lanes.kept_lane import raise_errors
+from ..component import handles
 from ..lanes.lane import Lane, LaneError, socket_path
 from ..lanes.stream import Frame
 from ..lanes.tls import registry_context
@@ -26,6 +26,17 @@ from .validation import Validation
 
 log: logging.Logger = logging.getLogger(__name__)
 
+Question = (
+    m.ReadSchemas
+    | m.ChangeSchemas
+    | m.JudgeSchemas
+    | m.CheckPayloads
+    | m.ListSubjects
+    | m.ShowSubject
+    | m.EncodePart
+    | m.DecodeParts
+)
+
 
 class RegistryShell(Shell):
     """Follows the metadata log as a Gateway does, keeps a copy of the schemas, and answers HTTP and other actors."""
@@ -37,14 +48,13 @@ class RegistryShell(Shell):
         tls = registry_context(config) if config.registry_cert_file() else None
         self._port = HttpPort(config.registry_bind(), config.registry.port, tls, "registry.port")
         cluster = self._cluster = ClusterView(spec.node, config, Path(spec.data_dir), self.loop, self.system)
-        self.checkers: Checkers = Checkers(f"{spec.title} checker")
+        self.checkers: Checkers = Checkers(self.loop, f"{spec.title} checker")
         self.registry: Registry = Registry(Replica(cluster), self.checkers)
         self._validation = Validation(self.registry.replica, f"{spec.title} record checker")
-        self._answers: set[asyncio.Task[None]] = set()
         self._metadata = cluster.follow(spec.run_dir, lambda _: self.registry.replica.follow())
         while not await cluster.confirmation.catch_up():
             log.warning("waiting for the leader of the metadata quorum, which knows the newest users and ACLs")
-        self.system.listen(socket_path(spec.run_dir, m.REGISTRY), self._on_lane)
+        self.system.listen(socket_path(spec.run_dir, m.REGISTRY), self.accept)
         await self._port.answer(rest.Rest(config, self.registry, Logins(cluster)), rest.RestConnection)
         log.info("listening on %s", ", ".join(self._port.addresses))
 
@@ -52,20 +62,14 @@ class RegistryShell(Shell):
         """Close the port. All that was answered is in the log, and the checkers end with their input."""
         self._port.close()
 
-    # Metadata
+    def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        if isinstance(message, m.CheckPayloads):
+            self.spawn(self.on_question(lane, request, message, bytes(frame.view)))
+        else:
+            super().on_message(lane, request, message, frame)
 
-    # Other actors
-
-    def _on_lane(self, lane: Lane) -> None:
-        lane.on_message = self._on_message
-
-    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-        task = self.loop.create_task(self._reply(lane, request, message, bytes(frame.view)))
-        self._answers.add(task)
-        task.add_done_callback(self._answers.discard)
-        task.add_done_callback(raise_errors)
-
-    async def _reply(self, lane: Lane, request: int, message: m.AnyMessage, payload: bytes) -> None:
+    @handles(*get_args(Question))
+    async def on_question(self, lane: Lane, request: int, message: Question, payload: bytes = b"") -> None:
         try:
             answer = await self._answer(message, payload)
         except (LaneError, LogeionError) as error:
@@ -75,7 +79,7 @@ class RegistryShell(Shell):
     def _rights(self, asked: m.ForUser) -> Rights:
         return Rights(self._cluster.access, asked.principal, asked.host) if asked.principal else EVERYTHING
 
-    async def _answer(self, message: m.AnyMessage, payload: bytes) -> m.Message:
+    async def _answer(self, message: Question, payload: bytes) -> m.Message:
         replica = self.registry.replica
         match message:
             case m.ReadSchemas():
@@ -92,4 +96,3 @@ class RegistryShell(Shell):
                 return await console.encoded(self.registry, message, self._rights(message))
             case m.DecodeParts():
                 return await console.decoded(replica.store, self.checkers, message, self._rights(message))
-        return m.Refused(code=InvalidRequestError.code, reason=f"a registry does not answer {type(message).__name__}")

@@ -18,6 +18,7 @@ from typing import Protocol, TypeVar
 
 from logeion.schemas import SchemaError, SchemaLimitError
 
+from ..component import Component
 from . import checker
 from .errors import Code, RegistryError
 
@@ -76,10 +77,11 @@ class _Checker:
         self._socket.close()
 
 
-class Checkers:
+class Checkers(Component):
     """``title`` names the processes, for people who list processes."""
 
-    def __init__(self, title: str) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, title: str) -> None:
+        super().__init__(loop)
         self._title = title
         self._turns = asyncio.Semaphore(CHECKERS)
         self._idle: list[_Checker] = []
@@ -108,7 +110,7 @@ class Checkers:
         except BaseException:
             self._end(child)
             raise
-        child.idle = asyncio.get_running_loop().call_later(IDLE_S, self._retire, child)
+        child.idle = self.after(IDLE_S, self._retire, child)
         self._idle.append(child)
         return result
 
@@ -128,7 +130,7 @@ class Checkers:
 
     def _end(self, child: _Checker) -> asyncio.Future[int]:
         child.kill()
-        return asyncio.get_running_loop().run_in_executor(None, child.process.wait)
+        return self.loop.run_in_executor(None, child.process.wait)
 
 
 def _ended(status: int) -> RegistryError:

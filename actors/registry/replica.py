@@ -14,8 +14,9 @@ from logeion.wire import errors
 from logeion.wire.copies import MARK
 
 from .. import messages as m
+from ..backoff import Backoff
+from ..component import Component
 from ..gateway.core.requests import Deadline, ask_through, until_applied
-from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import LaneError, RefusedError
 from ..rules.schemas_topic import SCHEMAS_TOPIC
 from ..runtime.cluster_view import ClusterView
@@ -44,10 +45,11 @@ CONFIGS: dict[str, str | None] = {
 }
 
 
-class Replica:
+class Replica(Component):
     """``store`` is the newest whole copy. It stays in use while the next session loads."""
 
     def __init__(self, cluster: ClusterView) -> None:
+        super().__init__(cluster.loop)
         self.store: Store = Store()
         self._cluster = cluster
         self._is_whole = False
@@ -79,21 +81,16 @@ class Replica:
         if self._route is not None and (route is None or route.topic_id != self._route.topic_id):
             log.warning("%s was deleted, and with it all schemas", SCHEMAS_TOPIC)
             self.store, self._is_whole = Store(), False
-        self.close()
-        self._route = route
-        if route is not None:
-            self._task = self._cluster.loop.create_task(self._keep_session(route))
-            self._task.add_done_callback(raise_errors)
-
-    def close(self) -> None:
-        """End the session."""
         if self._task is not None:
             self._task.cancel()
-        self._task = self._session = None
+        self._route, self._task, self._session = route, None, None
+        if route is not None:
+            self._task = self.spawn(self._keep_session(route))
 
     async def _keep_session(self, route: Route) -> None:
-        cluster, pause_s = self._cluster, AGAIN_S
+        cluster, backoff = self._cluster, Backoff(AGAIN_S, AGAIN_MAX_S)
         while True:
+            pause_s = backoff.next()
             session = Writer(cluster, route) if route.leader == cluster.node else Follower(cluster, route)
             try:
                 await session.run(self._announcer(session))
@@ -104,20 +101,20 @@ class Replica:
                 if pause_s == AGAIN_MAX_S or self._session is session:
                     self._trouble = trouble
                 if self._session is session:
-                    self._session, pause_s = None, AGAIN_S
+                    backoff.reset()
+                    self._session, pause_s = None, backoff.next()
             finally:
                 # Requests that wait for this session's records give up.
                 cluster.changed()
             await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, AGAIN_MAX_S)
 
     def _announcer(self, session: RegistrySession) -> Callable[[], None]:
-        began = self._cluster.loop.time()
+        began = self.loop.time()
 
         def loaded() -> None:
             store = session.store
             self._session, self.store, self._is_whole = session, store, True
-            took = self._cluster.loop.time() - began
+            took = self.loop.time() - began
             log.info("read %d subjects in %.2f s; node %d writes", len(store.subjects), took, session.route.leader)
             if store.skipped:
                 log.warning("%d records of %s are unreadable or of other contexts", store.skipped, SCHEMAS_TOPIC)
@@ -180,8 +177,7 @@ class Replica:
                 return True
         self._missed = True
         if self._search is None or self._search.done():
-            self._search = self._cluster.loop.create_task(self._find_writer())
-            self._search.add_done_callback(raise_errors)
+            self._search = self.spawn(self._find_writer())
         return False
 
     async def _find_writer(self) -> None:

@@ -92,7 +92,7 @@ class Validation:
 
     def __init__(self, replica: Replica, title: str) -> None:
         self._replica = replica
-        self._checkers = Checkers(title)
+        self._checkers = Checkers(replica.loop, title)
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._waiting: Counter[str] = Counter()
 

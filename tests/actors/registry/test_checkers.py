@@ -32,7 +32,7 @@ def run(monkeypatch: pytest.MonkeyPatch) -> Run:
     before = set(children(os.getpid()))
 
     async def whole(test: Callable[[Checkers], Awaitable[None]]) -> None:
-        await test(Checkers("checker"))
+        await test(Checkers(asyncio.get_running_loop(), "checker"))
         await asyncio.to_thread(until, lambda: set(children(os.getpid())) <= before, 60)
 
     return lambda test: asyncio.run(whole(test))
