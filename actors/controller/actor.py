@@ -7,16 +7,16 @@ import logging
 from collections import deque
 from itertools import count
 from pathlib import Path
-from typing import cast, get_args
+from typing import get_args
 
 from logeion.log.disk.store import is_full
-from logeion.wire.errors import InvalidRequestError, KafkaStorageError, NotControllerError, StorageError
+from logeion.wire.errors import KafkaStorageError, NotControllerError, StorageError
 
 from .. import messages as m
+from ..component import handles
 from ..lanes.alarm import Alarm
 from ..lanes.errors import LaneBusy, NotReached
-from ..lanes.kept_lane import raise_errors
-from ..lanes.lane import Lane, LaneError, LaneListener, OnClosed, OnMessage, RefusedError, socket_path
+from ..lanes.lane import Lane, LaneError, LaneListener, OnClosed, OnMessage, RefusedError, refuse, socket_path
 from ..lanes.stream import Frame
 from ..messages.quorum import AppendEntries, Elapsed, InstallSnapshot, LeaderGone, Resign, Restarted, Told
 from ..metadata.image import MetadataImage
@@ -39,9 +39,6 @@ from .subscribers import Subscribers
 from .topics import Defaults
 
 log: logging.Logger = logging.getLogger(__name__)
-
-_TOLD: tuple[type[m.Message], ...] = get_args(Told)
-_QUESTIONS: tuple[type[m.Message], ...] = (*machine.REQUESTS, m.ChangeVoters, m.DescribeQuorum)
 
 FULL_AGAIN_S = 1.0
 # How long to wait for the leader's answer to a relayed request, and after how long a waiting subscriber is logged.
@@ -134,7 +131,7 @@ class ControllerShell(Shell):
             len(self.member.image.topics),
             list(self.voters),
         )
-        self.listener = self.system.listen(socket_path(spec.run_dir, "controller"), self._on_lane)
+        self.listener = self.system.listen(socket_path(spec.run_dir, "controller"), self.accept)
 
     async def stop(self) -> None:
         """Hand over the leadership, stop serving, and close the log cleanly."""
@@ -146,7 +143,7 @@ class ControllerShell(Shell):
             self.listener.close()
         self._alarm.cancel()
         self.observer.want(False)
-        self.probe.close()
+        self.probe.cancel_tasks()
         self.peers.close()
         if self.storage is not None:
             self.storage.close()
@@ -287,8 +284,7 @@ class ControllerShell(Shell):
         self._asks.clear()
         for ticket in list(self._tickets):
             self._answer(ticket, refusal)
-        self._rejoining = self.loop.create_task(self._rejoin())
-        self._rejoining.add_done_callback(raise_errors)
+        self.spawn(self._rejoin())
 
     async def _rejoin(self) -> None:
         await asyncio.sleep(FULL_AGAIN_S)
@@ -429,13 +425,12 @@ class ControllerShell(Shell):
 
     # Lanes -----------------------------------------------------------------------------------------------------------
 
-    def _on_lane(self, lane: Lane) -> None:
-        lane.on_message = self._on_message
-        lane.on_closed = self._on_closed
+    def accept(self, lane: Lane) -> None:
+        super().accept(lane)
         if lane.peer is not None and lane.peer.kind == "controller":
             self._post(HostSeen(lane.peer.node, running=True))
 
-    def _on_closed(self, lane: Lane, reason: str) -> None:
+    def on_lane_closed(self, lane: Lane, reason: str) -> None:
         self.subscribers.gone(lane)
         if lane.peer is not None and lane.peer.kind == "controller":
             node = lane.peer.node
@@ -451,25 +446,29 @@ class ControllerShell(Shell):
         self._post(LeaderGone(node))
         self.probe.broken(node)
 
-    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+    @handles(*get_args(Told))
+    def on_voter(self, lane: Lane, request: int, message: Told) -> None:
         assert lane.peer is not None
-        voter = lane.peer.kind == "controller"
-        if isinstance(message, _TOLD):
-            self._callers[lane.peer.node] = lane
-            self._hear(cast(Told, message))
-        elif isinstance(message, m.Subscribe):
-            self._is_forked(lane.peer.node, message)
-            if voter and (refusal := self._belonging.refusal(self.member, message)):
-                lane.reply(request, m.Refused(code=NotControllerError.code, reason=refusal))
-            elif not self.subscribers.subscribe(lane, request, message.from_offset, message.packed):
-                self.loop.call_later(BEHIND_S, self.subscribers.explain, lane)
-        elif isinstance(message, _QUESTIONS):
-            self._ask(cast(Question, message), lane, request, relayed=voter)
-        elif isinstance(message, m.Ping):
-            lane.reply(request, m.Pong())
-        else:
-            refusal = f"the controller does not answer {type(message).__name__}"
-            lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=refusal))
+        self._callers[lane.peer.node] = lane
+        self._hear(message)
+
+    @handles(m.Subscribe)
+    def on_subscribe(self, lane: Lane, request: int, message: m.Subscribe) -> None:
+        assert lane.peer is not None
+        self._is_forked(lane.peer.node, message)
+        if lane.peer.kind == "controller" and (refusal := self._belonging.refusal(self.member, message)):
+            lane.reply(request, m.Refused(code=NotControllerError.code, reason=refusal))
+        elif not self.subscribers.subscribe(lane, request, message.from_offset, message.packed):
+            self.after(BEHIND_S, self.subscribers.explain, lane)
+
+    @handles(*get_args(Question))
+    def on_question(self, lane: Lane, request: int, message: Question) -> None:
+        assert lane.peer is not None
+        self._ask(message, lane, request, relayed=lane.peer.kind == "controller")
+
+    @handles(m.Ping)
+    def on_ping(self, lane: Lane, request: int, message: m.Ping) -> m.Pong:
+        return m.Pong()
 
     def _ask(self, question: Question, lane: Lane | None = None, request: int = 0, *, relayed: bool = False) -> None:
         self._ticket += 1
@@ -494,8 +493,10 @@ class ControllerShell(Shell):
 
     def _on_told(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         """Take a message on a lane that this node has dialled: a voter that cannot dial this node sends it there."""
-        if isinstance(message, _TOLD):
-            self._hear(cast(Told, message))
+        if isinstance(message, Told):
+            self._hear(message)
+        else:
+            refuse(lane, request, message)
 
     def _hear(self, message: Told) -> None:
         """Take a message of the quorum. A node without a metadata log takes only those that make it a voter."""
@@ -510,8 +511,7 @@ class ControllerShell(Shell):
         ):
             # Set here and not in the task: a second message that was read with this one would open the disk again.
             self.member.closed = m.Refused(code=NotControllerError.code, reason="this node becomes a voter just now")
-            self._joining = self.loop.create_task(self._begin_to_vote(message))
-            self._joining.add_done_callback(raise_errors)
+            self.spawn(self._begin_to_vote(message))
 
     async def _begin_to_vote(self, message: Told) -> None:
         await self._join(self._new_storage())

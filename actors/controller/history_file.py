@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from ..lanes.kept_lane import raise_errors
+from ..component import Component
 from ..runtime.system import System
 from .cluster_id import Seen
 
@@ -21,10 +21,11 @@ PAUSE_S = 0.1
 _LIMIT = 65_536
 
 
-class HistoryFile:
+class HistoryFile(Component):
     """A CRC, then msgpack. A thread writes the file, so no commit waits for it."""
 
     def __init__(self, system: System, data_dir: Path, generation: int) -> None:
+        super().__init__(system.loop)
         self._system, self._path, self._generation = system, data_dir / NAME, generation
         self._thread = system.threads(1, "history")
         self._waiting: Seen | None = None
@@ -48,8 +49,7 @@ class HistoryFile:
         """Write the file soon."""
         self._waiting = seen
         if self._task is None:
-            self._task = self._system.loop.create_task(self._work())
-            self._task.add_done_callback(raise_errors)
+            self._task = self.spawn(self._work())
 
     async def close(self) -> None:
         """Finish the last write."""
@@ -60,7 +60,7 @@ class HistoryFile:
         while self._waiting is not None:
             seen, self._waiting = self._waiting, None
             try:
-                await self._system.loop.run_in_executor(self._thread, self._write, seen)
+                await self.loop.run_in_executor(self._thread, self._write, seen)
             except OSError as error:
                 log.warning("%s: cannot be written: %s", self._path, error)
             await asyncio.sleep(PAUSE_S)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
-from typing import NamedTuple, assert_never, get_args
+from typing import NamedTuple, assert_never
 
 import msgspec
 
@@ -79,7 +79,6 @@ Request = (
     | m.UpdateFeatures
     | m.UnregisterNode
 )
-REQUESTS: tuple[type[m.Message], ...] = get_args(Request)
 
 # Producer ids a gateway gets at a time, as in Kafka.
 PRODUCER_IDS = 1_000

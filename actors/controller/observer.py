@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
+from ..backoff import pause_s
+from ..component import Component
 from ..lanes.lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage
 from ..lanes.metadata_lane import MetadataLane
 from ..messages import AnyMessage, Committed, Ping
@@ -20,7 +22,7 @@ LEADERLESS_S = 3.0
 PING_S = 0.25
 
 
-class Observer:
+class Observer(Component):
     """Follows the metadata log at a voter.
 
     ``addresses`` are the voters' cluster ports, ``image``, ``applied`` and ``origin`` what is known here. A voter
@@ -39,12 +41,12 @@ class Observer:
         origin: Callable[[], tuple[str, bytes]],
         silent_s: float,
     ) -> None:
+        super().__init__(loop)
         self._silent_s = silent_s
-        # Each dial that takes too long doubles this limit, so that slow voters are reached in the end.
-        self._dial_s = silent_s
+        # Each dial that takes too long doubles the timeout, so that slow voters are reached in the end.
+        self._slow_dials = 0
         self._subscribed = False
         self._origin = origin
-        self._loop = loop
         self._dial = dial
         self._addresses = addresses
         self._image = image
@@ -61,7 +63,7 @@ class Observer:
         if wanted and self._lane is None:
             self._left = []
             self._lane = MetadataLane(
-                self._loop,
+                self.loop,
                 self._dial_next,
                 image=self._image,
                 applied=self._applied,
@@ -81,43 +83,44 @@ class Observer:
         self._left = self._left or self._addresses()
         while self._left:
             host, port = self._left.pop(0)
+            timeout_s = pause_s(self._slow_dials + 1, self._silent_s, max(DIAL_MAX_S, self._silent_s))
             try:
-                async with asyncio.timeout(self._dial_s):
+                async with asyncio.timeout(timeout_s):
                     return await self._dial(host, port, on_message=on_message, on_closed=on_closed)
             except TimeoutError:
-                self._dial_s = min(2 * self._dial_s, max(DIAL_MAX_S, self._silent_s))
+                self._slow_dials += 1
             except (OSError, LaneError):
                 continue
         raise LaneError("no voter of the metadata quorum answers")
 
     def _opened(self, lane: Lane) -> None:
-        self._leaderless_since, self._subscribed = self._loop.time(), False
-        self._loop.call_later(PING_S, self._look, lane)
+        self._leaderless_since, self._subscribed = self.loop.time(), False
+        self.after(PING_S, self._look, lane)
 
     def _look(self, lane: Lane) -> None:
         """Leave a voter that has known of no leader for too long, and ping any other."""
         if lane.closed:
             return
-        since, now = self._leaderless_since, self._loop.time()
+        since, now = self._leaderless_since, self.loop.time()
         if since is not None and now - since >= LEADERLESS_S:
             lane.close("it knows of no leader of the metadata quorum")
         elif self._subscribed:
             lane.call(Ping(), on_reply=partial(self._on_pong, lane), timeout_s=self._silent_s)
         else:
             # A ping would wait behind the first answer, which may be a large snapshot.
-            self._loop.call_later(PING_S, self._look, lane)
+            self.after(PING_S, self._look, lane)
 
     def _on_pong(self, lane: Lane, reply: AnyMessage | LaneError) -> None:
         """A refusal is a sign of life, too: the Controllers of earlier releases refuse pings."""
         if isinstance(reply, LaneTimeout):
             lane.close(f"the voter has not answered for {self._silent_s:.1f} s")
         else:
-            self._loop.call_later(PING_S, self._look, lane)
+            self.after(PING_S, self._look, lane)
 
     def _take(self, committed: Committed) -> None:
-        self._subscribed, self._dial_s = True, self._silent_s
+        self._subscribed, self._slow_dials = True, 0
         if committed.leader >= 0:
             self._leaderless_since = None
         elif self._leaderless_since is None:
-            self._leaderless_since = self._loop.time()
+            self._leaderless_since = self.loop.time()
         self._on_committed(committed)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from ..component import Component
 from ..lanes.lane import LaneError
 
 # For how long a port must refuse without a break. A Node that restarts is away for less.
@@ -23,7 +24,7 @@ HasEnded = Callable[[str, int], Awaitable[bool]]
 """Asks the host with this cluster port; raises ``ConnectionRefusedError`` if no process listens there."""
 
 
-class Probe:
+class Probe(Component):
     """Probes nodes, with one probe at a time for each node.
 
     ``on_gone`` gets a node whose cluster port refuses connections. ``on_ended`` gets a node whose Controller has ended,
@@ -40,32 +41,28 @@ class Probe:
         on_ended: Callable[[int, int], None],
         on_gone: Callable[[int], None],
     ) -> None:
-        self._loop = loop
+        super().__init__(loop)
         self._has_ended = has_ended
         self._addresses = addresses
         self._led_by = led_by
         self._on_ended = on_ended
         self._on_gone = on_gone
-        self._tasks: dict[int, asyncio.Task[None]] = {}
+        self._probed: set[int] = set()
 
     def broken(self, node: int) -> None:
         """A lane to or from this node's Controller has closed."""
-        if node not in self._tasks:
-            self._tasks[node] = self._loop.create_task(self._probe(node))
-
-    def close(self) -> None:
-        """Cancel all probes."""
-        for task in self._tasks.values():
-            task.cancel()
+        if node not in self._probed:
+            self._probed.add(node)
+            self.spawn(self._probe(node))
 
     async def _probe(self, node: int) -> None:
         try:
-            began = self._loop.time()
+            began = self.loop.time()
             while True:
                 # Read first: by the time the host answers, the Controller may have restarted and lead a later term.
                 term = self._led_by(node)
                 ended = await self._ask(node)
-                waited = self._loop.time() - began
+                waited = self.loop.time() - began
                 if ended is None:
                     if waited >= GONE_S:
                         self._on_gone(node)
@@ -78,7 +75,7 @@ class Probe:
                     return
                 await asyncio.sleep(AGAIN_S)
         finally:
-            del self._tasks[node]
+            self._probed.remove(node)
 
     async def _ask(self, node: int) -> bool | None:
         """Whether this node's Controller has ended; None if its host refuses connections."""

@@ -81,12 +81,12 @@ def test_a_voter_that_is_slow_to_dial_is_reached(monkeypatch: pytest.MonkeyPatch
 def test_an_idle_voter_is_not_left_even_if_its_release_refuses_pings(
     older: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    honest = ControllerShell._on_message
+    honest = ControllerShell.on_message
 
     def on_message(shell: ControllerShell, lane: Any, request: int, message: Any, frame: Any) -> None:
         honest(shell, lane, request, m.Done() if older and isinstance(message, m.Ping) else message, frame)
 
-    monkeypatch.setattr(ControllerShell, "_on_message", on_message)
+    monkeypatch.setattr(ControllerShell, "on_message", on_message)
     stage = Stage(nodes=4, **DEFAULT_TIMEOUTS)
     lane = subscription(stage, 4)
     stage.pause(4.0)

@@ -167,13 +167,11 @@ class Host:
         shell.stopping = True
         shell.observer.want(False)
         shell.observer.want = lambda _: None  # type: ignore[method-assign]
-        shell.probe.close()
         shell._alarm.cancel()
         history = shell._history
         assert history is not None
-        for task in (history._task, getattr(shell, "_joining", None), getattr(shell, "_rejoining", None)):
-            if task is not None:
-                task.cancel()
+        for component in (shell, shell.probe, history):
+            component.cancel_tasks()
         # A thread cannot be killed. The files are the test's, or the next Controller's, once it has returned.
         history._thread.shutdown(wait=True, cancel_futures=True)
         if shell.storage is not None:

@@ -499,7 +499,7 @@ def ask_during_the_next_write(shell: actor.ControllerShell | None) -> None:
     def carry_out(writes: Sequence[Write]) -> None:
         storage.carry_out = honest  # type: ignore[method-assign]
         ((lane, request),) = shell._tickets.values()
-        shell._on_message(lane, request + 1, m.AllocateProducerIds(node=1), Frame(memoryview(b""), None))
+        shell.on_message(lane, request + 1, m.AllocateProducerIds(node=1), Frame(memoryview(b""), None))
         honest(writes)
 
     storage.carry_out = carry_out  # type: ignore[method-assign]

@@ -90,7 +90,7 @@ def test_a_leader_whose_host_says_that_it_has_ended_is_not_waited_for(
             for lane in list(second.shell.listener.lanes):
                 if lane.peer is not None and lane.peer.kind == "controller":
                     lane.close("cut")
-            await until(lambda: not third.shell.probe._tasks and asked)
+            await until(lambda: not third.shell.probe.tasks and asked)
             assert set(asked) == {False} and third.shell.member.led_by(second.node) is not None
 
     run(test)
