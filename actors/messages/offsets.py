@@ -18,8 +18,7 @@ class LogDescribed(Message, frozen=True, kw_only=True):
     Records below ``synced_end`` survive a power cut. A leader adds its committed ISR and the state of each follower.
     It also tells of its open transactions: ``transaction_idle_ms`` is the longest time since one of them got a batch.
 
-    ``size`` and ``segments`` count the local tier. Only a tiered log has a ``local_start``. Its leader adds
-    ``remote_end`` and ``remote_size``, once it knows them.
+    ``size`` and ``segments`` count the local tier. Only a tiered log has a ``local_start``.
     """
 
     size: int
@@ -32,11 +31,8 @@ class LogDescribed(Message, frozen=True, kw_only=True):
     isr: list[int] = []
     followers: list[FollowerState] = []
     last_stable: int = -1
-    open_transactions: int = 0
     transaction_idle_ms: int = 0
     local_start: int = -1
-    remote_end: int = -1
-    remote_size: int = -1
 
 
 class ListPositions(Message, frozen=True, kw_only=True):

@@ -388,7 +388,6 @@ class LeaderService:
     def described(self) -> LogDescribed:
         """The log's figures."""
         idle_ms = [self._now_ms() - producer.last_append_ms for producer in self.log.producers.in_transaction()]
-        remote = self.upkeep.remote
         return LogDescribed(
             size=self.log.size,
             segments=len(self.log.segments),
@@ -400,11 +399,8 @@ class LeaderService:
             isr=sorted(self.machine.isr),
             followers=self.machine.progress.described(self._time()),
             last_stable=self.log.last_stable_offset,
-            open_transactions=len(idle_ms),
             transaction_idle_ms=max([0, *idle_ms]),
             local_start=self.log.local_start if self.log.tier_id else -1,
-            remote_end=-1 if remote is None else remote.remote_end,
-            remote_size=-1 if remote is None else remote.size,
         )
 
     def _check(self, epoch: int) -> None:
