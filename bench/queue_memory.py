@@ -11,6 +11,8 @@ import os
 import sys
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import logeion
@@ -20,7 +22,7 @@ from logeion.host import memory
 from tests.harness.actors import Processes
 
 MORE_MIB = 10
-ROWS = 10
+ROWS, THREADS = 10, 4
 
 
 def use_queue(client: logeion.Client, producer: logeion.Producer, name: str, *, safe: bool) -> None:
@@ -48,12 +50,12 @@ def main() -> None:
         tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch,
         SYSTEMS["logeion-os"](Path(scratch)) as peer,
         logeion.connect(peer.bootstrap) as client,
+        ThreadPoolExecutor(THREADS) as threads,
     ):
-        producer, began = client.producer(), time.monotonic()
+        use, began = partial(use_queue, client, client.producer(), safe=options.safe), time.monotonic()
         for row in range(ROWS):
             first, end = (options.queues * part // ROWS for part in (row, row + 1))
-            for number in range(first, end):
-                use_queue(client, producer, f"queue-{number}", safe=options.safe)
+            list(threads.map(use, (f"queue-{number}" for number in range(first, end))))
             sizes = mib_by_process(peer.process.pid)
             totals.append(sum(sizes.values()))
             each = ", ".join(f"{name} {mib:.1f}" for name, mib in sizes.items())
