@@ -7,6 +7,8 @@ and a Coordinator that cannot commit ends its process. So no client ever sees a 
 from __future__ import annotations
 
 import math
+from collections import Counter
+from collections.abc import Container, Mapping
 from enum import StrEnum
 
 import msgspec
@@ -26,6 +28,14 @@ REBALANCING = errors.RebalanceInProgressError.code
 INCONSISTENT = errors.InconsistentGroupProtocolError.code
 
 
+def check_member(members: Container[str], static: Mapping[str, str], member_id: str, instance_id: str | None) -> int:
+    """The error code for a request with these ids; 0 for a member. ``static`` has the member of each instance id."""
+    owner = member_id if instance_id is None else static.get(instance_id)
+    if owner is None or owner not in members:
+        return UNKNOWN_MEMBER
+    return 0 if owner == member_id else FENCED_INSTANCE
+
+
 class State(StrEnum):
     """The states of Kafka's group, by the names its tools print."""
 
@@ -40,7 +50,10 @@ class State(StrEnum):
 
 
 class ClassicMember(msgspec.Struct, kw_only=True):
-    """One member; ``joining`` and ``syncing`` hold its parked request."""
+    """One member; ``joining`` and ``syncing`` hold its parked request.
+
+    It is converted from and to ``JoinGroup`` and ``SavedMember`` by the names of the fields.
+    """
 
     member_id: str
     instance_id: str | None
@@ -129,7 +142,7 @@ class ClassicGroup:
         if request.instance_id is None and self.pending.pop(request.member_id, None) is not None:
             self._add(token, request, request.member_id, now, step)
             return
-        code = self._check_member(request.member_id, request.instance_id)
+        code = check_member(self.members, self.static, request.member_id, request.instance_id)
         if code:
             step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
             return
@@ -154,11 +167,10 @@ class ClassicGroup:
             return
         member = self.members.pop(old_id)
         old_leader = self.leader
-        fenced = errors.FencedInstanceIdError.code
         if member.joining is not None:
-            step.reply(member.joining, m.GroupJoined(code=fenced, member_id=old_id))
+            step.reply(member.joining, m.GroupJoined(code=FENCED_INSTANCE, member_id=old_id))
         if member.syncing is not None:
-            step.reply(member.syncing, m.GroupSynced(code=fenced))
+            step.reply(member.syncing, m.GroupSynced(code=FENCED_INSTANCE))
         brought = next((p.metadata for p in request.protocols if p.name == self.protocol), None)
         unchanged = brought is not None and self._wants_the_same(member.metadata(self.protocol), brought)
         member.member_id, member.joining, member.syncing = fresh_id, None, None
@@ -198,15 +210,8 @@ class ClassicGroup:
             return False
 
     def _add(self, token: Token, request: m.JoinGroup, member_id: str, now: Now, step: Step) -> None:
-        member = ClassicMember(
-            member_id=member_id,
-            instance_id=request.instance_id,
-            client_id=request.client_id,
-            client_host=request.client_host,
-            session_timeout_ms=request.session_timeout_ms,
-            rebalance_timeout_ms=request.rebalance_timeout_ms,
-            protocols=request.protocols,
-        )
+        member = msgspec.convert(request, ClassicMember, from_attributes=True)
+        member.member_id = member_id
         if not self.members:
             self.protocol_type = request.protocol_type
         self.members[member_id] = member
@@ -306,10 +311,7 @@ class ClassicGroup:
         """Each member votes for the first of its protocols that all support."""
         members = list(self.members.values())
         common = set.intersection(*({p.name for p in member.protocols} for member in members))
-        votes: dict[str, int] = {}
-        for member in members:
-            choice = next(p.name for p in member.protocols if p.name in common)
-            votes[choice] = votes.get(choice, 0) + 1
+        votes = Counter(next(p.name for p in member.protocols if p.name in common) for member in members)
         return max(sorted(votes), key=lambda name: votes[name])
 
     def _joined(self, member: ClassicMember, *, skip: bool = False) -> m.GroupJoined:
@@ -367,40 +369,34 @@ class ClassicGroup:
     def _synced(self, member: ClassicMember) -> m.GroupSynced:
         return m.GroupSynced(protocol_type=self.protocol_type, protocol=self.protocol, assignment=member.assignment)
 
-    def heartbeat(self, token: Token, request: m.HeartbeatGroup, now: Now, step: Step) -> None:
+    def heartbeat(self, request: m.HeartbeatGroup, now: Now) -> int:
         code = self.check(request.member_id, request.instance_id, request.generation)
         if not code:
             self._touch(self.members[request.member_id], now)
             if self.state is State.PREPARING:
                 code = REBALANCING
-        step.reply(token, m.GroupAnswered(code=code))
+        return code
 
-    def leave(self, token: Token, request: m.LeaveGroup, now: Now, step: Step) -> None:
-        results = []
-        left = False
-        for leaving in request.members:
-            code, gone = self._leave_one(leaving, step)
-            left = left or gone
-            results.append(m.LeavingMember(member_id=leaving.member_id, instance_id=leaving.instance_id, code=code))
-        if left:
+    def leave(self, request: m.LeaveGroup, now: Now, step: Step) -> m.GroupLeft:
+        results = [msgspec.structs.replace(each, code=self._leave_one(each, step)) for each in request.members]
+        if any(not result.code for result in results):
             self._shrunk(now, step)
-        step.reply(token, m.GroupLeft(members=results))
+        return m.GroupLeft(members=results)
 
-    def _leave_one(self, leaving: m.LeavingMember, step: Step) -> tuple[int, bool]:
+    def _leave_one(self, leaving: m.LeavingMember, step: Step) -> int:
         if leaving.instance_id is not None and not leaving.member_id:
             member_id = self.static.get(leaving.instance_id)
             if member_id is None:
-                return UNKNOWN_MEMBER, False
+                return UNKNOWN_MEMBER
         elif leaving.instance_id is None and self.pending.pop(leaving.member_id, None) is not None:
-            return 0, True
+            return 0
         else:
             member_id = leaving.member_id
-            code = self._check_member(member_id, leaving.instance_id)
+            code = check_member(self.members, self.static, member_id, leaving.instance_id)
             if code:
-                return code, False
-        member = self.members[member_id]
-        self._dismiss(member, step)
-        return 0, True
+                return code
+        self._dismiss(self.members[member_id], step)
+        return 0
 
     def expel(self, member_id: str, now: Now, step: Step) -> None:
         """Remove this member; the others rebalance."""
@@ -430,20 +426,9 @@ class ClassicGroup:
 
     # Checks, timers, log --------------------------------------------------------------------------------------------
 
-    def _check_member(self, member_id: str, instance_id: str | None) -> int:
-        if instance_id is not None:
-            owner = self.static.get(instance_id)
-            if owner is None:
-                return UNKNOWN_MEMBER
-            if owner != member_id:
-                return FENCED_INSTANCE
-        elif member_id not in self.members:
-            return UNKNOWN_MEMBER
-        return 0
-
     def check(self, member_id: str, instance_id: str | None, generation: int) -> int:
         """The error code for a request of this member and generation; 0 if the request is valid."""
-        code = self._check_member(member_id, instance_id)
+        code = check_member(self.members, self.static, member_id, instance_id)
         if not code and generation != self.generation:
             known = generation >= 0 and generation == self.members[member_id].behind
             code = 0 if known else ILLEGAL_GENERATION
@@ -518,20 +503,6 @@ class ClassicGroup:
         return waits
 
     def _save(self, now: Now, step: Step) -> None:
-        members = [
-            SavedMember(
-                member_id=member.member_id,
-                client_id=member.client_id,
-                client_host=member.client_host,
-                session_timeout_ms=member.session_timeout_ms,
-                rebalance_timeout_ms=member.rebalance_timeout_ms,
-                protocols=member.protocols,
-                instance_id=member.instance_id,
-                assignment=member.assignment,
-                behind=member.behind,
-            )
-            for member in self.members.values()
-        ]
         value = ClassicValue(
             generation=self.generation,
             protocol_type=self.protocol_type,
@@ -539,7 +510,7 @@ class ClassicGroup:
             protocol=self.protocol,
             leader=self.leader,
             assigned=self.state is State.STABLE,
-            members=members,
+            members=msgspec.convert([*self.members.values()], list[SavedMember], from_attributes=True),
         )
         step.records.append(GroupRecord(GroupKey(self.group), value))
 
@@ -547,20 +518,8 @@ class ClassicGroup:
         """Take over a generation from the log; ``loaded`` starts the clocks when the whole log is read."""
         self.generation = value.generation
         self.protocol_type, self.protocol, self.leader = value.protocol_type, value.protocol, value.leader
-        self.members = {
-            member.member_id: ClassicMember(
-                member_id=member.member_id,
-                instance_id=member.instance_id,
-                client_id=member.client_id,
-                client_host=member.client_host,
-                session_timeout_ms=member.session_timeout_ms,
-                rebalance_timeout_ms=member.rebalance_timeout_ms,
-                protocols=member.protocols,
-                assignment=member.assignment,
-                behind=member.behind,
-            )
-            for member in value.members
-        }
+        members = msgspec.convert(value.members, list[ClassicMember], from_attributes=True)
+        self.members = {member.member_id: member for member in members}
         self.static = {
             member.instance_id: member.member_id for member in value.members if member.instance_id is not None
         }

@@ -9,22 +9,15 @@ leader.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
 
 from logeion.wire import errors
 
 from .. import messages as m
 from ..rules.consumer_protocol import PROTOCOL_TYPE, Subscription, by_id, by_name, read_subscription, write_assignment
+from .classic import INCONSISTENT, REBALANCING, UNKNOWN_MEMBER, check_member
 from .consumer import ConsumerGroup
 from .members import ConsumerMember
-from .step import Now, Step, Token
-
-UNKNOWN_MEMBER = errors.UnknownMemberIdError.code
-FENCED_INSTANCE = errors.FencedInstanceIdError.code
-REBALANCING = errors.RebalanceInProgressError.code
-INCONSISTENT = errors.InconsistentGroupProtocolError.code
-
-Known = Mapping[str, tuple[str, int]]
+from .step import Known, Now, Step
 
 
 def takes_the_last_place(group: ConsumerGroup, request: m.JoinGroup) -> bool:
@@ -36,23 +29,21 @@ def takes_the_last_place(group: ConsumerGroup, request: m.JoinGroup) -> bool:
 
 
 def join(
-    group: ConsumerGroup, token: Token, request: m.JoinGroup, known: Known, now: Now, fresh_id: str, step: Step
-) -> None:
+    group: ConsumerGroup, request: m.JoinGroup, known: Known, now: Now, fresh_id: str, step: Step
+) -> m.GroupJoined:
     """Handle a JoinGroup. ``known`` has every topic of the metadata image; ``fresh_id`` is an unused member id."""
     code = _refuse(group, request)
     if not code and not request.member_id and request.require_member_id:
         group.pending[fresh_id] = now.mono + request.session_timeout_ms / 1000
         group.wake_at(group.pending[fresh_id])
-        step.reply(token, m.GroupJoined(code=errors.MemberIdRequiredError.code, member_id=fresh_id))
-        return
+        return m.GroupJoined(code=errors.MemberIdRequiredError.code, member_id=fresh_id)
     subscription = Subscription(0, []) if code else read_subscription(request.protocols[0].metadata)
     # An unknown id may have been given out a moment ago. But a member that still holds partitions has been removed from
     # the group, and has to give them up first.
     if not code and request.member_id and (request.instance_id is not None or subscription.owned):
-        code = _check_member(group, request.member_id, request.instance_id)
+        code = check_member(group.members, group.static, request.member_id, request.instance_id)
     if code:
-        step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
-        return
+        return m.GroupJoined(code=code, member_id=request.member_id)
     group.pending.pop(request.member_id, None)
     member_id = request.member_id or fresh_id
     member = group.members.get(member_id)
@@ -76,13 +67,12 @@ def join(
     group.wake_at(min(member.expires, member.due))
     if fresh or group.image(member) != before:
         group.save(member, step)
-    answer = m.GroupJoined(
+    return m.GroupJoined(
         generation=member.epoch,
         protocol_type=PROTOCOL_TYPE,
         protocol=member.protocols[0].name,
         member_id=member.member_id,
     )
-    step.reply(token, answer)
 
 
 def _refuse(group: ConsumerGroup, request: m.JoinGroup) -> int:
@@ -134,18 +124,8 @@ def _reconcile(group: ConsumerGroup, member: ConsumerMember, subscription: Subsc
     group.advance(member)
 
 
-def _check_member(group: ConsumerGroup, member_id: str, instance_id: str | None) -> int:
-    if instance_id is not None:
-        owner = group.static.get(instance_id)
-        if owner is None:
-            return UNKNOWN_MEMBER
-        if owner != member_id:
-            return FENCED_INSTANCE
-    return 0 if member_id in group.members else UNKNOWN_MEMBER
-
-
 def _check(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int) -> int:
-    code = _check_member(group, member_id, instance_id)
+    code = check_member(group.members, group.static, member_id, instance_id)
     if code:
         return code
     member = group.members[member_id]
@@ -154,30 +134,27 @@ def _check(group: ConsumerGroup, member_id: str, instance_id: str | None, genera
     return errors.IllegalGenerationError.code if generation != member.epoch else 0
 
 
-def sync(group: ConsumerGroup, token: Token, request: m.SyncGroup, now: Now, step: Step) -> None:
+def sync(group: ConsumerGroup, request: m.SyncGroup, now: Now) -> m.GroupSynced:
     """Handle a SyncGroup: tell the member what it may consume."""
     code = _check(group, request.member_id, request.instance_id, request.generation)
     if code:
-        step.reply(token, m.GroupSynced(code=code))
-        return
+        return m.GroupSynced(code=code)
     member = group.members[request.member_id]
     protocol = member.protocols[0]
     if request.protocol_type not in (None, PROTOCOL_TYPE) or request.protocol not in (None, protocol.name):
-        step.reply(token, m.GroupSynced(code=INCONSISTENT))
-        return
+        return m.GroupSynced(code=INCONSISTENT)
     _touch(group, member, now)
     if member.epoch != group.assignment_epoch and not member.revoking:
-        step.reply(token, m.GroupSynced(code=REBALANCING))
-        return
+        return m.GroupSynced(code=REBALANCING)
     if not member.revoking:
         member.due = math.inf
     version = read_subscription(protocol.metadata).version
     assignment = write_assignment(version, by_name(member.owned, group.topics))
-    step.reply(token, m.GroupSynced(protocol_type=PROTOCOL_TYPE, protocol=protocol.name, assignment=assignment))
+    return m.GroupSynced(protocol_type=PROTOCOL_TYPE, protocol=protocol.name, assignment=assignment)
 
 
-def heartbeat(group: ConsumerGroup, token: Token, request: m.HeartbeatGroup, now: Now, step: Step) -> None:
-    """Handle a heartbeat. The member is told to join again when its assignment has to change."""
+def heartbeat(group: ConsumerGroup, request: m.HeartbeatGroup, now: Now) -> int:
+    """The error code for a heartbeat. The member is told to join again when its assignment has to change."""
     code = _check(group, request.member_id, request.instance_id, request.generation)
     if not code:
         member = group.members[request.member_id]
@@ -187,7 +164,7 @@ def heartbeat(group: ConsumerGroup, token: Token, request: m.HeartbeatGroup, now
             if member.due == math.inf:
                 member.due = now.mono + member.rebalance_timeout_ms / 1000
                 group.wake_at(member.due)
-    step.reply(token, m.GroupAnswered(code=code))
+    return code
 
 
 def _has_to_join(group: ConsumerGroup, member: ConsumerMember) -> bool:
@@ -203,18 +180,18 @@ def _touch(group: ConsumerGroup, member: ConsumerMember, now: Now) -> None:
     group.wake_at(member.expires)
 
 
-def leave(group: ConsumerGroup, token: Token, request: m.LeaveGroup, known: Known, now: Now, step: Step) -> None:
+def leave(group: ConsumerGroup, request: m.LeaveGroup, known: Known, now: Now, step: Step) -> m.GroupLeft:
     """Handle a LeaveGroup, for members of either protocol; the instance id alone can name a static one (KIP-345)."""
     results, left = [], False
     for leaving in request.members:
         member_id = leaving.member_id
         if not member_id and leaving.instance_id is not None:
             member_id = group.static.get(leaving.instance_id, "")
-        code = _check_member(group, member_id, leaving.instance_id)
+        code = check_member(group.members, group.static, member_id, leaving.instance_id)
         if not code:
             group.remove(group.members[member_id], now, step)
             left = True
         results.append(m.LeavingMember(member_id=leaving.member_id, instance_id=leaving.instance_id, code=code))
     if left:
         group.shrunk(known, now, step)
-    step.reply(token, m.GroupLeft(members=results))
+    return m.GroupLeft(members=results)

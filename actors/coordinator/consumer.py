@@ -8,25 +8,20 @@ given to its new owner only when the old owner has reported that it gave the par
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 
 import msgspec
 
 from logeion.wire import errors
 
-from ..messages import (
-    ConsumerHeartbeat,
-    ConsumerHeartbeatAnswered,
-    GroupDescribed,
-    OffsetToCommit,
-    TopicPartitions,
-)
+from ..messages import ConsumerHeartbeat, ConsumerHeartbeatAnswered, GroupDescribed, OffsetToCommit, TopicPartitions
 from ..rules.topic_patterns import Patterns, compiled
 from ..settings.config import GroupsSection
 from .assignors import ASSIGNORS, DEFAULT, Partitions
 from .members import ConsumerMember, as_lists, as_set
 from .records import ConsumerValue, GroupKey, GroupRecord, MemberKey, MemberValue
-from .step import Now, Step, Token
+from .step import Known, Now, Step
 
 JOIN, LEAVE, LEAVE_STATIC = 0, -1, -2
 
@@ -81,31 +76,17 @@ class ConsumerGroup:
     # Heartbeat ------------------------------------------------------------------------------------------------------
 
     def heartbeat(
-        self,
-        token: Token,
-        request: ConsumerHeartbeat,
-        known: Mapping[str, tuple[str, int]],
-        now: Now,
-        fresh_id: str,
-        step: Step,
-    ) -> None:
-        """Handle a heartbeat that ``refusal`` has let pass.
+        self, request: ConsumerHeartbeat, known: Known, now: Now, fresh_id: str, step: Step
+    ) -> ConsumerHeartbeatAnswered:
+        """Answer a heartbeat that ``check_heartbeat`` has let pass. Raises ``KafkaError``, and then changes nothing.
 
         ``known`` has every topic of the metadata image. ``fresh_id`` is for a member that brings no id (v0).
         """
         if request.member_epoch in (LEAVE, LEAVE_STATIC):
-            self._leave(token, request, known, now, step)
-            return
-        if request.member_epoch == JOIN:
-            answer = self._join(request, now, fresh_id, step)
-        else:
-            answer = self._check(request)
-        if isinstance(answer, ConsumerHeartbeatAnswered):
-            step.reply(token, answer)
-            return
-        member = answer
-        before = self.image(member)
+            return self._leave(request, known, now, step)
         joined = request.member_epoch == JOIN
+        member = self._join(request, fresh_id, step) if joined else self._check(request)
+        before = self.image(member)
         new_principal, member.principal = member.principal != request.principal, request.principal
         if self._describe(member, request) or joined:
             self.refresh(known, now, step)
@@ -119,19 +100,14 @@ class ConsumerGroup:
         if request.owned is not None:
             member.confirmed = as_set(request.owned) == member.owned
         full = request.owned is not None or request.subscribed_topics is not None
-        step.reply(
-            token,
-            ConsumerHeartbeatAnswered(
-                member_id=member.member_id,
-                member_epoch=member.epoch,
-                heartbeat_interval_ms=self.settings.consumer_heartbeat_interval_ms,
-                assignment=as_lists(member.owned) if full or not member.confirmed else None,
-            ),
+        return ConsumerHeartbeatAnswered(
+            member_id=member.member_id,
+            member_epoch=member.epoch,
+            heartbeat_interval_ms=self.settings.consumer_heartbeat_interval_ms,
+            assignment=as_lists(member.owned) if full or not member.confirmed else None,
         )
 
-    def _join(
-        self, request: ConsumerHeartbeat, now: Now, fresh_id: str, step: Step
-    ) -> ConsumerMember | ConsumerHeartbeatAnswered:
+    def _join(self, request: ConsumerHeartbeat, fresh_id: str, step: Step) -> ConsumerMember:
         member_id = request.member_id or fresh_id
         if request.instance_id is not None:
             holder = self.static.get(request.instance_id)
@@ -139,17 +115,15 @@ class ConsumerGroup:
                 old = self.members[holder]
                 # A static member of the classic protocol never says that it leaves.
                 if not old.left and not old.classic:
-                    return ConsumerHeartbeatAnswered(
-                        code=errors.UnreleasedInstanceIdError.code,
-                        reason=f"instance id {request.instance_id} belongs to member {holder}, which has not left",
+                    raise errors.UnreleasedInstanceIdError(
+                        f"instance id {request.instance_id} belongs to member {holder}, which has not left"
                     )
                 return self.replace_static(old, member_id, step)
         member = self.members.get(member_id)
         if member is None:
             if len(self.members) >= self.settings.consumer_max_size:
-                return ConsumerHeartbeatAnswered(
-                    code=errors.GroupMaxSizeReachedError.code,
-                    reason=f"the group has {len(self.members)} members, and may not have more",
+                raise errors.GroupMaxSizeReachedError(
+                    f"the group has {len(self.members)} members, and may not have more"
                 )
             member = ConsumerMember(member_id=member_id, client_id=request.client_id, client_host=request.client_host)
             member.instance_id = request.instance_id
@@ -178,17 +152,12 @@ class ConsumerGroup:
         self.static[old.instance_id] = member_id
         return member
 
-    def _check(self, request: ConsumerHeartbeat) -> ConsumerMember | ConsumerHeartbeatAnswered:
+    def _check(self, request: ConsumerHeartbeat) -> ConsumerMember:
         member = self.members.get(request.member_id)
         if member is None or member.left or member.classic:
-            return ConsumerHeartbeatAnswered(
-                code=errors.UnknownMemberIdError.code, reason=f"{request.member_id} is not a member of {self.group}"
-            )
+            raise errors.UnknownMemberIdError(f"{request.member_id} is not a member of {self.group}")
         if request.instance_id is not None and self.static.get(request.instance_id) != request.member_id:
-            return ConsumerHeartbeatAnswered(
-                code=errors.FencedInstanceIdError.code,
-                reason=f"instance id {request.instance_id} belongs to another member",
-            )
+            raise errors.FencedInstanceIdError(f"instance id {request.instance_id} belongs to another member")
         if request.member_epoch == member.epoch:
             return member
         # The member lost the answer that raised its epoch: it may repeat its request with the partitions it had then.
@@ -197,35 +166,26 @@ class ConsumerGroup:
         ):
             member.confirmed = False
             return member
-        return ConsumerHeartbeatAnswered(
-            code=errors.FencedMemberEpochError.code,
-            reason=f"the request has member epoch {request.member_epoch}, but the member has {member.epoch}",
+        raise errors.FencedMemberEpochError(
+            f"the request has member epoch {request.member_epoch}, but the member has {member.epoch}"
         )
 
-    def _leave(
-        self, token: Token, request: ConsumerHeartbeat, known: Mapping[str, tuple[str, int]], now: Now, step: Step
-    ) -> None:
+    def _leave(self, request: ConsumerHeartbeat, known: Known, now: Now, step: Step) -> ConsumerHeartbeatAnswered:
         member_id = request.member_id
         if request.instance_id is not None:
             member_id = self.static.get(request.instance_id, "")
             if member_id and member_id != request.member_id:
-                code = errors.FencedInstanceIdError.code
-                step.reply(
-                    token, ConsumerHeartbeatAnswered(code=code, reason="the instance id belongs to another member")
-                )
-                return
+                raise errors.FencedInstanceIdError("the instance id belongs to another member")
         member = self.members.get(member_id)
         if member is None:
-            code = errors.UnknownMemberIdError.code
-            step.reply(token, ConsumerHeartbeatAnswered(code=code, reason=f"{request.member_id} is not a member"))
-            return
+            raise errors.UnknownMemberIdError(f"{request.member_id} is not a member")
         if request.member_epoch == LEAVE_STATIC:
             member.left = True
             self.save(member, step)
         else:
             self.remove(member, now, step)
             self.shrunk(known, now, step)
-        step.reply(token, ConsumerHeartbeatAnswered(member_id=member.member_id, member_epoch=request.member_epoch))
+        return ConsumerHeartbeatAnswered(member_id=member.member_id, member_epoch=request.member_epoch)
 
     def remove(self, member: ConsumerMember, now: Now, step: Step) -> None:
         """Remove a member. The caller must call ``shrunk`` afterwards."""
@@ -255,11 +215,11 @@ class ConsumerGroup:
 
     # Target and reconciliation ----------------------------------------------------------------------------------------
 
-    def refresh(self, known: Mapping[str, tuple[str, int]], now: Now, step: Step) -> None:
+    def refresh(self, known: Known, now: Now, step: Step) -> None:
         """Raise the group epoch and compute a new target, because members or their subscriptions have changed."""
         self._aim(self._wanted(known), known, now, step)
 
-    def shrunk(self, known: Mapping[str, tuple[str, int]], now: Now, step: Step) -> None:
+    def shrunk(self, known: Known, now: Now, step: Step) -> None:
         """Compute a new target after members were removed.
 
         A group that is about to become a classic one keeps its epoch, which its members know.
@@ -267,11 +227,11 @@ class ConsumerGroup:
         if not self.only_classic:
             self.refresh(known, now, step)
 
-    def _wanted(self, known: Mapping[str, tuple[str, int]]) -> dict[str, set[str]]:
+    def _wanted(self, known: Known) -> dict[str, set[str]]:
         self.patterns.keep(m.subscribed_regex for m in self.members.values() if m.subscribed_regex)
         return {m.member_id: self._subscription(m, known) for m in self.members.values()}
 
-    def _aim(self, wanted: Mapping[str, set[str]], known: Mapping[str, tuple[str, int]], now: Now, step: Step) -> None:
+    def _aim(self, wanted: Mapping[str, set[str]], known: Known, now: Now, step: Step) -> None:
         self.topics = {name: known[name] for names in wanted.values() for name in names}
         self.group_epoch += 1
         self.assignor = self._elect_assignor()
@@ -283,7 +243,7 @@ class ConsumerGroup:
         self.assignment_epoch = self.group_epoch
         step.records.append(GroupRecord(GroupKey(self.group), self._value(now)))
 
-    def topics_changed(self, known: Mapping[str, tuple[str, int]], now: Now, step: Step) -> None:
+    def topics_changed(self, known: Known, now: Now, step: Step) -> None:
         """Compute a new target if topics of this group were created, deleted, given more partitions or denied."""
         if not self.members:
             return
@@ -297,7 +257,7 @@ class ConsumerGroup:
         names = {topic_id: name for name, (topic_id, _) in self.topics.items()}
         return any(names.get(partition[0]) not in wanted[m] for m in wanted for partition in self.targets.get(m, ()))
 
-    def _subscription(self, member: ConsumerMember, known: Mapping[str, tuple[str, int]]) -> set[str]:
+    def _subscription(self, member: ConsumerMember, known: Known) -> set[str]:
         names = {name for name in member.subscribed_topics if name in known}
         if member.subscribed_regex:
             names |= self._visible(member, self.patterns.matching(member.subscribed_regex, known))
@@ -313,10 +273,7 @@ class ConsumerGroup:
         return frozenset(name for name in names if may_describe(member.principal, host, name))
 
     def _elect_assignor(self) -> str:
-        votes: dict[str, int] = {}
-        for member in self.members.values():
-            if member.assignor is not None:
-                votes[member.assignor] = votes.get(member.assignor, 0) + 1
+        votes = Counter(member.assignor for member in self.members.values() if member.assignor is not None)
         return max(sorted(votes), key=lambda name: votes[name]) if votes else DEFAULT
 
     def _reconcile(self, member: ConsumerMember, reported: list[TopicPartitions] | None, now: Now) -> None:
@@ -384,7 +341,7 @@ class ConsumerGroup:
         """Have ``elapsed`` called at this time at the latest."""
         self.deadline = min(self.deadline, when)
 
-    def elapsed(self, known: Mapping[str, tuple[str, int]], now: Now, step: Step) -> None:
+    def elapsed(self, known: Known, now: Now, step: Step) -> None:
         """Remove members whose session has lapsed, and those that did not give up partitions in time."""
         if now.mono < self.deadline:
             return
@@ -478,30 +435,29 @@ class ConsumerGroup:
         )
 
 
-def refusal(request: ConsumerHeartbeat) -> tuple[int, str] | None:
-    """The error code and reason for a heartbeat that no group could accept; None for all others."""
-    invalid = errors.InvalidRequestError.code
+def check_heartbeat(request: ConsumerHeartbeat) -> None:
+    """Raises ``KafkaError`` for a heartbeat that no group could accept."""
     if request.member_epoch < LEAVE_STATIC:
-        return invalid, f"member epoch {request.member_epoch} is not valid"
+        raise errors.InvalidRequestError(f"member epoch {request.member_epoch} is not valid")
     if request.member_epoch == LEAVE_STATIC and request.instance_id is None:
-        return invalid, "only a member with an instance id can leave temporarily"
+        raise errors.InvalidRequestError("only a member with an instance id can leave temporarily")
     if request.member_epoch == JOIN:
         if request.rebalance_timeout_ms == -1:
-            return invalid, "a joining member must give its rebalance timeout"
+            raise errors.InvalidRequestError("a joining member must give its rebalance timeout")
         if request.owned is None or any(t.partitions for t in request.owned):
-            return invalid, "a joining member must give an empty list of owned partitions"
+            raise errors.InvalidRequestError("a joining member must give an empty list of owned partitions")
         if request.subscribed_topics is None and request.subscribed_regex is None:
-            return invalid, "a joining member must list its topics; the list may be empty"
+            raise errors.InvalidRequestError("a joining member must list its topics; the list may be empty")
     elif not request.member_id:
-        return invalid, "a member that has joined must give its member id"
+        raise errors.InvalidRequestError("a member that has joined must give its member id")
     if request.assignor is not None and request.assignor not in ASSIGNORS:
-        return (
-            errors.UnsupportedAssignorError.code,
-            f"assignor {request.assignor} is not known; the assignors are {', '.join(sorted(ASSIGNORS))}",
+        raise errors.UnsupportedAssignorError(
+            f"assignor {request.assignor} is not known; the assignors are {', '.join(sorted(ASSIGNORS))}"
         )
     if request.subscribed_regex:
         try:
             compiled(request.subscribed_regex)
         except ValueError as error:
-            return errors.InvalidRegularExpressionError.code, f"pattern {request.subscribed_regex[:200]!r}: {error}"
-    return None
+            raise errors.InvalidRegularExpressionError(
+                f"pattern {request.subscribed_regex[:200]!r}: {error}"
+            ) from error

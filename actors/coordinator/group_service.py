@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
 
 from logeion.log.steps import Steps, aside
@@ -25,7 +25,7 @@ from ..runtime.system import System
 from ..storage.state_log import STEP_RECORDS, StateWriter
 from .machine import MANY, GroupMachine, Request
 from .records import ConsumerValue, GroupRecord, MemberValue, OffsetKey, OffsetValue
-from .step import Now, Step, Token
+from .step import Known, Now, Step, Token
 from .stored import GroupStore
 
 # The most requests that wait while a thread decides an earlier one.
@@ -123,13 +123,13 @@ class GroupService(Component):
             self._touched = -math.inf
             self._look_idle()
 
-    def topics_changed(self, newest: Callable[[], Mapping[str, tuple[str, int]]]) -> None:
+    def topics_changed(self, newest: Callable[[], Known]) -> None:
         """Take over the topics that ``newest`` returns when the earlier decisions are made."""
         if not self._topics_due:
             self._topics_due = True
             self._deciding.add(self._take_topics(newest))
 
-    def _take_topics(self, newest: Callable[[], Mapping[str, tuple[str, int]]]) -> Steps[None]:
+    def _take_topics(self, newest: Callable[[], Known]) -> Steps[None]:
         self._topics_due = False
         topics = newest()
         yield from self.machine.match_ahead(topics)

@@ -11,15 +11,17 @@ import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import assert_never
 
+from msgspec.structs import replace
+
 from logeion.wire import errors
 
 from .. import messages as m
 from ..rules.topic_patterns import Patterns
 from ..settings.config import GroupsSection
-from . import classic_members, migration
-from .classic import ClassicGroup
+from . import classic_members, consumer, migration
+from .classic import INCONSISTENT, UNKNOWN_MEMBER, ClassicGroup
 from .classic import State as ClassicState
-from .consumer import JOIN, ConsumerGroup, MayDescribe, refusal
+from .consumer import JOIN, ConsumerGroup, MayDescribe
 from .offsets import Offsets
 from .records import (
     ClassicValue,
@@ -33,7 +35,7 @@ from .records import (
     ShareValue,
 )
 from .share import SHARE, ShareGroup, check_heartbeat
-from .step import Now, PendingRecords, Step, Token, settings_for
+from .step import Known, Now, PendingRecords, Step, Token, settings_for
 
 Request = (
     m.JoinGroup
@@ -67,7 +69,7 @@ class GroupMachine:
         self.settings: GroupsSection = settings
         self.membership: ClassicGroup | ConsumerGroup | ShareGroup | None = None
         self.offsets: Offsets = Offsets(group, settings)
-        self.topics: Mapping[str, tuple[str, int]] = {}
+        self.topics: Known = {}
         """Name to (id, partitions) of every topic, from the metadata image; ``topics_changed`` replaces it."""
         self.partitions: int = 0
         """How many partitions the cluster has."""
@@ -114,47 +116,56 @@ class GroupMachine:
     def handle(self, token: Token, request: Request, now: Now, fresh_id: str) -> Step:
         """Handle one request. ``fresh_id`` is an unused member id, in case the request needs one."""
         step = Step()
-        match request:
-            case m.JoinGroup():
-                self._join(token, request, now, fresh_id, step)
-            case m.ConsumerHeartbeat():
-                self._consumer_heartbeat(token, request, now, fresh_id, step)
-            case m.ShareHeartbeat():
-                step.reply(token, self._share_heartbeat(request, now, step))
-            case m.ChangeShareTopics():
-                step.reply(token, m.GroupAnswered(code=self._change_share_topics(request, step)))
-            case m.SyncGroup():
-                match self.membership:
-                    case ClassicGroup() as classic:
-                        classic.sync(token, request, now, step)
-                    case ConsumerGroup() as consumer:
-                        classic_members.sync(consumer, token, request, now, step)
-                    case _:
-                        step.reply(token, m.GroupSynced(code=errors.UnknownMemberIdError.code))
-            case m.HeartbeatGroup():
-                match self.membership:
-                    case ClassicGroup() as classic:
-                        classic.heartbeat(token, request, now, step)
-                    case ConsumerGroup() as consumer:
-                        classic_members.heartbeat(consumer, token, request, now, step)
-                    case _:
-                        step.reply(token, m.GroupAnswered(code=errors.UnknownMemberIdError.code))
-            case m.LeaveGroup():
-                self._leave(token, request, now, step)
-            case m.CommitOffsets():
-                self._commit(token, request, now, step)
-            case m.FetchOffsets():
-                step.reply(token, self.fetch(request))
-            case m.DescribeGroup():
-                step.reply(token, self.describe())
-            case m.DeleteGroup():
-                self._delete(token, step)
-            case m.DeleteOffsets():
-                self._delete_offsets(token, request, step)
-            case _:
-                assert_never(request)
+        if (answer := self._decide(token, request, now, fresh_id, step)) is not None:
+            step.reply(token, answer)
         self._give_back(now, step)
         return step
+
+    def _decide(self, token: Token, request: Request, now: Now, fresh_id: str, step: Step) -> m.Message | None:
+        """The answer. None if a classic group has taken the token, because it may have to park the request."""
+        group = self.membership
+        match request:
+            case m.JoinGroup():
+                return self._join(token, request, now, fresh_id, step)
+            case m.ConsumerHeartbeat() | m.ShareHeartbeat():
+                try:
+                    if isinstance(request, m.ShareHeartbeat):
+                        return self._share_heartbeat(request, now, step)
+                    return self._consumer_heartbeat(request, now, fresh_id, step)
+                except errors.KafkaError as error:
+                    return m.ConsumerHeartbeatAnswered(code=error.code, reason=str(error))
+            case m.ChangeShareTopics():
+                return m.GroupAnswered(code=self._change_share_topics(request, step))
+            case m.SyncGroup():
+                if isinstance(group, ClassicGroup):
+                    group.sync(token, request, now, step)
+                    return None
+                if isinstance(group, ConsumerGroup):
+                    return classic_members.sync(group, request, now)
+                return m.GroupSynced(code=UNKNOWN_MEMBER)
+            case m.HeartbeatGroup():
+                if isinstance(group, ConsumerGroup):
+                    return m.GroupAnswered(code=classic_members.heartbeat(group, request, now))
+                code = group.heartbeat(request, now) if isinstance(group, ClassicGroup) else UNKNOWN_MEMBER
+                return m.GroupAnswered(code=code)
+            case m.LeaveGroup():
+                if isinstance(group, ClassicGroup):
+                    return group.leave(request, now, step)
+                if isinstance(group, ConsumerGroup):
+                    return classic_members.leave(group, request, self.topics, now, step)
+                return m.GroupLeft(members=[replace(member, code=UNKNOWN_MEMBER) for member in request.members])
+            case m.CommitOffsets():
+                return self._commit(token, request, now, step)
+            case m.FetchOffsets():
+                return self.fetch(request)
+            case m.DescribeGroup():
+                return self.describe()
+            case m.DeleteGroup():
+                return m.GroupAnswered(code=self._delete(step))
+            case m.DeleteOffsets():
+                return self._delete_offsets(request, step)
+            case _:
+                assert_never(request)
 
     def elapsed(self, now: Now) -> Step:
         """Do what is due by the clock."""
@@ -179,7 +190,7 @@ class GroupMachine:
         """Drop the positions in these topics, which were deleted."""
         return Step(records=self.offsets.drop(self.offsets.of_topics(topic_ids)))
 
-    def topics_changed(self, topics: Mapping[str, tuple[str, int]], now: Now) -> Step:
+    def topics_changed(self, topics: Known, now: Now) -> Step:
         """Take over the topics of the newest metadata image. A classic group does not depend on them."""
         step = Step()
         self.topics = topics
@@ -259,20 +270,15 @@ class GroupMachine:
 
     # Requests -------------------------------------------------------------------------------------------------------
 
-    def _join(self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
+    def _join(self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step) -> m.GroupJoined | None:
         group = self.membership
         if isinstance(group, ShareGroup):
-            code = errors.InconsistentGroupProtocolError.code
-            step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
-            return
+            return m.GroupJoined(code=INCONSISTENT, member_id=request.member_id)
         if isinstance(group, ConsumerGroup) and group.members:
             if not self.migrates and not any(member.classic for member in group.members.values()):
-                code = errors.InconsistentGroupProtocolError.code
-                step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
-                return
+                return m.GroupJoined(code=INCONSISTENT, member_id=request.member_id)
             if not classic_members.takes_the_last_place(group, request):
-                classic_members.join(group, token, request, self.topics, now, fresh_id, step)
-                return
+                return classic_members.join(group, request, self.topics, now, fresh_id, step)
             group.remove(group.members[group.static[request.instance_id or ""]], now, step)
             self._give_back(now, step)
             assert not isinstance(self.membership, ShareGroup)
@@ -281,53 +287,39 @@ class GroupMachine:
             self.membership = group = migration.emptied(group, now, step)
         elif group is None:
             if request.member_id and request.instance_id is None:
-                code = errors.UnknownMemberIdError.code
-                step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
-                return
+                return m.GroupJoined(code=UNKNOWN_MEMBER, member_id=request.member_id)
             self.membership = group = ClassicGroup(self.group, self.settings)
         group.join(token, request, now, fresh_id, step)
+        return None
 
-    def _consumer_heartbeat(
-        self, token: Token, request: m.ConsumerHeartbeat, now: Now, fresh_id: str, step: Step
-    ) -> None:
-        refused = refusal(request)
-        if refused is not None:
-            step.reply(token, m.ConsumerHeartbeatAnswered(code=refused[0], reason=refused[1]))
-            return
+    def _consumer_heartbeat(self, request: m.ConsumerHeartbeat, now: Now, fresh_id: str, step: Step) -> m.Message:
+        consumer.check_heartbeat(request)
         group = self.membership
         if isinstance(group, ConsumerGroup):
-            group.heartbeat(token, request, self.topics, now, fresh_id, step)
-            return
+            return group.heartbeat(request, self.topics, now, fresh_id, step)
         if isinstance(group, ShareGroup):
-            reason = f"{self.group} is a share group: choose another group id"
-            step.reply(token, m.ConsumerHeartbeatAnswered(code=errors.GroupIdNotFoundError.code, reason=reason))
-            return
+            raise errors.GroupIdNotFoundError(f"{self.group} is a share group: choose another group id")
         if request.member_epoch != JOIN:
             # For a member that was expelled before the group became a classic one, GROUP_ID_NOT_FOUND would be fatal.
             # With UNKNOWN_MEMBER_ID it joins again, and the group becomes a consumer group. A member that leaves has
             # left already.
-            code = (errors.UnknownMemberIdError if request.member_epoch > JOIN else errors.GroupIdNotFoundError).code
-            step.reply(token, m.ConsumerHeartbeatAnswered(code=code, reason=f"{self.group} is not a consumer group"))
-            return
+            error = errors.UnknownMemberIdError if request.member_epoch > JOIN else errors.GroupIdNotFoundError
+            raise error(f"{self.group} is not a consumer group")
         if group is not None and group.state is not ClassicState.EMPTY:
-            self._take_along(group, token, request, now, fresh_id, step)
-            return
+            return self._take_along(group, request, now, fresh_id, step)
         fresh = self._consumer()
         fresh.group_epoch = fresh.assignment_epoch = group.generation if group is not None else 0
-        fresh.heartbeat(token, request, self.topics, now, fresh_id, step)
+        return fresh.heartbeat(request, self.topics, now, fresh_id, step)
 
-    def _share_heartbeat(self, request: m.ShareHeartbeat, now: Now, step: Step) -> m.ConsumerHeartbeatAnswered:
-        try:
-            check_heartbeat(request)
-            if not isinstance(self.membership, ShareGroup):
-                if self.exists:
-                    raise errors.GroupIdNotFoundError(f"{self.group} is not a share group: choose another group id")
-                if request.member_epoch != JOIN:
-                    # The group was deleted after it had expelled this member. With this error the member joins again.
-                    raise errors.UnknownMemberIdError(f"there is no group {self.group}")
-            return self._share().heartbeat(request, self.topics, now, step)
-        except errors.KafkaError as error:
-            return m.ConsumerHeartbeatAnswered(code=error.code, reason=str(error))
+    def _share_heartbeat(self, request: m.ShareHeartbeat, now: Now, step: Step) -> m.Message:
+        check_heartbeat(request)
+        if not isinstance(self.membership, ShareGroup):
+            if self.exists:
+                raise errors.GroupIdNotFoundError(f"{self.group} is not a share group: choose another group id")
+            if request.member_epoch != JOIN:
+                # The group was deleted after it had expelled this member. With this error the member joins again.
+                raise errors.UnknownMemberIdError(f"there is no group {self.group}")
+        return self._share().heartbeat(request, self.topics, now, step)
 
     def _change_share_topics(self, request: m.ChangeShareTopics, step: Step) -> int:
         if not isinstance(self.membership, ShareGroup) and (self.exists or not request.add):
@@ -339,8 +331,8 @@ class GroupMachine:
         return 0
 
     def _take_along(
-        self, classic: ClassicGroup, token: Token, request: m.ConsumerHeartbeat, now: Now, fresh_id: str, step: Step
-    ) -> None:
+        self, classic: ClassicGroup, request: m.ConsumerHeartbeat, now: Now, fresh_id: str, step: Step
+    ) -> m.Message:
         """Let the first member of the consumer protocol join a classic group that has members, and change its
         protocol."""
         try:
@@ -349,52 +341,39 @@ class GroupMachine:
             group = migration.upgraded(classic, self.topics, now, step)
         except ValueError as error:
             reason = f"{self.group} is a classic group and cannot become a consumer group now: {error}"
-            step.reply(token, m.ConsumerHeartbeatAnswered(code=errors.GroupIdNotFoundError.code, reason=reason))
-            return
-        self._become(group).heartbeat(token, request, self.topics, now, fresh_id, step)
-        for syncing in migration.syncing(classic):
-            step.reply(syncing, m.GroupSynced(code=errors.RebalanceInProgressError.code))
-        for joining, again in migration.joining(classic):
-            classic_members.join(group, joining, again, self.topics, now, "", step)
+            raise errors.GroupIdNotFoundError(reason) from error
+        self._become(group)
+        try:
+            return group.heartbeat(request, self.topics, now, fresh_id, step)
+        finally:
+            for syncing in migration.syncing(classic):
+                step.reply(syncing, m.GroupSynced(code=errors.RebalanceInProgressError.code))
+            for joining, again in migration.joining(classic):
+                step.reply(joining, classic_members.join(group, again, self.topics, now, "", step))
 
     def _give_back(self, now: Now, step: Step) -> None:
         """Make this a classic group, if its last member of the consumer protocol is gone."""
         if isinstance(self.membership, ConsumerGroup) and self.membership.only_classic:
             self.membership = migration.downgraded(self.membership, now, step)
 
-    def _leave(self, token: Token, request: m.LeaveGroup, now: Now, step: Step) -> None:
-        if isinstance(self.membership, ClassicGroup):
-            self.membership.leave(token, request, now, step)
-            return
-        if isinstance(self.membership, ConsumerGroup):
-            classic_members.leave(self.membership, token, request, self.topics, now, step)
-            return
-        unknown = errors.UnknownMemberIdError.code
-        members = [
-            m.LeavingMember(member_id=member.member_id, instance_id=member.instance_id, code=unknown)
-            for member in request.members
-        ]
-        step.reply(token, m.GroupLeft(members=members))
-
-    def _commit(self, token: Token, request: m.CommitOffsets, now: Now, step: Step) -> None:
+    def _commit(self, token: Token, request: m.CommitOffsets, now: Now, step: Step) -> m.OffsetsCommitted:
         transaction = request.transaction
         code = self._check_commit(request, now) if transaction is None else self._check_transactional(request)
         if code:
-            step.reply(token, m.OffsetsCommitted(code=code))
-            return
+            return m.OffsetsCommitted(code=code)
         records, codes = self.offsets.commit(request.offsets, now, pending=transaction is not None)
         if transaction is None:
             step.records += records
         elif records:
             step.pending = PendingRecords(token, transaction, records)
-        step.reply(token, m.OffsetsCommitted(codes=codes))
+        return m.OffsetsCommitted(codes=codes)
 
     def _check_commit(self, request: m.CommitOffsets, now: Now) -> int:
         match self.membership:
             case ClassicGroup() as classic:
                 return classic.check_commit(request.member_id, request.instance_id, request.generation, now)
-            case ConsumerGroup() as consumer:
-                return consumer.check_commit(request.member_id, request.generation, request.offsets)
+            case ConsumerGroup() as group:
+                return group.check_commit(request.member_id, request.generation, request.offsets)
             case ShareGroup():
                 return errors.GroupIdNotFoundError.code
         if request.generation < 0:
@@ -428,14 +407,13 @@ class GroupMachine:
             code = self.membership.check_member(request.member_id, request.member_epoch)
         return m.OffsetsFetched(code=code, offsets=[] if code else self.offsets.fetch(request.partitions))
 
-    def _delete(self, token: Token, step: Step) -> None:
+    def _delete(self, step: Step) -> int:
         if not self.exists:
-            step.reply(token, m.GroupAnswered(code=errors.GroupIdNotFoundError.code))
-        elif not self.idle:
-            step.reply(token, m.GroupAnswered(code=errors.NonEmptyGroupError.code))
-        else:
-            self._bury(step)
-            step.reply(token, m.GroupAnswered())
+            return errors.GroupIdNotFoundError.code
+        if not self.idle:
+            return errors.NonEmptyGroupError.code
+        self._bury(step)
+        return 0
 
     def _bury(self, step: Step) -> None:
         step.records += self.offsets.drop(self.offsets.newest)
@@ -445,16 +423,14 @@ class GroupMachine:
             step.records.append(GroupRecord(GroupKey(self.group), None))
         self.membership = None
 
-    def _delete_offsets(self, token: Token, request: m.DeleteOffsets, step: Step) -> None:
+    def _delete_offsets(self, request: m.DeleteOffsets, step: Step) -> m.OffsetsDeleted:
         if not self.exists or isinstance(self.membership, ShareGroup):
-            step.reply(token, m.OffsetsDeleted(code=errors.GroupIdNotFoundError.code))
-            return
+            return m.OffsetsDeleted(code=errors.GroupIdNotFoundError.code)
         subscribed: frozenset[str] | None = frozenset()
         group = self.membership
         if isinstance(group, ClassicGroup) and group.state is not ClassicState.EMPTY:
             if group.protocol_type != "consumer":
-                step.reply(token, m.OffsetsDeleted(code=errors.NonEmptyGroupError.code))
-                return
+                return m.OffsetsDeleted(code=errors.NonEmptyGroupError.code)
             subscribed = group.subscribed()
         elif isinstance(group, ConsumerGroup):
             subscribed = group.subscribed() if group.members else frozenset()
@@ -462,7 +438,7 @@ class GroupMachine:
         codes = [in_use if subscribed is None or topic in subscribed else 0 for topic, _ in request.partitions]
         free = [p for p, code in zip(request.partitions, codes, strict=True) if not code]
         step.records += self.offsets.drop(free)
-        step.reply(token, m.OffsetsDeleted(codes=codes))
+        return m.OffsetsDeleted(codes=codes)
 
     def describe(self) -> m.GroupDescribed:
         """The group's description, with Kafka's states; an unknown group is Dead."""

@@ -7,8 +7,6 @@ both directions every member keeps what it holds until it has joined again, and 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from ..messages import JoinGroup
 from ..rules.consumer_protocol import (
     PROTOCOL_TYPE,
@@ -22,9 +20,7 @@ from .classic import ClassicGroup, ClassicMember
 from .consumer import ConsumerGroup
 from .members import ConsumerMember
 from .records import ClassicValue, GroupKey, GroupRecord, SavedMember
-from .step import Now, Step, Token
-
-Known = Mapping[str, tuple[str, int]]
+from .step import Known, Now, Step, Token
 
 
 def upgraded(classic: ClassicGroup, known: Known, now: Now, step: Step) -> ConsumerGroup:

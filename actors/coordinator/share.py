@@ -8,7 +8,7 @@ the partitions' leaders.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
@@ -18,11 +18,9 @@ from ..messages import ConsumerHeartbeatAnswered, DescribedMember, GroupDescribe
 from ..settings.config import GroupsSection
 from .consumer import JOIN, LEAVE
 from .records import GroupKey, GroupRecord, MemberKey, ShareMemberValue, ShareValue
-from .step import Now, Step
+from .step import Known, Now, Step
 
 SHARE, ASSIGNOR = "share", "all"
-
-Known = Mapping[str, tuple[str, int]]
 
 
 class ShareGroup:

@@ -13,6 +13,9 @@ from .records import GroupRecord
 Token = int
 """Identifies a request that waits for its answer. The shell chooses it; the machine only passes it back."""
 
+Known = Mapping[str, tuple[str, int]]
+"""The id and the number of partitions of each topic, by name."""
+
 
 class Now(msgspec.Struct, frozen=True, gc=False):
     """The two clocks: ``mono`` in seconds measures waits, ``wall_ms`` only labels records."""
