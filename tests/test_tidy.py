@@ -27,6 +27,7 @@ PRODUCT = ("actors", "client", "logeion")
 MAY_CATCH_ALL = re.compile(
     r"actors/(runtime/(shell|actor_process|actor_scope|shared_threads|turns)|tree/supervisor)\.py|logeion/cli/(main|node/up)\.py"
     r"|logeion/runner/process\.py"
+    r"|actors/gateway/port/authentication\.py"  # one client's handshake does not end the Gateway
     r"|actors/gateway/port/throttle\.py"  # passes every error on to the handler that it times
     r"|logeion/streams/(machine|cluster/tails)\.py"  # on_error decides about what a handler or a class raises
     r"|actors/mirror/(job|local)\.py"  # one mirror's failure does not end the others

@@ -149,5 +149,5 @@ class GatewayShell(Shell):
             usage=usage() if asked.own else None,
             failed_logins=clients.failed_logins,
             denials=access.denials if access else 0,
-            throttled=clients.throttled,
+            throttled=clients.limits.throttled,
         )

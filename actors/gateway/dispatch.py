@@ -34,8 +34,7 @@ from .groups.admin import consumer_group_describe, delete_groups, describe_group
 from .groups.membership import consumer_group_heartbeat, heartbeat, join_group, leave_group, sync_group
 from .groups.offsets import offset_commit, offset_delete, offset_fetch
 from .groups.routing import Groups
-from .port.clients import AsyncHandler, Clients, Direct
-from .port.connection import Exchange
+from .port.connection import AsyncHandler, Clients, Direct, Exchange
 from .port.reauthentication import sasl_authenticate, sasl_handshake
 from .port.telemetry import get_telemetry_subscriptions, push_telemetry
 from .port.versions import api_versions

@@ -11,7 +11,7 @@ from ..runtime.system import System
 from ..settings.config import Config
 from .dispatch import api_rows, served
 from .groups.routing import Groups
-from .port.clients import Clients
+from .port.connection import Clients
 from .queues.routing import Queues
 from .records.partitions import Partitions
 from .transactions.routing import Transactions

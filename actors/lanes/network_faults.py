@@ -11,15 +11,12 @@ import random
 import time
 from collections import deque
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from logeion.console.steering import Fault
 
 from ..messages import STEERING, AnyMessage, Hello
 from .stream import Frame
-
-if TYPE_CHECKING:
-    from .lane import Lane
 
 # A lane that is cut for this long closes, as a connection between hosts does.
 LOST_S = 2.0
@@ -27,6 +24,19 @@ LOST_S = 2.0
 HELD_MAX, MESSAGE_BYTES = 256 * 1024 * 1024, 512
 # TCP sends a lost packet again after this time, and doubles the time with each further loss.
 RESEND_S, RESENDS_MAX = 0.2, 6
+
+
+class Tapped(Protocol):
+    """A lane, as faults and traces see it."""
+
+    peer: Hello | None
+
+    @property
+    def owner(self) -> Hello: ...
+    @property
+    def closed(self) -> bool: ...
+    def close(self, reason: str) -> None: ...
+    def heard(self, number: int, message: AnyMessage, frame: Frame, released: bool) -> None: ...
 
 
 def is_spared(me: Hello, peer: Hello) -> bool:
@@ -86,9 +96,9 @@ class NetworkFaults:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.faults: Sequence[Fault] = ()
-        self.held: dict[Lane, deque[tuple[float, int, AnyMessage, bytearray]]] = {}
+        self.held: dict[Tapped, deque[tuple[float, int, AnyMessage, bytearray]]] = {}
         self._loop = loop
-        self._timers: dict[Lane, asyncio.TimerHandle] = {}
+        self._timers: dict[Tapped, asyncio.TimerHandle] = {}
         self._bytes = 0
 
     def change(self, faults: Sequence[Fault]) -> None:
@@ -97,7 +107,7 @@ class NetworkFaults:
         for lane in list(self.held):
             self._release(lane)
 
-    def holds(self, lane: Lane, number: int, message: AnyMessage, frame: Frame) -> bool:
+    def holds(self, lane: Tapped, number: int, message: AnyMessage, frame: Frame) -> bool:
         """Keep this message if it is delayed, and say whether it is."""
         stall = stall_s(self.faults, lane.owner, lane.peer, time.time() * 1000) if lane.peer is not None else 0.0
         if lane not in self.held and not stall and not self._delay_s(lane):
@@ -111,10 +121,10 @@ class NetworkFaults:
             self._release(lane)
         return True
 
-    def _delay_s(self, lane: Lane) -> float:
+    def _delay_s(self, lane: Tapped) -> float:
         return delay_s(self.faults, lane.owner, lane.peer) if lane.peer is not None else 0.0
 
-    def _release(self, lane: Lane) -> None:
+    def _release(self, lane: Tapped) -> None:
         if (timer := self._timers.pop(lane, None)) is not None:
             timer.cancel()
         queue, delay = self.held[lane], self._delay_s(lane)

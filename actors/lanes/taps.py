@@ -4,19 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from logeion.console.steering import Fault, Line
 from logeion.wire.buffers import Buffer
 
 from ..messages import STEERING, AnyMessage, AnySteeringMessage, Message
 from .frames import REQUEST_MAX
-from .network_faults import NetworkFaults
+from .network_faults import NetworkFaults, Tapped
 from .stream import Frame
 from .traces import Trace
-
-if TYPE_CHECKING:
-    from .lane import Lane
 
 # A trace ends when it was not read for this long.
 LEASE_S = 5.0
@@ -54,14 +51,14 @@ class Taps:
         self.network_faults = network_faults if faults else None
         self.on = bool(self.traces or self.network_faults)
 
-    def heard(self, lane: Lane, number: int, message: AnyMessage, frame: Frame, released: bool) -> bool:
+    def heard(self, lane: Tapped, number: int, message: AnyMessage, frame: Frame, released: bool) -> bool:
         """Whether the actor may have this message now."""
         if not released and self.network_faults is not None and self.network_faults.holds(lane, number, message, frame):
             return False
         self.note("in", lane, number, message, (frame.view,))
         return True
 
-    def note(self, kind: str, lane: Lane, number: int, message: Message, payload: Sequence[Buffer]) -> None:
+    def note(self, kind: str, lane: Tapped, number: int, message: Message, payload: Sequence[Buffer]) -> None:
         """Add the message to its actor's trace, if there is one."""
         me, peer = lane.owner, lane.peer
         trace = self.traces.get(me.actor)

@@ -50,7 +50,7 @@ class CoordinatorTopic:
 
     def _begin_creating(self) -> asyncio.Task[None]:
         if self._creating is None:
-            self._creating = self._cluster.loop.create_task(self._create())
+            self._creating = self._cluster.spawn(self._create())
         return self._creating
 
     async def _create(self) -> None:

@@ -26,10 +26,11 @@ from logeion.wire.codec import (
 )
 from logeion.wire.errors import LogeionError, WireError
 
+from ...component import Component
 from ...lanes.new_connection import NewConnection
 from ...lanes.tls import cause_of, listener_context
 from ...settings.listeners import ANONYMOUS, Listener
-from .clients import Clients
+from .connection import Clients
 from .identities import Identities
 from .sasl_session import AUTHENTICATE, HANDSHAKE, MESSAGE_MAX, REFUSAL_DELAY_S, SaslSession
 from .subjects import subject_of, user_of
@@ -181,7 +182,7 @@ class Applicant:
             await self.connection.write(len(answer).to_bytes(4) + answer)
 
 
-class Authentication:
+class Authentication(Component):
     """All applicants of a Gateway. Each ends in one call of ``on_admitted`` or of ``on_refused``.
 
     Raises ``ConfigError``.
@@ -190,6 +191,7 @@ class Authentication:
     def __init__(
         self, clients: Clients, on_admitted: Callable[[Applicant], None], on_refused: Callable[[Applicant], None]
     ) -> None:
+        super().__init__(clients.cluster.loop)
         self._clients, self._cluster = clients, clients.cluster
         self._identities = Identities(self._cluster.config)
         self._on_admitted, self._on_refused = on_admitted, on_refused
@@ -207,9 +209,17 @@ class Authentication:
             self._forget(oldest)
             task.cancel()
         applicant = Applicant(self._clients, self._identities, listener, sock, peer)
-        task = self._waiting.setdefault(peer[0], {})[applicant] = self._cluster.loop.create_task(applicant.prove())
+        task = self._waiting.setdefault(peer[0], {})[applicant] = self.spawn(self._prove(applicant))
         self._count += 1
         task.add_done_callback(partial(self._ended, applicant))
+
+    async def _prove(self, applicant: Applicant) -> bool:
+        try:
+            return await applicant.prove()
+        except Exception:
+            # An error in one client's handshake must not end the Gateway of all clients.
+            log.exception("the handshake with %s failed", applicant.peer[0])
+            return False
 
     def _forget(self, applicant: Applicant) -> None:
         mates = self._waiting.get(applicant.peer[0], {})
@@ -220,20 +230,14 @@ class Authentication:
 
     def _ended(self, applicant: Applicant, task: asyncio.Task[bool]) -> None:
         self._forget(applicant)
-        if not task.cancelled():
-            if task.exception() is not None:
-                # An error in one client's handshake must not end the Gateway of all clients.
-                log.error("the handshake with %s failed", applicant.peer[0], exc_info=task.exception())
-            elif task.result():
-                self._on_admitted(applicant)
-                return
-        applicant.connection.close()
-        self._on_refused(applicant)
+        if not task.cancelled() and task.result():
+            self._on_admitted(applicant)
+        else:
+            applicant.connection.close()
+            self._on_refused(applicant)
 
     def close(self) -> None:
         """End all handshakes."""
-        for mates in self._waiting.values():
-            for task in mates.values():
-                task.cancel()
+        self.cancel_tasks()
         self._identities.first_thread.shutdown(wait=False)
         self._identities.again_thread.shutdown(wait=False)

@@ -34,16 +34,18 @@ from logeion.wire.codec import (
 )
 from logeion.wire.errors import EncodeError, KafkaError, UnknownApiError, UnknownVersionError, WireError
 
-from ...lanes.kept_lane import raise_errors
 from ...lanes.stream import Frame, FrameError
 from ...lanes.taps import taps
+from ...lanes.tasks import spawn
 from ...runtime.cluster_view import ClusterView
 from ...runtime.rights import EVERYTHING, Rights
 from ...settings.listeners import ANONYMOUS, Listener
 from ..core.pace import SMALL, begin_pace, finished
 from .client_trace import trace_client
-from .clients import AsyncHandler, Clients, Direct
+from .load import Load
+from .node_limits import NodeLimits
 from .throttle import PRODUCE, Throttle
+from .turn_end import Responder, TurnEnd
 from .wrong_protocol import recognise
 
 if TYPE_CHECKING:
@@ -144,7 +146,42 @@ class Exchange:
         self.connection.clients.load.less(self.size)
 
 
-class Connection:
+# async def handle(exchange, request) -> response body (the class that ``APIS`` names); None closes the connection. A
+# KafkaError that a handler raises closes the connection too, so handlers catch it where the response has a field for
+# the code.
+AsyncHandler = Callable[[Exchange, Any], Awaitable[Any]]
+
+
+class Direct:
+    """A handler without a task: ``call(exchange, request)`` ends in ``answer(body)`` or ``drop()``, now or later."""
+
+    def __init__(self, call: Callable[[Exchange, Any], object], in_steps: AsyncHandler) -> None:
+        self.call = call
+        # The same for a large request. The connection starts its next request when this has returned.
+        self.in_steps = in_steps
+
+
+class Clients:
+    """What the connections of a gateway share: the handlers, the limits of all clients together, and counters."""
+
+    def __init__(self, cluster: ClusterView) -> None:
+        self.cluster = cluster
+        # By API key; ``dispatch`` makes them.
+        self.handlers: dict[int, AsyncHandler | Direct] = {}
+        # Is called with each connection that has closed.
+        self.on_lost: Callable[[Connection], object] = lambda connection: None
+        self.turn_end: TurnEnd = TurnEnd(cluster.loop)
+        self.load: Load = Load()
+        self.limits: NodeLimits = NodeLimits(cluster)
+        self.failed_logins: dict[str, int] = {listener.label: 0 for listener in cluster.config.listeners.all()}
+
+    def close(self) -> None:
+        """Forget the work that waits for a later turn."""
+        self.turn_end.close()
+        self.limits.close()
+
+
+class Connection(Responder):
     """The connection of one client."""
 
     def __init__(
@@ -320,7 +357,7 @@ class Connection:
             self._throttle = None
             self._start(exchange, handler)
             return True
-        throttle = self._throttle = self._throttle or Throttle(self, self._proceed)
+        throttle = self._throttle = self._throttle or Throttle(self, self.clients.limits, self._proceed)
         if not throttle.admits(exchange.header):
             return False
         throttle.timed(self._start, exchange, handler)
@@ -448,8 +485,7 @@ class Connection:
             return True
         # Freeing a large request takes a step, and freeing its response another.
         exchange.request = None
-        self._encoding = self.cluster.loop.create_task(self._encode_rest(exchange.header, steps))
-        self._encoding.add_done_callback(raise_errors)
+        self._encoding = spawn(self.cluster.loop, self._encode_rest(exchange.header, steps))
         return False
 
     async def _encode_rest(self, header: RequestHeader, steps: Generator[None, None, None]) -> None:

@@ -13,6 +13,7 @@ from collections.abc import Callable
 import msgspec
 
 from ... import messages as m
+from ...component import Component
 from ...lanes.acceptor import Acceptor
 from ...lanes.lane import socket_path
 from ...lanes.new_connection import NewConnection
@@ -21,19 +22,17 @@ from ...runtime.cluster_view import ClusterView
 GREETING_MAX, GREETING_S = 8_192, 5.0
 
 
-class ConsolePort:
+class ConsolePort(Component):
     """Passes each connection to ``on_client``, once its user is known."""
 
     def __init__(self, cluster: ClusterView, on_client: Callable[[socket.socket, m.ConsoleClient], None]) -> None:
-        self._loop, self._on_client = cluster.loop, on_client
-        self._greeting: set[asyncio.Task[None]] = set()
+        super().__init__(cluster.loop)
+        self._on_client = on_client
         path = socket_path(cluster.data_dir / "run", m.CONSOLE)
         self._acceptor = Acceptor(cluster.loop, path, self._accept, tls=cluster.system.tls())
 
     def _accept(self, sock: socket.socket, target: str) -> None:
-        task = self._loop.create_task(self._greet(NewConnection(self._loop, sock)))
-        self._greeting.add(task)
-        task.add_done_callback(self._greeting.discard)
+        self.spawn(self._greet(NewConnection(self.loop, sock)))
 
     async def _greet(self, connection: NewConnection) -> None:
         try:
@@ -48,5 +47,4 @@ class ConsolePort:
     def close(self) -> None:
         """Accept nothing more."""
         self._acceptor.close()
-        for task in self._greeting:
-            task.cancel()
+        self.cancel_tasks()

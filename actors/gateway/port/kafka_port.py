@@ -7,6 +7,7 @@ import socket
 from functools import partial
 from typing import TYPE_CHECKING
 
+from ...component import Component
 from ...messages import ConsoleClient
 from ...runtime.log_limit import LogLimit
 from ...runtime.rights import EVERYTHING
@@ -14,8 +15,7 @@ from ...settings.config import show_address
 from ...settings.listeners import ANONYMOUS, Listener
 from ...settings.resources import ip_of, limits_by_address
 from ..core.open_files import file_shares
-from .clients import Clients
-from .connection import Connection
+from .connection import Clients, Connection
 from .node_limits import CONNECTIONS
 
 if TYPE_CHECKING:
@@ -32,10 +32,11 @@ SECURED_ACCEPTS = 4
 REST_S = 1.0
 
 
-class Port:
+class Port(Component):
     """Accepts connections, counts them, and ends the idle ones."""
 
     def __init__(self, clients: Clients, sockets: list[socket.socket]) -> None:
+        super().__init__(clients.cluster.loop)
         self._clients = clients
         self._cluster = cluster = clients.cluster
         self._limits = cluster.config.limits
@@ -55,7 +56,7 @@ class Port:
             self._listen(sock)
         self._idle_s = self._limits.idle_ms / 1000
         if self._idle_s:
-            self._sweeping = cluster.loop.call_later(self._idle_s / 4, self._sweep)
+            self._sweeping = self.after(self._idle_s / 4, self._sweep)
 
     @property
     def addresses(self) -> list[str]:
@@ -65,13 +66,13 @@ class Port:
 
     def refuse(self, seconds: float, reason: str) -> None:
         """End every connection, and close new ones for this time."""
-        self._refuses_until = self._cluster.loop.time() + seconds
+        self._refuses_until = self.loop.time() + seconds
         for connection in list(self.connections):
             connection.close(reason)
 
     def _listen(self, sock: socket.socket) -> None:
         if sock.fileno() >= 0:
-            self._cluster.loop.add_reader(sock.fileno(), self._accept, sock)
+            self.loop.add_reader(sock.fileno(), self._accept, sock)
 
     def _accept(self, listener: socket.socket) -> None:
         settings = self._cluster.config.listeners.at(listener.getsockname()[1])
@@ -82,8 +83,8 @@ class Port:
                 return
             except OSError as error:
                 log.error("cannot accept connections for %s s: %s", REST_S, error.strerror)
-                self._cluster.loop.remove_reader(listener.fileno())
-                self._cluster.loop.call_later(REST_S, self._listen, listener)
+                self.loop.remove_reader(listener.fileno())
+                self.after(REST_S, self._listen, listener)
                 return
             self._claim(settings, sock, (str(peer[0]), int(peer[1])))
 
@@ -95,7 +96,7 @@ class Port:
             most_each = limits_by_address(overrides).get(ip_of(host), most_each)
         if self._node.count(CONNECTIONS) >= most or self._node.count(host) >= most_each:
             self._too_many(sock, host)
-        elif self._cluster.loop.time() < self._refuses_until or self._lacks_files() or self._too_fast(host):
+        elif self.loop.time() < self._refuses_until or self._lacks_files() or self._too_fast(host):
             sock.close()
         else:
             self._held += 1
@@ -111,6 +112,7 @@ class Port:
 
     def _lacks_files(self) -> bool:
         """Whether a further connection would take a file that logs and connected clients may need."""
+        # The limit is read each time, because ``prlimit`` changes it while the process runs.
         shares = file_shares()
         if self._held < shares.connections:
             return False
@@ -161,7 +163,7 @@ class Port:
 
     def _too_fast(self, host: str) -> bool:
         """Count a new connection, and say whether its address is above the quota connection_creation_rate."""
-        if self._node.buckets.admits(self._cluster.image.security.quotas, host, self._cluster.loop.time()):
+        if self._node.buckets.admits(self._cluster.image.security.quotas, host, self.loop.time()):
             return False
         if self._log_limit.due(host, "too fast"):
             log.warning("connections from %s are refused: the address is above its connection_creation_rate", host)
@@ -184,15 +186,15 @@ class Port:
         self._node.add(host, -1)
 
     def _sweep(self) -> None:
-        self._sweeping = self._cluster.loop.call_later(self._idle_s / 4, self._sweep)
-        oldest = self._cluster.loop.time() - self._idle_s
+        self._sweeping = self.after(self._idle_s / 4, self._sweep)
+        oldest = self.loop.time() - self._idle_s
         for connection in [connection for connection in self.connections if connection.idle_since < oldest]:
             connection.close(f"idle for {self._idle_s:.0f} s")
 
     def close(self) -> None:
         """Stop listening and end every connection."""
         for sock in self._sockets:
-            self._cluster.loop.remove_reader(sock.fileno())
+            self.loop.remove_reader(sock.fileno())
             sock.close()
         if self._authentication is not None:
             self._authentication.close()

@@ -16,9 +16,9 @@ from functools import partial
 from pathlib import Path
 
 from ... import messages as m
-from ...lanes.kept_lane import KeptLane, raise_errors
+from ...component import Component, handles
+from ...lanes.kept_lane import KeptLane
 from ...lanes.lane import Lane, LaneError, LaneListener, socket_path
-from ...lanes.stream import Frame
 from ...runtime.cluster_view import ClusterView
 from .quotas import Buckets
 
@@ -38,13 +38,16 @@ Limits = dict[str, int]
 """The highest allowed value of some counts, by their names."""
 
 
-class NodeLimits:
+class NodeLimits(Component):
     """One Gateway's view of what all clients of the node use."""
 
     def __init__(self, cluster: ClusterView) -> None:
+        super().__init__(cluster.loop)
         self.buckets: Buckets = Buckets(self._note_taken)
+        # How often a connection of this Gateway has paused for a quota.
+        self.throttled: int = 0
         # Answers another Gateway's request to a share session; the queues set it.
-        self.continue_session: Callable[[m.ContinueShareSession], m.Message] | None = None
+        self.continue_session: Callable[[m.ContinueShareSession], m.Message]
         self._cluster = cluster
         self._own: dict[str, int] = {}
         self._others: dict[Lane, dict[str, int]] = {}
@@ -55,18 +58,22 @@ class NodeLimits:
         self._changed: dict[str, int] = {}
         self._taken: dict[m.BucketId, float] = {}
         self._claims: deque[tuple[Limits, Callable[[bool], object]]] = deque()
-        self._claiming: asyncio.Task[None] | None = None
+        self._deciding = False
         self._ends: list[KeptLane | LaneListener] = []
 
     async def join(self, number: int) -> None:
         """Connect this Gateway, counted from 1, to the others. Waits a short time for their first reports."""
-        loop, system = self._cluster.loop, self._cluster.system
+        system = self._cluster.system
         self._ends.append(system.listen(self._socket(number), self._opened))
         for lower in range(1, number):
-            dial = partial(system.dial, self._socket(lower))
             self._ends.append(
                 KeptLane(
-                    loop, dial, on_open=self._greet, on_message=self._heard, on_closed=self._lost, longest_s=DIAL_S
+                    self.loop,
+                    partial(system.dial, self._socket(lower)),
+                    on_open=self._greet,
+                    on_message=self.on_message,
+                    on_closed=self.on_lane_closed,
+                    longest_s=DIAL_S,
                 )
             )
         with contextlib.suppress(TimeoutError):
@@ -76,8 +83,7 @@ class NodeLimits:
         """Close the lanes, and refuse the claims that wait."""
         for end in self._ends:
             end.close()
-        if self._claiming is not None:
-            self._claiming.cancel()
+        self.cancel_tasks()
         while self._claims:
             self._claims.popleft()[1](False)
 
@@ -85,7 +91,7 @@ class NodeLimits:
 
     def count(self, name: str) -> int:
         """The node's count, as far as it is reported."""
-        # A lane may bring a report and close before ``KeptLane`` has taken it. Then ``_lost`` is not called.
+        # A lane may bring a report and close before ``KeptLane`` has taken it. Then ``on_lane_closed`` is not called.
         others = (counts.get(name, 0) for lane, counts in self._others.items() if not lane.closed)
         return self._own.get(name, 0) + sum(others)
 
@@ -95,7 +101,7 @@ class NodeLimits:
         _set(self._own, name, count)
         if self._others:
             if not self._changed:
-                self._cluster.loop.call_soon(self._report)
+                self.loop.call_soon(self._report)
             self._changed[name] = count
 
     def claim(self, limits: Limits, done: Callable[[bool], object]) -> None:
@@ -108,9 +114,9 @@ class NodeLimits:
             done(False)
         else:
             self._claims.append((limits, done))
-            if self._claiming is None:
-                self._claiming = self._cluster.loop.create_task(self._decide_claims())
-                self._claiming.add_done_callback(raise_errors)
+            if not self._deciding:
+                self._deciding = True
+                self.spawn(self._decide_claims())
 
     def _room(self, limits: Limits) -> int:
         return min(most - self.count(name) for name, most in limits.items())
@@ -131,7 +137,7 @@ class NodeLimits:
                     self._add_each(limits, -1)
             self._claims.popleft()
             done(granted)
-        self._claiming = None
+        self._deciding = False
 
     async def _ask(self, lane: Lane) -> None:
         """Wait until all that the other Gateway has counted by now is known here."""
@@ -145,13 +151,13 @@ class NodeLimits:
     def _note_taken(self, bucket: m.BucketId, seconds: float) -> None:
         if self._others:
             if not self._taken:
-                self._cluster.loop.call_later(REPORT_S, self._report)
+                self.after(REPORT_S, self._report)
             self._taken[bucket] = self._taken.get(bucket, 0.0) + seconds
 
     def _report(self) -> None:
         if not self._changed and not self._taken:
             return
-        report = m.LimitsUsed(counts=self._changed, taken=list(self._taken.items()), at=self._cluster.loop.time())
+        report = m.LimitsUsed(counts=self._changed, taken=list(self._taken.items()), at=self.loop.time())
         self._changed, self._taken = {}, {}
         for lane in list(self._others):
             if lane.congested:
@@ -159,13 +165,12 @@ class NodeLimits:
             else:
                 lane.tell(report)
 
-    def _heard(self, lane: Lane, request: int, report: m.AnyMessage, _frame: Frame) -> None:
-        if isinstance(report, m.ContinueShareSession) and self.continue_session is not None:
-            lane.reply(request, self.continue_session(report))
-            return
-        if not isinstance(report, m.LimitsUsed):
-            lane.close(f"a gateway does not expect {type(report).__name__}")
-            return
+    @handles(m.ContinueShareSession)
+    def _continue(self, lane: Lane, request: int, message: m.ContinueShareSession) -> m.Message:
+        return self.continue_session(message)
+
+    @handles(m.LimitsUsed)
+    def _heard(self, lane: Lane, request: int, report: m.LimitsUsed) -> None:
         counts = self._others.setdefault(lane, {})
         for name, count in report.counts.items():
             _set(counts, name, count)
@@ -193,7 +198,7 @@ class NodeLimits:
         return socket_path(self._cluster.data_dir / "run", f"limits-{number}")
 
     def _opened(self, lane: Lane) -> None:
-        lane.on_message, lane.on_closed = self._heard, self._lost
+        self.accept(lane)
         self._greet(lane)
 
     def _greet(self, lane: Lane) -> None:
@@ -201,9 +206,9 @@ class NodeLimits:
         self._report()
         if not lane.closed:
             self._others.setdefault(lane, {})
-            lane.tell(m.LimitsUsed(counts=dict(self._own), free_at=self.buckets.in_use(self._cluster.loop.time())))
+            lane.tell(m.LimitsUsed(counts=dict(self._own), free_at=self.buckets.in_use(self.loop.time())))
 
-    def _lost(self, lane: Lane, _reason: str) -> None:
+    def on_lane_closed(self, lane: Lane, reason: str) -> None:
         self._others.pop(lane, None)
         self._responsive.pop(lane, None)
 

@@ -9,8 +9,7 @@ from __future__ import annotations
 from logeion.wire import apis
 from logeion.wire.errors import IllegalSaslStateError
 
-from .clients import Clients
-from .connection import Exchange
+from .connection import Clients, Exchange
 
 
 async def sasl_handshake(

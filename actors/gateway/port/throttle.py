@@ -7,21 +7,18 @@ connection's first request under a quota waits for the debt of earlier connectio
 
 from __future__ import annotations
 
-import asyncio
 import struct
 import time
 import types
 from collections.abc import Awaitable, Callable, Generator
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from logeion.wire.apis import APIS
+from logeion.wire.codec import RequestHeader
 
+from ...runtime.cluster_view import ClusterView
+from .node_limits import NodeLimits
 from .quotas import BURST_S, FETCH_RATE, PRODUCE_RATE, REQUEST_TIME, Bucket
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from .connection import Connection
 
 PRODUCE, FETCH, METADATA, SHARE_FETCH = 0, 1, 3, 78
 _BYTE_RATES = {PRODUCE: PRODUCE_RATE, FETCH: FETCH_RATE, SHARE_FETCH: FETCH_RATE}
@@ -38,12 +35,24 @@ LOOK_S = 1.0
 LONGEST_S = 300.0
 
 
+class Throttled(Protocol):
+    """The connection."""
+
+    cluster: ClusterView
+    principal: str
+    closed: bool
+
+    def close(self, reason: str) -> None: ...
+
+
 class Throttle:
     """The quotas of one connection. ``resume`` is called when a pause ends."""
 
-    def __init__(self, connection: Connection, resume: Callable[[], None]) -> None:
+    def __init__(self, connection: Throttled, limits: NodeLimits, resume: Callable[[], None]) -> None:
+        # Whether the connection must neither read nor start a request.
+        self.paused: bool = False
         self._connection = connection
-        self._clients, self._cluster = connection.clients, connection.cluster
+        self._limits, self._cluster = limits, connection.cluster
         self._resume = resume
         self._client_id = ""
         # The buckets by quota, valid for one client and one version of the metadata.
@@ -51,13 +60,7 @@ class Throttle:
         self._valid_for: object = None
         # For each quota: the bucket that this connection used last, and until when the connection pauses for it.
         self._pauses: dict[str, tuple[Bucket, float]] = {}
-        self._timer: asyncio.TimerHandle | None = None
         self._cpu_s = 0.0
-
-    @property
-    def paused(self) -> bool:
-        """Whether the connection must neither read nor start a request."""
-        return self._timer is not None
 
     def admits(self, header: RequestHeader) -> bool:
         """Whether this request may start now."""
@@ -134,13 +137,13 @@ class Throttle:
             self._valid_for, self._buckets = now, {}
         if key not in self._buckets:
             quotas, user = image.security.quotas, principal.partition(":")[2]
-            self._buckets[key] = self._clients.limits.buckets.of_client(quotas, key, user, self._client_id)
+            self._buckets[key] = self._limits.buckets.of_client(quotas, key, user, self._client_id)
         return self._buckets[key]
 
     def _take(self, key: str, amount: float, longest_s: float = float("inf")) -> None:
         bucket = self._bucket(key)
         if bucket is not None:
-            self._clients.limits.buckets.take(bucket, amount, self._cluster.loop.time(), longest_s)
+            self._limits.buckets.take(bucket, amount, self._cluster.loop.time(), longest_s)
             self._pause(key, bucket)
 
     def _pause(self, key: str, bucket: Bucket) -> None:
@@ -148,9 +151,10 @@ class Throttle:
         # Each Gateway limits its own debt of request time, but the debts that several report add up.
         end = min(bucket.free_at, now + REQUEST_PAUSE_S) if key == REQUEST_TIME else bucket.free_at
         self._pauses[key] = bucket, end
-        if end > now and self._timer is None:
-            self._clients.throttled += 1
-            self._timer = self._cluster.loop.call_later(min(end - now, LOOK_S), self._look, now)
+        if end > now and not self.paused:
+            self.paused = True
+            self._limits.throttled += 1
+            self._cluster.after(min(end - now, LOOK_S), self._look, now)
 
     def _left_s(self) -> float:
         """The rest of the pause. A quota that was changed or removed has no pause."""
@@ -161,9 +165,9 @@ class Throttle:
         loop, left_s = self._cluster.loop, self._left_s()
         # The loop's timers count whole milliseconds.
         if left_s < 0.001 or self._connection.closed:
-            self._timer = None
+            self.paused = False
             self._resume()
         elif loop.time() - began > LONGEST_S:
             self._connection.close(f"above its quota for {LONGEST_S:.0f} s")
         else:
-            self._timer = loop.call_later(min(left_s, LOOK_S), self._look, began)
+            self._cluster.after(min(left_s, LOOK_S), self._look, began)

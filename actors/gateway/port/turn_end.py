@@ -7,11 +7,16 @@ request find the processor's caches cold.
 from __future__ import annotations
 
 import asyncio
+from abc import abstractmethod
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from .connection import Connection
+
+class Responder:
+    """A connection. This is a base class and no protocol, because compiled code then calls ``send`` directly."""
+
+    @abstractmethod
+    def send(self) -> None:
+        """Send the responses that are ready."""
 
 
 class TurnEnd:
@@ -21,7 +26,7 @@ class TurnEnd:
         self._loop = loop
         self._planned = False
         self._woken: list[Callable[[], None]] = []
-        self._answered: dict[Connection, None] = {}
+        self._answered: dict[Responder, None] = {}
 
     def retry(self, attempt: Callable[[], None]) -> None:
         """Make this attempt of a woken fetch. The rest of the turn may bring further records for it."""
@@ -29,7 +34,7 @@ class TurnEnd:
         if not self._planned:
             self._plan()
 
-    def send(self, connection: Connection) -> None:
+    def send(self, connection: Responder) -> None:
         """Have this connection send its responses."""
         self._answered[connection] = None
         if not self._planned:

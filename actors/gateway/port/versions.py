@@ -17,8 +17,7 @@ from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import InvalidRequestError
 
 from ...metadata.features import LOG_REPORTS, MIRROR_OPTIONS, STORE, kafkas
-from .clients import Clients
-from .connection import Exchange
+from .connection import Clients, Exchange
 
 # KIP-511: the first version in which a client names its software, and the pattern for the name and version.
 NAMED_SINCE = 3

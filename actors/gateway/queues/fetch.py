@@ -250,7 +250,7 @@ class FetchCall(ShareCall):
         if self._timer is not None:
             self._timer.cancel()
         # One millisecond later, so that rounding never wakes the fetch before its time.
-        self._timer = self._cluster.loop.call_at(until + 0.001, self.proceed)
+        self._timer = self._cluster.after(until + 0.001 - self._cluster.loop.time(), self.proceed)
 
     def _unregister(self) -> None:
         for link in self._waiting_at:

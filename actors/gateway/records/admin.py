@@ -79,7 +79,7 @@ async def delete_records(
                 places.release()
 
         await places.acquire()
-        timer = cluster.loop.call_later(patience_s, make_way)
+        timer = cluster.after(patience_s, make_way)
         try:
             return await trim(which)
         finally:

@@ -26,7 +26,7 @@ from logeion.wire.apis import (
 )
 from logeion.wire.buffers import FileRange
 
-from ...lanes.kept_lane import raise_errors
+from ...lanes.tasks import spawn
 from ...messages import Advanced, Traffic
 from ...metadata.image import Key, Topic
 from ...runtime.cluster_view import ClusterView
@@ -255,8 +255,7 @@ class FetchCall(WaitingFetch):
         self.attempt(final=final)
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
-        self._task = self.cluster.loop.create_task(work)
-        self._task.add_done_callback(raise_errors)
+        self._task = spawn(self.cluster.loop, work)
 
     def _park(self) -> None:
         if self._woken:

@@ -139,4 +139,4 @@ class FollowerReads:
             self._lanes.retire(key, reason)
             watched.source.close_files()
             watched.source.wake_all()
-            self._cluster.loop.call_later(AGAIN_S, self._watched.pop, key)
+            self._cluster.after(AGAIN_S, self._watched.pop, key)

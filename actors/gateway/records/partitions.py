@@ -159,7 +159,7 @@ class Partitions:
         if partition.leader == self.cluster.node:
             link.come_back()
         elif looks and any(part.sender is None for part in link.held_batches.unanswered()):
-            self.cluster.loop.call_later(DEPOSED_LOOK_S, self._settle, link, looks - 1)
+            self.cluster.after(DEPOSED_LOOK_S, self._settle, link, looks - 1)
         else:
             link.leave(partition)
 

@@ -115,7 +115,7 @@ async def produce_in_steps(partitions: Partitions, exchange: Exchange, request: 
             due += step_s
             if call.remaining > window and loop.time() < due:
                 progress.clear()
-                timer = loop.call_later(STUCK_S, progress.set)
+                timer = call.cluster.after(STUCK_S, progress.set)
                 await progress.wait()
                 timer.cancel()
                 if call.remaining > window:

@@ -38,11 +38,11 @@ class Outcomes:
         """Note a refused batch, so that later batches of its producer are refused too."""
         self.refusals.note(producer, sequence)
         if self._aging is None:
-            self._aging = self.cluster.loop.call_later(AGE_S, self._age)
+            self._aging = self.cluster.after(AGE_S, self._age)
 
     def _age(self) -> None:
         self.refusals.grow_older()
-        self._aging = self.cluster.loop.call_later(AGE_S, self._age) if len(self.refusals) else None
+        self._aging = self.cluster.after(AGE_S, self._age) if len(self.refusals) else None
 
     def close(self) -> None:
         """Cancel the timer."""

@@ -58,11 +58,9 @@ class Sources:
     def __init__(self, cluster: ClusterView) -> None:
         self.cluster: ClusterView = cluster
         shares = file_shares()
-        self.descriptors: Descriptors = Descriptors(
-            cluster.system.files, limit=shares.logs, later=cluster.loop.call_later
-        )
+        self.descriptors: Descriptors = Descriptors(cluster.system.files, limit=shares.logs, later=cluster.after)
         self.bell: BellReader = BellReader(cluster.system.files, cluster.data_dir / "run", cluster.system.chance)
-        self.tails: Tails = Tails(cluster.loop.call_later)
+        self.tails: Tails = Tails(cluster.after)
         self.remote: RemoteReads = RemoteReads(cluster.system, cluster.data_dir / "run")
         self.only_gateway: bool = cluster.config.node.gateways <= 1
         # The live sources, by their slots of the bell.
@@ -206,7 +204,7 @@ class Source:
                 return
             self._asking.append(done)
             if self._late is None:
-                self._late = self._cluster.loop.call_later(STATE_S, self.unreachable)
+                self._late = self._cluster.after(STATE_S, self.unreachable)
             link.need()
             return
 

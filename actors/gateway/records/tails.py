@@ -57,7 +57,7 @@ class Tail:
 
 
 class Tails:
-    """Keeps all tails of a gateway within their bounds. ``later`` is a loop's ``call_later``."""
+    """Keeps all tails of a gateway within their bounds. ``later`` is ``Component.after``."""
 
     def __init__(self, later: Callable[[float, Callable[[], None]], object]) -> None:
         self._later = later

@@ -145,7 +145,7 @@ class Transactions(CoordinatorTopic):
                 return
             error = as_kafka(reply, COORDINATOR)
             if error.retriable and until - loop.time() > 2 * AGAIN_S:
-                loop.call_later(AGAIN_S, self._enlist, message, done, until)
+                self._cluster.after(AGAIN_S, self._enlist, message, done, until)
                 return
             if isinstance(error, errors.ProducerFencedError):
                 error = errors.InvalidProducerEpochError(str(error))

@@ -96,6 +96,12 @@ class World:
     def loop(self) -> asyncio.AbstractEventLoop:
         return asyncio.get_running_loop()
 
+    def spawn(self, work):
+        return self.loop.create_task(work)
+
+    def after(self, seconds, callback, *arguments):
+        return self.loop.call_later(seconds, callback, *arguments)
+
     @property
     def shown(self) -> tuple[int, int]:
         """What Metadata responses depend on."""
