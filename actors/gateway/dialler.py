@@ -12,13 +12,12 @@ from logeion.log.steps import Steps
 
 from .. import messages as m
 from ..lanes.kept_lane import reach
-from ..lanes.lane import Lane, refuse, socket_path
+from ..lanes.lane import Lane, refuse
 from ..lanes.metadata_lane import MetadataLane, records_of
 from ..lanes.pool import LanePool
 from ..lanes.stream import Frame
 from ..metadata.image import Key, MetadataRecord, PartitionChanged
 from ..metadata.security import SecurityRecord
-from ..runtime.cluster_view import CONTROLLER_S
 from ..runtime.leader_lanes import Route, dial_leader
 from ..runtime.pacer import Line
 from .core.requests import PIECE
@@ -50,16 +49,8 @@ class Dialler:
     def start(self) -> None:
         """Dial the Controller; partitions follow when Node names them."""
         cluster = self._cluster
-        self._controller = MetadataLane(
-            cluster.loop,
-            partial(cluster.system.dial, socket_path(self._run_dir, "controller")),
-            image=lambda: cluster.image,
-            applied=lambda: max(cluster.applied, self._heard),
-            take=self._take,
-            on_open=cluster.controller_connected,
-            on_closed=lambda: cluster.controller_connected(None),
-            longest_s=CONTROLLER_S,
-            packed=True,
+        self._controller = cluster.subscribe(
+            self._run_dir, self._take, lambda: max(cluster.applied, self._heard), packed=True
         )
 
     def close(self) -> None:

@@ -17,6 +17,36 @@ from .new_connection import NewConnection
 
 log: logging.Logger = logging.getLogger(__name__)
 
+# The most connections accepted in one turn of the loop, so that many new ones do not hold up the existing ones.
+ACCEPTS = 64
+# The pause before new connections are accepted again after an error, such as too many open files.
+REST_S = 1.0
+
+
+def accept_tcp(
+    loop: asyncio.AbstractEventLoop,
+    listener: socket.socket,
+    on_connection: Callable[[socket.socket, tuple[str, int]], None],
+    most: int = ACCEPTS,
+) -> None:
+    """Pass on each new connection with its peer's address, at most ``most`` in one turn of the loop."""
+
+    def accept() -> None:
+        for _ in range(most):
+            try:
+                sock, peer = listener.accept()
+            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+                return
+            except OSError as error:
+                log.error("cannot accept connections for %s s: %s", REST_S, error.strerror)
+                loop.remove_reader(listener.fileno())
+                loop.call_later(REST_S, accept_tcp, loop, listener, on_connection, most)
+                return
+            on_connection(sock, (str(peer[0]), int(peer[1])))
+
+    if listener.fileno() >= 0:
+        loop.add_reader(listener.fileno(), accept)
+
 
 class Acceptor:
     """``<name>.sock`` and ``<name>.in``. Stale sockets there are replaced."""

@@ -27,6 +27,7 @@ from logeion.wire.errors import ConfigError
 from ..messages import LEADER_SOCKETS
 from ..settings.config import Config, show_address
 from . import handshake
+from .acceptor import accept_tcp
 from .cluster_tls import MARK, ClusterTls
 from .handover import connect_inbox, send_socket
 from .handshake import HandshakeError
@@ -53,8 +54,6 @@ HOLD_S = 1.5
 LOOK_S = 0.005
 FRESH_NS = 20_000_000
 HELD: bytes = LEADER_SOCKETS.encode()
-ACCEPTS = 64
-REST_S = 1.0
 COMPLAIN_S = 1.0
 SECRET_MIN, SECRET_MAX = 16, 4096
 NOT_ACCEPTED = "the peer did not accept our proof: is the secret the same? Is cluster.generation?"
@@ -127,7 +126,7 @@ class HostPort:
         self._unsaid = 0
         for sock in sockets:
             sock.setblocking(False)
-            self._listen(sock)
+            accept_tcp(loop, sock, self._accept)
 
     @property
     def addresses(self) -> list[tuple[str, int]]:
@@ -146,31 +145,17 @@ class HostPort:
             self._looking.cancel()
         self.thread.shutdown(wait=False)
 
-    def _listen(self, sock: socket.socket) -> None:
-        if sock.fileno() >= 0:
-            self.loop.add_reader(sock.fileno(), self._accept, sock)
-
-    def _accept(self, listener: socket.socket) -> None:
-        for _ in range(ACCEPTS):
-            try:
-                sock, peer = listener.accept()
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
-                return
-            except OSError as error:
-                log.error("cluster port accepts nothing for %s s: %s", REST_S, error.strerror)
-                self.loop.remove_reader(listener.fileno())
-                self.loop.call_later(REST_S, self._listen, listener)
-                return
-            host = str(peer[0])
-            mates = self._of_address.get(host, {})
-            if len(mates) >= STRANGERS_PER_ADDRESS:
-                next(iter(mates)).drop(f"more than {STRANGERS_PER_ADDRESS} unproved connections from this address")
-            elif len(self._strangers) >= STRANGERS_MAX:
-                next(iter(self._strangers)).drop(f"more than {STRANGERS_MAX} unproved connections")
-            arrival = _Arrival(self, sock, host, int(peer[1]))
-            self._strangers[arrival] = None
-            self._of_address.setdefault(host, {})[arrival] = None
-            arrival.begin()
+    def _accept(self, sock: socket.socket, peer: tuple[str, int]) -> None:
+        host, port = peer
+        mates = self._of_address.get(host, {})
+        if len(mates) >= STRANGERS_PER_ADDRESS:
+            next(iter(mates)).drop(f"more than {STRANGERS_PER_ADDRESS} unproved connections from this address")
+        elif len(self._strangers) >= STRANGERS_MAX:
+            next(iter(self._strangers)).drop(f"more than {STRANGERS_MAX} unproved connections")
+        arrival = _Arrival(self, sock, host, port)
+        self._strangers[arrival] = None
+        self._of_address.setdefault(host, {})[arrival] = None
+        arrival.begin()
 
     def proved(self, arrival: _Arrival) -> bool:
         """Note that this connection has proved itself. False if too many connections wait for their actors already."""

@@ -22,7 +22,7 @@ from .rights import Access
 from .system import System
 from .waiters import ANYTHING, Waiters
 
-# The longest pause between two attempts to dial the Controller.
+# The longest pause between two attempts to dial the Controller. It is short, because clients wait.
 CONTROLLER_S = 0.05
 
 
@@ -160,15 +160,22 @@ class ClusterView(Component):
             on_applied(message)
             self.changed()
 
+        return self.subscribe(run_dir, take, lambda: self.applied)
+
+    def subscribe(
+        self, run_dir: Path, take: Callable[[Committed], None], applied: Callable[[], int], *, packed: bool = False
+    ) -> MetadataLane:
+        """Keep this view's lane to the Controller. ``take`` must apply the records; see ``MetadataLane``."""
         return MetadataLane(
             self.loop,
             partial(self.system.dial, socket_path(run_dir, "controller")),
             image=lambda: self.image,
-            applied=lambda: self.applied,
+            applied=applied,
             take=take,
             on_open=self.controller_connected,
             on_closed=partial(self.controller_connected, None),
             longest_s=CONTROLLER_S,
+            packed=packed,
         )
 
     def controller_connected(self, lane: Lane | None) -> None:

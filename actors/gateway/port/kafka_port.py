@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ...component import Component
+from ...lanes.acceptor import ACCEPTS, accept_tcp
 from ...messages import ConsoleClient
 from ...runtime.log_limit import LogLimit
 from ...runtime.rights import EVERYTHING
@@ -23,13 +24,8 @@ if TYPE_CHECKING:
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# The most connections accepted in one turn of the loop, so that many new ones do not hold up the existing ones.
-ACCEPTS = 64
-# The same at a listener with handshakes, whose connections cost more.
+# The most connections accepted in one turn at a listener with handshakes, whose connections cost more.
 SECURED_ACCEPTS = 4
-
-# The pause before new connections are accepted again after an error, such as too many open files.
-REST_S = 1.0
 
 
 class Port(Component):
@@ -53,7 +49,9 @@ class Port(Component):
 
             self._authentication = authentication.Authentication(clients, self._admitted, self._left)
         for sock in sockets:
-            self._listen(sock)
+            listener = cluster.config.listeners.at(sock.getsockname()[1])
+            most = ACCEPTS if listener.protocol == "PLAINTEXT" else SECURED_ACCEPTS
+            accept_tcp(self.loop, sock, partial(self._claim, listener), most)
         self._idle_s = self._limits.idle_ms / 1000
         if self._idle_s:
             self._sweeping = self.after(self._idle_s / 4, self._sweep)
@@ -69,24 +67,6 @@ class Port(Component):
         self._refuses_until = self.loop.time() + seconds
         for connection in list(self.connections):
             connection.close(reason)
-
-    def _listen(self, sock: socket.socket) -> None:
-        if sock.fileno() >= 0:
-            self.loop.add_reader(sock.fileno(), self._accept, sock)
-
-    def _accept(self, listener: socket.socket) -> None:
-        settings = self._cluster.config.listeners.at(listener.getsockname()[1])
-        for _ in range(ACCEPTS if settings.protocol == "PLAINTEXT" else SECURED_ACCEPTS):
-            try:
-                sock, peer = listener.accept()
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
-                return
-            except OSError as error:
-                log.error("cannot accept connections for %s s: %s", REST_S, error.strerror)
-                self.loop.remove_reader(listener.fileno())
-                self.after(REST_S, self._listen, listener)
-                return
-            self._claim(settings, sock, (str(peer[0]), int(peer[1])))
 
     def _claim(self, listener: Listener, sock: socket.socket, peer: tuple[str, int]) -> None:
         host = peer[0]

@@ -34,8 +34,8 @@ class Forwarder(Protocol):
     cluster: ClusterView
     key: Key
 
-    def reached(self, forward: Forward, epoch: int) -> None: ...
-    def unreached(self, forward: Forward) -> None: ...
+    def reached(self, node: int) -> None: ...
+    def unreached(self) -> None: ...
     def verify(self, lane: Lane, request: int, message: VerifyTransaction) -> None: ...
 
 
@@ -46,6 +46,8 @@ class Forward:
         self.node: int = leader.node
         self.epoch = epoch
         self.lane: Lane | None = None
+        # The epoch of the leader on that lane, which may be later than ``epoch``.
+        self.peer_epoch: int = -1
         self._link = link
         self._address = (leader.cluster_host, leader.cluster_port)
         self._pool: LanePool[Route] = LanePool(
@@ -65,8 +67,8 @@ class Forward:
 
     def _opened(self, route: Route, lane: Lane) -> None:
         assert lane.peer is not None and lane.peer.epoch is not None
-        self.lane = lane
-        self._link.reached(self, lane.peer.epoch)
+        self.lane, self.peer_epoch = lane, lane.peer.epoch
+        self._link.reached(self.node)
 
     def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if isinstance(message, VerifyTransaction):
@@ -78,7 +80,7 @@ class Forward:
         log.info("the lane to %s on node %d closed", self._link.key, self.node)
         self.lane = None
         self._pool.need(route)
-        self._link.unreached(self)
+        self._link.unreached()
 
     def close(self) -> None:
         """Stop forwarding, and close the lane."""

@@ -53,7 +53,6 @@ class Link(LeaderLane):
         self.source: Source = Source(self, view, sources)
         self.held_batches: HeldBatches[Part] = HeldBatches()
         self._forward: Forward | None = None
-        self._forward_epoch = -1
         self._probe: Watch | None = None
         # The leader's request to hold batches because it moves; 0 again once the next leader serves.
         self._moving = 0
@@ -130,23 +129,19 @@ class Link(LeaderLane):
         if self.away:
             self.away = False
             self._end_forward()
-            self.held_batches.lost(self.cluster.now_ms())
-            self._timers.holds(self, self.held_batches.next_deadline)
+            self.unreached()
 
-    def reached(self, forward: Forward, epoch: int) -> None:
+    def reached(self, node: int) -> None:
         """The lane to the leader on the other host is open: send all held batches, in order."""
-        if forward is self._forward:
-            self._forward_epoch = epoch
-            again = self.held_batches.serving()
-            log.info("%d held batches of %s-%d go to node %d", len(again), *self.key, forward.node)
-            self._send_again(again)
-            self._end_if_empty()
+        again = self.held_batches.serving()
+        log.info("%d held batches of %s-%d go to node %d", len(again), *self.key, node)
+        self._send_again(again)
+        self._end_if_empty()
 
-    def unreached(self, forward: Forward) -> None:
-        """The lane to the leader on the other host closed: hold the batches again that it has not answered."""
-        if forward is self._forward:
-            self.held_batches.lost(self.cluster.now_ms())
-            self._timers.holds(self, self.held_batches.next_deadline)
+    def unreached(self) -> None:
+        """The lane to the new leader is gone: hold the batches again that it has not answered."""
+        self.held_batches.lost(self.cluster.now_ms())
+        self._timers.holds(self, self.held_batches.next_deadline)
 
     def close(self) -> None:
         """The gateway ends."""
@@ -238,7 +233,7 @@ class Link(LeaderLane):
     def _send(self, held: Held[Part]) -> None:
         lane, epoch = self.lane, self.epoch
         if self._forward is not None:
-            lane, epoch = self._forward.lane, self._forward_epoch
+            lane, epoch = self._forward.lane, self._forward.peer_epoch
         if lane is None:
             return  # it closed while an earlier batch was sent, and ``disconnected`` has dealt with all of them
         part = held.work
