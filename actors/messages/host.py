@@ -78,7 +78,7 @@ class InjectActorFault(Message, frozen=True, kw_only=True, tag="Disturb"):
 
     ``kill`` ends the actor as SIGKILL ends a process, ``pause`` stops it as SIGSTOP does, ``resume`` lets it go on.
     ``restart`` ends the actor cleanly, ``crash`` by an exception. ``disconnect`` closes the actor's connections.
-    ``move`` has a leader start again in another worker; Node also asks for that by itself. The answer is Done.
+    ``move`` has a leader start again in another worker, as ``MoveLeader`` does. The answer is Done.
     """
 
     actor: str

@@ -31,6 +31,13 @@ class StopActor(Message, frozen=True, kw_only=True):
     force: bool = False
 
 
+class MoveLeader(Message, frozen=True, kw_only=True):
+    """Node to worker: have this leader end without an error for clients, so that it can start in another worker."""
+
+    actor: str
+    incarnation: int
+
+
 class KeepActors(Message, frozen=True, kw_only=True):
     """Node to Supervisor: of the kinds that run only while they are needed, keep these running, and end the others."""
 
@@ -93,5 +100,13 @@ class WorkerBusy(Message, frozen=True, kw_only=True):
 
 
 AnyProcessMessage = (
-    WorkerBusy | StartActor | StopActor | KeepActors | ListActors | ActorsListed | ActorStarted | ActorExited
+    WorkerBusy
+    | StartActor
+    | StopActor
+    | MoveLeader
+    | KeepActors
+    | ListActors
+    | ActorsListed
+    | ActorStarted
+    | ActorExited
 )

@@ -47,13 +47,13 @@ from .machine.leaders import find_leader
 from .machine.local import LEADER
 from .machine.machine import NodeMachine
 from .machine.workers import KIND as WORKER
-from .machine.workers import WORKER_KINDS, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
+from .machine.workers import WORKER_KINDS
 from .monitor.inspector import Inspector
 from .monitor.service import Monitor
 from .pinger import Pinger
 from .port import NodePort
 from .repair.service import Repairs
-from .specs import start_actor, start_worker
+from .specs import start_actor, start_worker, stop_actor
 from .voter_lanes import VoterLanes
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -81,18 +81,13 @@ class NodeShell(Shell):
         self.machine: NodeMachine = NodeMachine(
             spec.node,
             starts_max=self.config.starts(cores),
+            workers_max=self.config.workers(cores, memory),
             heartbeat_s=self.config.rhythm()[0],
             voters=sorted(voters),
             first_incarnation=self.system.now_ms() * 1_000,
             image=MetadataImage(self.config.topic_defaults(), self.spec.node),
             coordinators_max=self.config.groups.coordinators_max,
             on_news=lambda image, record: self.monitor.chronicle.record(image, record),
-        )
-        self.workers: Workers = Workers(
-            spec.node,
-            self.config.workers(cores, memory),
-            self.machine.outbox.new_incarnation,
-            self.machine.beats.in_touch,
         )
         # Events that have come while another one is dealt with.
         self._events: deque[events.AnyEvent] = deque()
@@ -119,12 +114,12 @@ class NodeShell(Shell):
         hung_s = self.config.node.disk_hung_ms / 1000 if voters else 0.0
         self._disk = DiskWatch(self.system, spec.run_dir, hung_s, needed=lambda: bool(self.machine.beats.voters))
         self._pinger = Pinger(self.system, self._step)
-        for table in (self.workers.processes, self.machine.replicas.actors, self.machine.companions.processes):
+        for table in (self.machine.workers.processes, self.machine.replicas.actors, self.machine.companions.processes):
             table.activity = self._pinger.activity
         self.monitor: Monitor = Monitor(self, self.machine.state, self._lanes)
         self.repairs: Repairs = Repairs(self, self.monitor, self._step)
-        self._inspector = Inspector(self, self.machine, self.workers, self._lanes)
-        self._injector = Injector(self, self.machine, self.workers, self._inspector, self.repairs)
+        self._inspector = Inspector(self, self.machine, self._lanes)
+        self._injector = Injector(self, self.machine, self._inspector, self.repairs)
         self.steering: NodeSteering = NodeSteering(self, self.machine.state, self._inspector, self._injector)
         self._listener = self.system.listen(socket_path(spec.run_dir, "node"), self._on_lane)
         self._hosts: HostPort | None = None
@@ -186,21 +181,11 @@ class NodeShell(Shell):
     def on_supervisor(self, message: m.AnyMessage) -> None:
         """Handle a message of the Supervisor."""
         if isinstance(message, (m.ActorsListed, m.ActorStarted, m.ActorExited)):
-            self._note_killed(message)
             self.steering.note(message)
-            self.workers.supervisor(message, self.loop.time())
-            self._carry_out()
+            self._step(message)
         if isinstance(message, m.ActorsListed):
             # A new lane begins with a list, and the old lane may have lost a message.
             self._needed = None
-
-    def _note_killed(self, event: m.ActorsListed | m.ActorStarted | m.ActorExited) -> None:
-        """Note an actor's end as an event. A stop is clean only if nothing has to be killed."""
-        if isinstance(event, m.ActorExited):
-            wanted = self._inspector.is_stopping(event.actor)
-            self.monitor.chronicle.exited(event, self.loop.time(), wanted=wanted)
-        if isinstance(event, m.ActorExited) and self.machine.gateways.leaving:
-            self._killed = self._killed or event.status != 0
 
     # The machine and its effects
 
@@ -215,30 +200,12 @@ class NodeShell(Shell):
             finally:
                 self._stepping = False
 
-    def _carry_out(self) -> None:
-        """Do what the workers' part has decided."""
-        for order in self.workers.orders():
-            match order:
-                case ToSupervisor():
-                    if isinstance(order.message, m.StopActor) and order.message.force:
-                        log.warning("killing %s: %s", order.message.actor, order.reason)
-                    self.tell_supervisor(order.message)
-                case StartWorker():
-                    self.tell_supervisor(start_worker(self.spec, order))
-                case ToWorker():
-                    self._tell_worker(order)
-                case ToMachine():
-                    for event in order.events:
-                        self._note_killed(event)
-                    self._step(events.Several(events=order.events))
-        if not self._concluding:
-            self._concluding = True
-            self.loop.call_soon(self._conclude)
-
     def _take(self, event: events.AnyEvent) -> None:
         for effect in self.machine.step(event, self.loop.time()):
             self._do(effect)
-        self._carry_out()
+        if not self._concluding:
+            self._concluding = True
+            self.loop.call_soon(self._conclude)
         if isinstance(event, m.Committed) and self.machine.state.caught_up:
             self.monitor.chronicle.members(self.machine.image, self.machine.state.quorum_leader)
             self._note_levels()
@@ -257,7 +224,7 @@ class NodeShell(Shell):
         self._concluding = False
         if self._stopped:
             return
-        self._arm()
+        self._alarm.move(self.machine.deadline)
         if self.machine.state.caught_up:
             self._note_needed()
         if not self._ready and self.machine.readiness.ready:
@@ -286,24 +253,31 @@ class NodeShell(Shell):
             self._needed = needed
             self.tell_supervisor(m.KeepActors(kinds=needed))
 
-    def _arm(self) -> None:
-        moments = [deadline for deadline in (self.machine.deadline, self.workers.deadline) if deadline is not None]
-        self._alarm.move(min(moments, default=None))
-
     def _elapsed(self) -> None:
         self._pinger.catch_up()
-        self.workers.elapsed(self.loop.time())
         self._step(events.Elapsed())
 
     def _do(self, effect: events.AnyEffect) -> None:
         match effect:
-            case events.Start():
-                self.workers.start(effect, self.loop.time())
+            case events.StartWorker():
+                self.tell_supervisor(start_worker(self.spec, effect))
+            case events.ToWorker():
+                self._tell_worker(effect)
             case events.Stop():
-                self._inspector.stopping(effect)
-                self.workers.stop(effect, self.loop.time())
+                if effect.force:
+                    log.warning("killing %s: %s", effect.actor, effect.reason)
+                self.tell_supervisor(stop_actor(effect))
+            case events.Hung():
+                self._inspector.errors.note(
+                    effect.actor, "killed because it gave no sign of life", self.system.now_ms()
+                )
+            case events.Ended():
+                self.monitor.chronicle.exited(effect.exit, self.loop.time(), wanted=effect.wanted)
+                # A stop is clean only if nothing has to be killed.
+                if self.machine.gateways.leaving and effect.exit.status != 0:
+                    self._killed = True
             case events.List():
-                self.workers.ask_who_runs(effect)
+                self.tell_supervisor(m.ListActors(number=effect.number))
             case events.Ask():
                 self._controller_lane.ask(effect.message)
             case events.Register():
@@ -346,19 +320,16 @@ class NodeShell(Shell):
             on_reply = partial(self._controller_lane.on_beaten, effect.attempt)
             self._detours.call(effect.voter, effect.message, on_reply)
 
-    def _tell_worker(self, order: ToWorker) -> None:
+    def _tell_worker(self, order: events.ToWorker) -> None:
         lane, what = self._lane_to(order.worker, order.incarnation), order.what
         if lane is None:
             return  # the lane has just closed: the worker lists its actors on the next lane
-        if isinstance(what, m.InjectActorFault):
-            lane.tell(what)
-            return
         usual = logging.INFO if len(self.machine.state.locals) <= NAMED_MAX else logging.DEBUG
         if isinstance(what, events.Stop):
             if what.force:
-                wanted = self._inspector.is_stopping(what.actor)
+                wanted = self.machine.is_stopping(what.actor)
                 log.log(usual if wanted else logging.WARNING, "killing %s: %s", what.actor, what.reason)
-            lane.tell(m.StopActor(actor=what.actor, incarnation=what.incarnation, force=what.force))
+            lane.tell(stop_actor(what))
             return
         level = logging.INFO if what.restarts else usual
         log.log(
@@ -410,10 +381,7 @@ class NodeShell(Shell):
             self._inspector.greeted(peer)
             if known.pid != peer.pid if known is not None else peer.kind == WORKER:
                 self.tell_supervisor(m.ListActors())
-        greeted = events.Greeted(hello=peer)
-        if peer.kind == WORKER:
-            self.workers.greeted(greeted, self.loop.time())
-        self._step(greeted)
+        self._step(events.Greeted(hello=peer))
 
     def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         peer = lane.peer
@@ -421,8 +389,7 @@ class NodeShell(Shell):
         match message:
             case m.ActorsListed() | m.ActorExited() | m.WorkerBusy():
                 self.steering.note(message)
-                self.workers.heard(peer, message, self.loop.time())
-                self._carry_out()
+                self._step(events.FromWorker(worker=peer, message=message))
             case m.StateChanged():
                 if peer.kind in PROCESSES:
                     self._inspector.note_state(peer.actor, message.state)
@@ -431,10 +398,7 @@ class NodeShell(Shell):
                 if message.cause:
                     level = logging.WARNING if message.state == "failed" else logging.DEBUG
                     log.log(level, "%s is %s: %s", peer.actor, message.state, message.cause)
-                reported = events.Reported(actor=peer.actor, incarnation=peer.incarnation, change=message)
-                if peer.kind == WORKER:
-                    self.workers.processes.reported(reported, self.loop.time())
-                self._step(reported)
+                self._step(events.Reported(actor=peer.actor, incarnation=peer.incarnation, change=message))
             case m.GroupChanged():
                 self.monitor.chronicle.group(message)
             case m.ListenersBound():
@@ -453,9 +417,6 @@ class NodeShell(Shell):
                 self._alter(lane, request, message)
             case m.Suspect():
                 self._step(events.Suspected(actor=message.actor, incarnation=message.incarnation))
-                worker = self.workers.place_of(message.actor)
-                if worker is not None:
-                    self._step(events.Suspected(actor=worker.actor, incarnation=worker.incarnation))
             case m.Drain():
                 number = next(self._drains)
                 self._draining[number] = (lane, request)
@@ -503,10 +464,7 @@ class NodeShell(Shell):
         del self._lanes[peer.actor]
         if peer.kind in PROCESSES:
             self._inspector.note_state(peer.actor, "starting")
-        parted = events.Parted(actor=peer.actor, incarnation=peer.incarnation)
-        if peer.kind == WORKER:
-            self.workers.parted(parted, self.loop.time())
-        self._step(parted)
+        self._step(events.Parted(actor=peer.actor, incarnation=peer.incarnation))
 
     def _answer_ready(self) -> None:
         if self.config.registry.on and not self._inspector.is_running(f"registry/{self.spec.node}"):

@@ -1,16 +1,15 @@
-"""The messages that start a worker, or an actor in a worker. ``node`` is the spec of Node itself."""
+"""The messages that start or end a worker, or an actor in a worker. ``node`` is the spec of Node itself."""
 
 from __future__ import annotations
 
 from msgspec.structs import asdict, replace
 
 from ..kinds import BESIDE_LEADER, KINDS, WITH_REPLICA
-from ..messages import StartActor
+from ..messages import StartActor, StopActor
 from ..runtime.specs import ActorSpec, CompanionSpec, FollowerSpec, GroupSpec, LeaderSpec
-from .machine.events import Start
+from .machine.events import Start, StartWorker, Stop
 from .machine.local import LEADER
 from .machine.workers import KIND as WORKER
-from .machine.workers import StartWorker
 
 
 def start_worker(node: ActorSpec, order: StartWorker) -> StartActor:
@@ -32,3 +31,8 @@ def start_actor(node: ActorSpec, what: Start) -> StartActor:
     restarts = fields.pop("restarts")
     spec = _spec_class(what.kind)(node=node.node, data_dir=node.data_dir, config=b"", **fields).encode()
     return StartActor(actor=what.actor, kind=what.kind, incarnation=what.incarnation, spec=spec, restarts=restarts)
+
+
+def stop_actor(what: Stop) -> StopActor:
+    """The message for a worker, or for the Supervisor."""
+    return StopActor(actor=what.actor, incarnation=what.incarnation, force=what.force)

@@ -102,6 +102,10 @@ class WorkerShell(Shell):
                     return
                 self._to_stop[resident] = message.force or self._to_stop.get(resident, False)
                 self._stop_some()
+            case m.MoveLeader():
+                resident = self.residents.get(message.actor)
+                if resident is not None and resident.spec.incarnation == message.incarnation:
+                    resident.move()
             case m.DescribeLogs() if self.node_lane is not None:
                 self.node_lane.reply(request, log_figures.described(self.residents.values(), message))
             case _:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from typing import Any
 
 import pytest
@@ -62,6 +63,18 @@ def test_a_node_that_is_always_late_still_replaces_a_hung_worker() -> None:
     suspect(node, worker)
     starve(node, 0.7, 30.0)
     stage.wait(lambda: not worker.alive, "Node does not kill the worker", 25.0)
+
+
+@pytest.mark.parametrize("whole_worker", [True, False])
+def test_a_kill_logs_its_reason(whole_worker: bool, caplog: pytest.LogCaptureFixture) -> None:
+    stage, worker, node = staged()
+    victim = worker if whole_worker else stage.leader()
+    logging.disable(logging.INFO)  # a fixture has silenced all levels, and restores them
+    victim.freeze()
+    suspect(node, victim)
+    stage.wait(lambda: not victim.alive, "Node does not kill the hung actor", 25.0)
+    warnings = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
+    assert any(line.startswith(f"killing {victim.hello.actor}: no sign of life for ") for line in warnings), warnings
 
 
 def test_the_world_of_a_seed_starves_processes() -> None:

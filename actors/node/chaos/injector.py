@@ -20,7 +20,6 @@ from ...runtime import node_faults, signals
 from ...runtime.debug_requests import crash
 from ...runtime.shell import Shell
 from ..machine.machine import NodeMachine
-from ..machine.workers import Workers
 from ..monitor.inspector import Inspector
 from ..repair.service import Repairs
 from .flip import flip
@@ -44,10 +43,8 @@ ALLOW = "set chaos.enabled = true on all nodes, and start them again; `logeion u
 class Injector:
     """Knows the faults of the whole cluster, and carries out those of this host."""
 
-    def __init__(
-        self, shell: Shell, machine: NodeMachine, workers: Workers, inspector: Inspector, repairs: Repairs
-    ) -> None:
-        self._shell, self._machine, self._workers = shell, machine, workers
+    def __init__(self, shell: Shell, machine: NodeMachine, inspector: Inspector, repairs: Repairs) -> None:
+        self._shell, self._machine, self._workers = shell, machine, machine.workers
         self._inspector, self._repairs = inspector, repairs
         self._node = shell.spec.node
         self.active: dict[str, Fault] = {}

@@ -12,8 +12,9 @@ from typing import Protocol
 from ... import messages as m
 from ...deadlines import Deadlines
 from ...run_time import RUNNABLE, RunTime
-from .events import AnyEffect, Greeted, Reported, Start, Stop
+from .events import Greeted, Reported, Stop
 from .local import RunningActor
+from .outbox import Outbox
 from .pings import AT_WORK_S, LATE_S
 
 # How long an actor may take to end before it is killed, and before it is killed again.
@@ -30,20 +31,6 @@ QUEUED_MAX = 10
 # From so many actors on their way out, leaders that give way are not closed cleanly: each close takes several syncs.
 CROWD = 32
 IN_THE_WAY = "Node has asked for another incarnation"
-
-
-class Orders(Protocol):
-    """The way by which an ``ActorTable`` has actors ended and listed: the machine's ``Outbox``, or ``Workers``."""
-
-    @property
-    def listing(self) -> int:
-        """The number of the list that the Supervisor was asked for last."""
-
-    def emit(self, effect: AnyEffect) -> None:
-        """Have the shell carry out this effect."""
-
-    def ask_list(self) -> None:
-        """Ask the Supervisor for its list, under the next number (``listing``)."""
 
 
 class Owner(Protocol):
@@ -63,10 +50,12 @@ class Owner(Protocol):
 
 
 class ActorTable:
-    """Keeps ``actors`` up to date: the actors of one owner, by their ids."""
+    """The actors of one owner, by their ids. ``end`` has an actor ended, by its worker or by the Supervisor."""
 
-    def __init__(self, owner: Owner, orders: Orders, actors: dict[str, RunningActor]) -> None:
-        self._owner, self._orders = owner, orders
+    def __init__(
+        self, owner: Owner, outbox: Outbox, end: Callable[[Stop, float], None], actors: dict[str, RunningActor]
+    ) -> None:
+        self._owner, self._outbox, self._end = owner, outbox, end
         self.all: dict[str, RunningActor] = actors
         self.listed: bool = False
         # The states of the threads of the process with a pid, and its CPU time. The shell lets the kernel answer.
@@ -100,26 +89,10 @@ class ActorTable:
             self._stopping.add(process.actor)
         self._deadlines.note(process)
 
-    def start(self, start: Start, now: float) -> None:
-        """Have this actor started in a worker."""
-        process = RunningActor(
-            actor=start.actor,
-            incarnation=start.incarnation,
-            state="asked",
-            topic_id=start.topic_id,
-            partition=start.partition,
-            epoch=start.epoch,
-            restarts=start.restarts,
-            configs=start.configs,
-            slice=start.slice,
-        )
-        self.asked(process, now)
-        self._orders.emit(start)
-
     def asked(self, process: RunningActor, now: float) -> None:
         """Note that the start of this actor was asked for."""
         process.deadline = now + FORK_S
-        process.since = self._orders.listing
+        process.since = self._outbox.listing
         self.all[process.actor] = process
         self._note(process)
 
@@ -129,7 +102,7 @@ class ActorTable:
         process.deadline = now + (STOP_GRACE_S if not force else KILL_AGAIN_S if process.killed else KILLED_S)
         process.killed, process.had = force, None
         self._note(process)
-        self._orders.emit(Stop(actor=process.actor, incarnation=process.incarnation, force=force, reason=reason))
+        self._end(Stop(actor=process.actor, incarnation=process.incarnation, force=force, reason=reason), now)
 
     def ends(self, process: RunningActor, now: float) -> None:
         """The actor says that it ends by itself."""
@@ -155,7 +128,7 @@ class ActorTable:
             elif known.incarnation == entry.incarnation:
                 self._forked(known, entry.pid, entry.restarts, now)
             else:
-                self._orders.emit(Stop(actor=entry.actor, incarnation=entry.incarnation, force=True, reason=IN_THE_WAY))
+                self._end(Stop(actor=entry.actor, incarnation=entry.incarnation, force=True, reason=IN_THE_WAY), now)
         for process in list(self.all.values()):
             entry_of = alive.get(process.actor)
             if number > process.since and (entry_of is None or entry_of.incarnation != process.incarnation):
@@ -174,7 +147,7 @@ class ActorTable:
             state="starting",
             pid=pid,
             restarts=restarts,
-            since=self._orders.listing,
+            since=self._outbox.listing,
             deadline=now + HELLO_S,
         )
         self._note(process)
@@ -195,7 +168,7 @@ class ActorTable:
         elif process.incarnation == event.incarnation:
             self._forked(process, event.pid, event.restarts, now)
         else:
-            self._orders.emit(Stop(actor=event.actor, incarnation=event.incarnation, force=True, reason=IN_THE_WAY))
+            self._end(Stop(actor=event.actor, incarnation=event.incarnation, force=True, reason=IN_THE_WAY), now)
 
     def exited(self, event: m.ActorExited, now: float) -> None:
         """The actor is gone."""
@@ -313,4 +286,4 @@ class ActorTable:
         """Ask for one list for all actors that are overdue at about this time: each list costs a pass over all."""
         if now >= self._asked_at + FORK_S / 2:
             self._asked_at = now
-            self._orders.ask_list()
+            self._outbox.ask_list()

@@ -23,6 +23,7 @@ from .events import Start, ToGateways
 from .local import Backoff, RunningActor
 from .outbox import Outbox
 from .state import NodeState
+from .workers import Workers
 
 COMPANIONS = placed(BESIDE_LEADER, ON_DEMAND, FOR_SHARE_GROUP)
 TOPICS = frozenset(KINDS[kind].topic for kind in COMPANIONS)
@@ -59,11 +60,11 @@ class Companion(Backoff, kw_only=True):
 class Companions:
     """The companions of a node: ``all`` has those that should run, ``processes`` those that do."""
 
-    def __init__(self, state: NodeState, outbox: Outbox, coordinators_max: int) -> None:
-        self._state, self._outbox = state, outbox
+    def __init__(self, state: NodeState, outbox: Outbox, workers: Workers, coordinators_max: int) -> None:
+        self._state, self._outbox, self._workers = state, outbox, workers
         self.coordinators_max = coordinators_max
         self.all: dict[str, Companion] = {}
-        self.processes: ActorTable = ActorTable(self, outbox, {})
+        self.processes: ActorTable = ActorTable(self, outbox, workers.stop, {})
         self._queue: dict[str, None] = {}
         # Thousands of Coordinators may come and go within a minute. So no start or exit looks at all companions.
         self._retries: Deadlines[Companion] = Deadlines(lambda companion: companion.retry_at)
@@ -207,7 +208,8 @@ class Companions:
             group=companion.share_group if companion.group is None else companion.group,
             restarts=companion.restarts,
         )
-        self.processes.start(start, now)
+        self.processes.asked(RunningActor.of(start), now)
+        self._workers.start(start, now)
         companion.upkeep = False
 
     def _drop(self, companion: Companion) -> None:

@@ -125,10 +125,11 @@ class Wanted(Event, frozen=True, kw_only=True):
     wish: m.EnsureCoordinator | m.EnsureQueue
 
 
-class Several(Event, frozen=True, kw_only=True):
-    """Actors of this host have started or ended, at the same moment."""
+class FromWorker(Event, frozen=True, kw_only=True):
+    """A worker reports its actors, the end of an actor, or its load."""
 
-    events: list[m.ActorsListed | m.ActorStarted | m.ActorExited]
+    worker: m.Hello
+    message: m.ActorsListed | m.ActorExited | m.WorkerBusy
 
 
 class Damaged(Event, frozen=True, kw_only=True):
@@ -179,7 +180,7 @@ AnyEvent = (
     | Looked
     | DrainAsked
     | Wanted
-    | Several
+    | FromWorker
     | Damaged
     | Mended
     | Elapsed
@@ -190,8 +191,8 @@ class Effect(msgspec.Struct, frozen=True, kw_only=True):
     """The base class of the effects, which the shell carries out for the machine."""
 
 
-class Start(Effect, frozen=True, kw_only=True):
-    """Have a worker start an actor, once.
+class Start(msgspec.Struct, frozen=True, kw_only=True):
+    """One start of an actor in a worker.
 
     By its ``kind``, the actor is this partition's leader for this epoch, or its follower (no epoch), or a companion of
     that epoch's leader. Only a group's Coordinator has a ``group``.
@@ -218,6 +219,37 @@ class Stop(Effect, frozen=True, kw_only=True):
     incarnation: int
     force: bool
     reason: str = ""
+
+
+class StartWorker(Effect, frozen=True, kw_only=True):
+    """Have the Supervisor start this worker."""
+
+    actor: str
+    incarnation: int
+
+
+class ToWorker(Effect, frozen=True, kw_only=True):
+    """Have this worker start or end an actor. Only the ``Stop`` of a process comes alone: it is for the Supervisor."""
+
+    worker: str
+    incarnation: int
+    what: Start | Stop
+
+
+class Hung(Effect, frozen=True, kw_only=True):
+    """Note that this actor is killed because it gave no sign of life. ``again``: it has survived an earlier kill."""
+
+    actor: str
+    incarnation: int
+    reason: str
+    again: bool = False
+
+
+class Ended(Effect, frozen=True, kw_only=True):
+    """Note this exit as an event. ``wanted``: Node had asked for it."""
+
+    exit: m.ActorExited
+    wanted: bool
 
 
 class List(Effect, frozen=True, kw_only=True):
@@ -253,11 +285,11 @@ class ToGateways(Effect, frozen=True, kw_only=True):
 
 
 class Tell(Effect, frozen=True, kw_only=True):
-    """Tell an actor its topic's effective configuration, or what is committed of its partition."""
+    """Tell an actor its topic's effective configuration, or what is committed of its partition; or a worker a move."""
 
     actor: str
     incarnation: int
-    message: m.Configure | m.Slice
+    message: m.Configure | m.Slice | m.MoveLeader
 
 
 class SendPing(Effect, frozen=True, kw_only=True):
@@ -301,5 +333,19 @@ class Mend(Effect, frozen=True, kw_only=True):
 
 
 AnyEffect = (
-    Start | Stop | List | Ask | Register | ToGateways | Tell | SendPing | Beat | Drained | RemoveDirectory | Mend
+    StartWorker
+    | ToWorker
+    | Stop
+    | Hung
+    | Ended
+    | List
+    | Ask
+    | Register
+    | ToGateways
+    | Tell
+    | SendPing
+    | Beat
+    | Drained
+    | RemoveDirectory
+    | Mend
 )

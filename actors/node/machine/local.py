@@ -12,6 +12,7 @@ from ... import messages as m
 from ...deadlines import Deadlines
 from ...kinds import kind_of
 from ...run_time import RunTime
+from .events import Start
 
 # The kinds of actor that hold a partition's directory, one at a time.
 LEADER, FOLLOWER = "partition", "replica"
@@ -61,6 +62,21 @@ class RunningActor(msgspec.Struct, kw_only=True):
     deadline: float | None = None
     configs: dict[str, str] | None = None
     slice: m.Slice | None = None
+
+    @classmethod
+    def of(cls, start: Start) -> RunningActor:
+        """The record of a start that is being asked for."""
+        return cls(
+            actor=start.actor,
+            incarnation=start.incarnation,
+            state="asked",
+            topic_id=start.topic_id,
+            partition=start.partition,
+            epoch=start.epoch,
+            restarts=start.restarts,
+            configs=start.configs,
+            slice=start.slice,
+        )
 
     @property
     def kind(self) -> str:

@@ -32,7 +32,8 @@ from .pings import Pings
 from .readiness import Readiness
 from .replicas import Replicas
 from .state import NodeState
-from .workers import WORKER_KINDS
+from .workers import KIND as WORKER
+from .workers import WORKER_KINDS, Workers
 
 REPLICAS = placed(WITH_REPLICA)
 
@@ -45,6 +46,7 @@ class NodeMachine:
         node: int,
         *,
         starts_max: int,
+        workers_max: int,
         first_incarnation: int,
         image: MetadataImage,
         coordinators_max: int = 1_000,
@@ -58,8 +60,11 @@ class NodeMachine:
         self.beats: Heartbeats = Heartbeats(node, heartbeat_s, voters, outbox.emit, of_file(state.image.own_defaults))
         self.pings: Pings = Pings(self._routine, self._answering, outbox.emit)
         self.gateways: Gateways = Gateways(state, outbox)
-        self.companions: Companions = Companions(state, outbox, coordinators_max)
-        self.replicas: Replicas = Replicas(state, outbox, self.beats, self.gateways, self.companions, starts_max)
+        self.workers: Workers = Workers(node, workers_max, outbox, self.beats.in_touch)
+        self.companions: Companions = Companions(state, outbox, self.workers, coordinators_max)
+        self.replicas: Replicas = Replicas(
+            state, outbox, self.beats, self.gateways, self.companions, self.workers, starts_max
+        )
         self.following: Following = Following(state, self.replicas, self.gateways, on_news)
         self.readiness: Readiness = Readiness(state, self.gateways)
         self._starts = self.replicas.starts
@@ -95,11 +100,15 @@ class NodeMachine:
                 self._starts.downs.answered(event.committed)
             case events.GrantFailed() | events.DownFailed() | events.BeatFailed() | events.Stale():
                 self._refused(event, now)
-            case m.ActorsListed() | m.ActorStarted() | m.ActorExited():
-                self._supervisor(event, now)
-            case events.Several():
-                for inner in event.events:
-                    self._supervisor(inner, now)
+            case m.ActorsListed():
+                self.workers.listed(event, now)
+            case m.ActorStarted():
+                self.outbox.incarnation_seen(event.incarnation)
+                self.table_of(event.actor).started(event, now)
+            case m.ActorExited():
+                self._exited(event, now)
+            case events.FromWorker():
+                self.workers.heard(event.worker, event.message, now)
             case events.Greeted():
                 self._greeted(event, now)
             case events.Reported():
@@ -119,6 +128,8 @@ class NodeMachine:
                 self.companions.want(event.actor, event.wish, now)
             case events.Suspected():
                 self.pings.suspect(event.actor, event.incarnation, now)
+                if (worker := self.workers.place_of(event.actor)) is not None:
+                    self.pings.suspect(worker.actor, worker.incarnation, now)
             case events.Looked():
                 self.pings.looked(event, now)
                 return self.outbox.take()
@@ -128,7 +139,11 @@ class NodeMachine:
                 self._elapsed(now)
             case _:
                 assert_never(event)
+        self._hear_workers(now)
         self._finish(now)
+        while self.workers.news:
+            self._hear_workers(now)
+            self._finish(now)
         return self.outbox.take()
 
     def _finish(self, now: float) -> None:
@@ -147,6 +162,7 @@ class NodeMachine:
     def deadline(self) -> float | None:
         """When ``Elapsed`` should come; None for never."""
         moments = self.beats.deadlines
+        moments += self.workers.deadlines
         moments += self.replicas.actors.deadlines
         if self.companions.all:
             moments += self.companions.deadlines
@@ -202,32 +218,51 @@ class NodeMachine:
             case _:
                 pass
 
-    # The supervisor
-
-    def _supervisor(self, event: m.ActorsListed | m.ActorStarted | m.ActorExited, now: float) -> None:
-        match event:
-            case m.ActorsListed():
-                first = not self.state.listed
-                self.state.note_listed()
-                self.fixed = {entry.actor: entry for entry in event.actors if entry.kind not in WORKER_KINDS}
-                self.outbox.incarnation_seen(event.highest)
-                for table, kinds in ((self.replicas.actors, REPLICAS), (self.companions.processes, COMPANIONS)):
-                    table.found((entry for entry in event.actors if entry.kind in kinds), event.number, now)
-                if first:
-                    self.companions.listed()
-                    self.replicas.reconcile_all(now)
-            case m.ActorStarted():
-                self.outbox.incarnation_seen(event.incarnation)
-                self.table_of(event.actor).started(event, now)
-            case m.ActorExited():
-                self._gone(event.actor, event.incarnation)
-                self.table_of(event.actor).exited(event, now)
-
     # The actors
 
+    def _hear_workers(self, now: float) -> None:
+        news = self.workers.news
+        while news:
+            match event := news.popleft():
+                case m.ActorsListed():
+                    self._listed(event, now)
+                case m.ActorStarted():
+                    self.table_of(event.actor).started(event, now)
+                case m.ActorExited():
+                    self._exited(event, now)
+
+    def _listed(self, event: m.ActorsListed, now: float) -> None:
+        """The list of all processes, and of all actors in the workers."""
+        first = not self.state.listed
+        self.state.note_listed()
+        self.fixed = {entry.actor: entry for entry in event.actors if entry.kind not in WORKER_KINDS}
+        self.outbox.incarnation_seen(event.highest)
+        for table, kinds in ((self.replicas.actors, REPLICAS), (self.companions.processes, COMPANIONS)):
+            table.found((entry for entry in event.actors if entry.kind in kinds), event.number, now)
+        if first:
+            self.companions.listed()
+            self.replicas.reconcile_all(now)
+
+    def _exited(self, event: m.ActorExited, now: float) -> None:
+        self.outbox.emit(events.Ended(exit=event, wanted=self.is_stopping(event.actor)))
+        self._gone(event.actor, event.incarnation)
+        if kind_of(event.actor) == WORKER:
+            self.workers.exited(event, now)
+        else:
+            self.table_of(event.actor).exited(event, now)
+
     def table_of(self, actor: str) -> ActorTable:
-        """The table that has the actor of this id, if that actor runs in a worker."""
-        return self.companions.processes if kind_of(actor) in COMPANIONS else self.replicas.actors
+        """The table that has the actor of this id, if that actor is a worker or runs in one."""
+        kind = kind_of(actor)
+        if kind == WORKER:
+            return self.workers.processes
+        return self.companions.processes if kind in COMPANIONS else self.replicas.actors
+
+    def is_stopping(self, actor: str) -> bool:
+        """Whether Node has asked for this actor's end, as it does when a follower becomes the leader."""
+        process, worker = self.table_of(actor).all.get(actor), self.workers.all.get(actor)
+        # Node ends a worker that has actors only if the worker hangs.
+        return process is not None and process.state == "stopping" and not (worker is not None and worker.actors)
 
     def _gone(self, actor: str, incarnation: int) -> None:
         self.pings.gone(actor, incarnation)
@@ -240,28 +275,36 @@ class NodeMachine:
 
     def _answering(self, actor: str) -> int | None:
         """The incarnation of an actor that runs and can be asked for a sign of life."""
+        if kind_of(actor) not in WORKER_KINDS:
+            return self._running.get(actor)
         process = self.table_of(actor).all.get(actor)
-        if process is not None:
-            return process.incarnation if process.answers else None
-        return self._running.get(actor)
+        return process.incarnation if process is not None and process.answers else None
 
     def _greeted(self, event: events.Greeted, now: float) -> None:
         hello = event.hello
         if hello.kind == "gateway":
             self.gateways.greeted(hello.actor)
             self.companions.greeted_gateway(hello.actor)
+        elif hello.kind == WORKER:
+            self.workers.greeted(event, now)
         elif hello.kind in WORKER_KINDS:
             self.table_of(hello.actor).greeted(event, now)
 
     def _parted(self, event: events.Parted, now: float) -> None:
         self._gone(event.actor, event.incarnation)
         self.gateways.gone(event.actor)
-        self.table_of(event.actor).parted(event.actor, event.incarnation, now)
+        if kind_of(event.actor) == WORKER:
+            self.workers.parted(event, now)
+        else:
+            self.table_of(event.actor).parted(event.actor, event.incarnation, now)
 
     def _reported(self, event: events.Reported, now: float) -> None:
-        if kind_of(event.actor) in WORKER_KINDS:
+        kind = kind_of(event.actor)
+        if kind == WORKER or kind in WORKER_KINDS:
             self.table_of(event.actor).reported(event, now)
-        elif event.change.state == "running":
+        if kind in WORKER_KINDS:
+            return
+        if event.change.state == "running":
             self._running[event.actor] = event.incarnation
         else:
             self._running.pop(event.actor, None)
@@ -271,10 +314,14 @@ class NodeMachine:
     # Time
 
     def _elapsed(self, now: float) -> None:
+        self.workers.elapsed(now)
         self.beats.elapsed(now, self.state.broker_epoch, self.state.applied)
         self.replicas.elapsed(now)
         self.companions.elapsed(now)
-        for actor in self.pings.elapsed(now):
-            process = self.state.processes.get(actor)
-            if process is not None:
+        for hung in self.pings.elapsed(now):
+            if not self.is_stopping(hung.actor):
+                self.outbox.emit(hung)
+            kill = events.Stop(actor=hung.actor, incarnation=hung.incarnation, force=True, reason=hung.reason)
+            self.workers.stop(kill, now)
+            if hung.again and (process := self.state.processes.get(hung.actor)) is not None:
                 self.replicas.on_late(process, now)

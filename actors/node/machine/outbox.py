@@ -29,7 +29,7 @@ class Outbox:
     def ask_list(self) -> None:
         """Ask the Supervisor for its list."""
         # One list is enough for all actors that are overdue at the same moment.
-        if not self._effects or not isinstance(self._effects[-1], List):
+        if not self._effects or self._effects[-1] != List(number=self.listing):
             self.listing += 1
             self.emit(List(number=self.listing))
 

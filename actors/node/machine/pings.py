@@ -15,7 +15,7 @@ import msgspec
 
 from ...deadlines import Deadlines
 from ...run_time import RunTime
-from .events import AnyEffect, Looked, SendPing, Stop
+from .events import AnyEffect, Hung, Looked, SendPing
 
 # Each process is pinged about once in this time, by steps of no less than TICK_S.
 ROUND_S = 10.0
@@ -126,25 +126,23 @@ class Pings:
         self._deadlines.note(ping)
         self._emit(SendPing(actor=actor, incarnation=incarnation))
 
-    def elapsed(self, now: float) -> list[str]:
-        """Ping the next actors, and kill hung actors. Returns the killed actors that have still not ended."""
-        stuck = []
+    def elapsed(self, now: float) -> list[Hung]:
+        """Ping the next actors. Returns the actors that must be killed."""
+        hung = []
         for ping in self._deadlines.due(now):
             late = ping.deadline is not None and now - ping.deadline > LATE_S
             if late and not ping.killed and ping.had.seconds < AT_WORK_S:
                 self._wait(ping, now + SUSPECT_S)
                 continue
-            if ping.killed:
-                stuck.append(ping.actor)
             self._wait(ping, now + (KILL_AGAIN_S if ping.killed else SUSPECT_S))
-            ping.killed = True
             reason = f"no sign of life for {now - ping.asked:.1f} s"
             if ping.had.seconds >= AT_WORK_S:
                 reason += f", though its process has had {ping.had.seconds:.1f} s to answer"
-            self._emit(Stop(actor=ping.actor, incarnation=ping.incarnation, force=True, reason=reason))
+            hung.append(Hung(actor=ping.actor, incarnation=ping.incarnation, reason=reason, again=ping.killed))
+            ping.killed = True
         if self._next_at is not None and self._next_at <= now:
             self._go_round(now)
-        return stuck
+        return hung
 
     def _go_round(self, now: float) -> None:
         if not self._round:

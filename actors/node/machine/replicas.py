@@ -23,6 +23,7 @@ from .removal import Directories
 from .starts import Starts
 from .state import NodeState
 from .updates import Updates
+from .workers import Workers
 
 
 class Replicas:
@@ -35,14 +36,17 @@ class Replicas:
         beats: Heartbeats,
         gateways: Gateways,
         companions: Companions,
+        workers: Workers,
         starts_max: int,
     ) -> None:
         self._state, self._outbox = state, outbox
         self._beats, self._gateways, self._companions = beats, gateways, companions
-        self.actors: ActorTable = ActorTable(self, outbox, state.processes)
+        self.actors: ActorTable = ActorTable(self, outbox, workers.stop, state.processes)
         self.directories: Directories = Directories(state, outbox)
         self.updates: Updates = Updates(state, outbox)
-        self.starts: Starts = Starts(state, outbox, beats, self.actors, self.directories, self.updates, starts_max)
+        self.starts: Starts = Starts(
+            state, outbox, beats, self.actors, workers, self.directories, self.updates, starts_max
+        )
         self.quarantine: Quarantine = Quarantine(state, outbox, self.starts, self.directories)
 
     # Reconciling

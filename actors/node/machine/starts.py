@@ -14,11 +14,12 @@ from .down_reports import DownReports
 from .events import Ask, DownFailed, GrantFailed, Start
 from .grants import Grants
 from .heartbeats import Heartbeats
-from .local import FOLLOWER, LEADER, Local
+from .local import FOLLOWER, LEADER, Local, RunningActor
 from .outbox import Outbox
 from .removal import REFUSED_AGAIN_S, Directories
 from .state import NodeState
 from .updates import Updates
+from .workers import Workers
 
 # A grant that changed nothing is asked for again after this.
 GRANT_AGAIN_S = 0.2
@@ -34,12 +35,14 @@ class Starts:
         outbox: Outbox,
         beats: Heartbeats,
         actors: ActorTable,
+        workers: Workers,
         directories: Directories,
         updates: Updates,
         starts_max: int,
     ) -> None:
         self._state, self._outbox, self._beats = state, outbox, beats
         self._actors, self._directories, self._updates = actors, directories, updates
+        self._workers = workers
         self.starts_max = starts_max
         self.grants: Grants = Grants()
         self.downs: DownReports = DownReports()
@@ -182,5 +185,6 @@ class Starts:
             slice=self._updates.slice_of(key),
             restarts=local.restarts,
         )
-        self._actors.start(start, now)
+        self._actors.asked(RunningActor.of(start), now)
+        self._workers.start(start, now)
         return True

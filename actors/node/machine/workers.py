@@ -1,12 +1,13 @@
-"""Which worker has which actor: the part of a Node between its machine and the processes. Pure.
+"""Which worker has which actor. Pure.
 
-The machine has actors started and ended, and need not know where they run. A worker is started when there are actors
-for it, up to the limit of the node. When a worker's process has ended, so have all its actors. An empty worker ends
-after a while.
+The other parts of the machine have actors started and ended, and need not know where they run.
+A worker is started when there are actors for it, up to the limit of the node. When a worker's process has ended, so
+have all its actors. An empty worker ends after a while.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 
 import msgspec
@@ -16,45 +17,15 @@ from ...kinds import IN_WORKER, KINDS, kind_of, placed
 from ...messages.exit_codes import EXIT_MOVED
 from .adoption import ActorTable
 from .balance import Balance
-from .events import AnyEffect, Greeted, List, Parted, Start, Stop
+from .events import Greeted, List, Parted, Start, StartWorker, Stop, Tell, ToWorker
 from .local import LEADER, RunningActor
+from .outbox import Outbox
 
 KIND = "worker"
 # After this time without an actor a worker ends.
 EMPTY_S = 10.0
 # The kinds of actors that run in workers.
 WORKER_KINDS = placed(*IN_WORKER)
-
-
-class ToSupervisor(msgspec.Struct, frozen=True):
-    """Say this to the Supervisor. ``reason``: why a process is killed."""
-
-    message: m.StopActor | m.ListActors
-    reason: str = ""
-
-
-class StartWorker(msgspec.Struct, frozen=True):
-    """Have the Supervisor start this worker."""
-
-    actor: str
-    incarnation: int
-
-
-class ToWorker(msgspec.Struct, frozen=True):
-    """Say this to the worker: an actor is to be started, ended or moved."""
-
-    worker: str
-    incarnation: int
-    what: Start | Stop | m.InjectActorFault
-
-
-class ToMachine(msgspec.Struct, frozen=True):
-    """Let the node's machine know this, all at once."""
-
-    events: list[m.ActorsListed | m.ActorStarted | m.ActorExited]
-
-
-Order = ToSupervisor | StartWorker | ToWorker | ToMachine
 
 
 class Worker(msgspec.Struct, kw_only=True):
@@ -76,44 +47,36 @@ class Worker(msgspec.Struct, kw_only=True):
 
 
 class Workers:
-    """``most`` is the limit of the node; ``new_incarnation`` gives a number that no actor here has ever had."""
+    """``most`` is the limit of the node."""
 
-    def __init__(
-        self, node: int, most: int, new_incarnation: Callable[[], int], may_move: Callable[[float], bool]
-    ) -> None:
+    def __init__(self, node: int, most: int, outbox: Outbox, may_move: Callable[[float], bool]) -> None:
         self.most = most
         self.all: dict[str, Worker] = {}
-        self.processes: ActorTable = ActorTable(self, self, {})
-        self.listing: int = 0
-        self._node = node
-        self._new_incarnation = new_incarnation
+        self.processes: ActorTable = ActorTable(self, outbox, lambda stop, now: outbox.emit(stop), {})
+        # What has become of the actors in the workers. The machine passes it on at the end of its step, so that no
+        # part hears of an exit while it still orders starts and stops.
+        self.news: deque[m.ActorsListed | m.ActorStarted | m.ActorExited] = deque()
+        self._node, self._outbox = node, outbox
         # The worker of each actor.
         self._places: dict[str, Worker] = {}
         self._may_move = may_move
         self._balance = Balance()
         # The leader that has last ended in order to move, and the worker that it has left.
         self._moving = ("", "")
-        self._orders: list[Order] = []
         # The Supervisor's newest list, until every worker in the list has listed its actors.
         self._list: m.ActorsListed | None = None
 
-    def orders(self) -> list[Order]:
-        """What is to be done since the last call, in this order."""
-        orders, self._orders = self._orders, []
-        return orders
-
     @property
-    def deadline(self) -> float | None:
+    def deadlines(self) -> list[float]:
         """When ``elapsed`` is due."""
-        moments = list(self.processes.deadlines)
-        moments += [worker.empty_since + EMPTY_S for worker in self.all.values() if worker.empty_since is not None]
-        return min(moments, default=None)
+        empty = [worker.empty_since + EMPTY_S for worker in self.all.values() if worker.empty_since is not None]
+        return self.processes.deadlines + empty
 
     def place_of(self, actor: str) -> Worker | None:
         """The worker that has this actor."""
         return self._places.get(actor)
 
-    # What the machine wants
+    # What the other parts want
 
     def start(self, effect: Start, now: float) -> None:
         """Start this actor, in the worker that has the least to do."""
@@ -152,14 +115,14 @@ class Workers:
         number = 1
         while (actor := f"{KIND}/{self._node}.{number}") in self.processes.all:
             number += 1
-        worker = Worker(actor=actor, incarnation=self._new_incarnation(), fresh=True)
+        worker = Worker(actor=actor, incarnation=self._outbox.new_incarnation(), fresh=True)
         self.all[actor] = worker
         self.processes.asked(RunningActor(actor=actor, incarnation=worker.incarnation, state="asked"), now)
-        self._orders.append(StartWorker(actor, worker.incarnation))
+        self._outbox.emit(StartWorker(actor=actor, incarnation=worker.incarnation))
         return worker
 
     def _hand_over(self, worker: Worker, effect: Start) -> None:
-        self._orders.append(ToWorker(worker.actor, worker.incarnation, effect))
+        self._outbox.emit(ToWorker(worker=worker.actor, incarnation=worker.incarnation, what=effect))
         process = self.processes.all.get(worker.actor)
         started = m.ActorStarted(
             actor=effect.actor,
@@ -167,7 +130,7 @@ class Workers:
             pid=process.pid if process is not None else 0,
             restarts=effect.restarts,
         )
-        self._orders.append(ToMachine([started]))
+        self.news.append(started)
 
     def stop(self, effect: Stop, now: float) -> None:
         """End this actor, or the process of this name."""
@@ -177,42 +140,32 @@ class Workers:
             if process is not None and process.incarnation == incarnation:
                 self.processes.stop(process, now, force=effect.force, reason=effect.reason)
             else:
-                self.emit(effect)
+                self._outbox.emit(effect)
             return
         worker = self._places.get(actor)
         if worker is None or worker.actors[actor] != incarnation:
-            self._gone([m.ActorExited(actor=actor, incarnation=incarnation)])
+            self.news.append(m.ActorExited(actor=actor, incarnation=incarnation))
         elif worker.waiting.pop(actor, None) is not None:
             self._leave(worker, m.ActorExited(actor=actor, incarnation=incarnation))
         elif worker.ready:
-            self._orders.append(ToWorker(worker.actor, worker.incarnation, effect))
-
-    def ask_who_runs(self, effect: List) -> None:
-        """Ask the Supervisor for its list, under this number."""
-        self.listing = effect.number
-        self._orders.append(ToSupervisor(m.ListActors(number=effect.number)))
+            self._outbox.emit(ToWorker(worker=worker.actor, incarnation=worker.incarnation, what=effect))
 
     # What the Supervisor says
 
-    def supervisor(self, message: m.ActorsListed | m.ActorStarted | m.ActorExited, now: float) -> None:
-        """The Supervisor has listed its processes, or one of them has started or ended."""
-        match message:
-            case m.ActorsListed():
-                before = self._list
-                if before is not None and before.number > message.number:
-                    message = msgspec.structs.replace(message, number=before.number)
-                self._list = message
-                self.processes.found([actor for actor in message.actors if actor.kind == KIND], message.number, now)
-                self._pass_list_on()
-            case m.ActorStarted():
-                self.processes.started(message, now)
-            case m.ActorExited(actor=actor):
-                if actor.startswith(KIND):
-                    self.processes.exited(message, now)
-                    self._pass_list_on()
-                    self._orders.append(ToSupervisor(m.ListActors()))
-                else:
-                    self._gone([message])
+    def listed(self, message: m.ActorsListed, now: float) -> None:
+        """The Supervisor has listed its processes."""
+        before = self._list
+        if before is not None and before.number > message.number:
+            message = msgspec.structs.replace(message, number=before.number)
+        self._list = message
+        self.processes.found([actor for actor in message.actors if actor.kind == KIND], message.number, now)
+        self._pass_list_on()
+
+    def exited(self, message: m.ActorExited, now: float) -> None:
+        """A worker's process has ended."""
+        self.processes.exited(message, now)
+        self._pass_list_on()
+        self._outbox.emit(List(number=0))
 
     def _pass_list_on(self) -> None:
         """Give the machine the list of all actors, once each worker has listed its own."""
@@ -231,7 +184,7 @@ class Workers:
                 for actor, incarnation in worker.actors.items()
             )
         highest = max([found.highest, *(worker.highest for worker in workers)])
-        self._orders.append(ToMachine([msgspec.structs.replace(found, actors=actors, highest=highest)]))
+        self.news.append(msgspec.structs.replace(found, actors=actors, highest=highest))
 
     def _worker(self, actor: str, incarnation: int) -> Worker:
         """The record of this worker, which is made here for a worker that an earlier Node has started."""
@@ -246,24 +199,8 @@ class Workers:
         worker = self.all.pop(actor, None)
         if worker is None:
             return
-        for resident in worker.actors:
-            self._displace(resident, worker)
-        self._gone(
-            [
-                m.ActorExited(actor=resident, incarnation=incarnation, status=status)
-                for resident, incarnation in worker.actors.items()
-            ]
-        )
-
-    def ask_list(self) -> None:
-        """Ask the Supervisor for its list."""
-        self._orders.append(ToSupervisor(m.ListActors(number=self.listing)))
-
-    def emit(self, effect: AnyEffect) -> None:
-        """Have the Supervisor end a process."""
-        assert isinstance(effect, Stop)
-        message = m.StopActor(actor=effect.actor, incarnation=effect.incarnation, force=effect.force)
-        self._orders.append(ToSupervisor(message, effect.reason))
+        for resident, incarnation in list(worker.actors.items()):
+            self._leave(worker, m.ActorExited(actor=resident, incarnation=incarnation, status=status))
 
     def on_exited(self, process: RunningActor, event: m.ActorExited, now: float) -> None:
         """A worker's process is gone, and so are its actors."""
@@ -349,28 +286,22 @@ class Workers:
             others.append("a new worker")
         # A move would end the Queues beside the leader, and so the locks of running jobs.
         shared = {f"{LEADER}/{actor.split('/')[1]}" for actor in self._places if actor.startswith("queue/")}
-        movable = {actor: load for actor, load in report.leaders.items() if actor not in shared}
+        movable = {
+            actor: load for actor, load in report.leaders.items() if actor in worker.actors and actor not in shared
+        }
         report = msgspec.structs.replace(report, leaders=movable)
         # A leader that has moved needs a new epoch from the Controller.
         leader = self._balance.reported(worker.actor, report, others if self._may_move(now) else (), now)
         if leader is not None:
-            self._orders.append(
-                ToWorker(worker.actor, worker.incarnation, m.InjectActorFault(actor=leader, how="move"))
-            )
+            move = m.MoveLeader(actor=leader, incarnation=worker.actors[leader])
+            self._outbox.emit(Tell(actor=worker.actor, incarnation=worker.incarnation, message=move))
 
     def _leave(self, worker: Worker, exited: m.ActorExited) -> None:
         """This actor is not in the worker any more."""
         del worker.actors[exited.actor]
-        self._displace(exited.actor, worker)
-        self._gone([exited])
-
-    def _displace(self, actor: str, worker: Worker) -> None:
-        if self._places.get(actor) is worker:
-            del self._places[actor]
-
-    def _gone(self, exits: list[m.ActorExited]) -> None:
-        if exits:
-            self._orders.append(ToMachine(list(exits)))
+        if self._places.get(exited.actor) is worker:
+            del self._places[exited.actor]
+        self.news.append(exited)
 
     # Time
 

@@ -20,10 +20,8 @@ from ...runtime.debug_requests import Asked
 from ...runtime.recent_log import SUMMARY_MAX, without_bytes
 from ...runtime.shell import FAILURE, Shell
 from ..machine.companions import Companion
-from ..machine.events import Stop
 from ..machine.local import Local
 from ..machine.machine import NodeMachine
-from ..machine.workers import Workers
 from .last_errors import LastErrors
 from .rows import actor_rows
 
@@ -37,8 +35,8 @@ _IDLE = m.Work()
 class Inspector:
     """``lanes`` are Node's lanes, by the ids of their actors."""
 
-    def __init__(self, shell: Shell, machine: NodeMachine, workers: Workers, lanes: Mapping[str, Lane]) -> None:
-        self._shell, self._machine, self._workers, self._lanes = shell, machine, workers, lanes
+    def __init__(self, shell: Shell, machine: NodeMachine, lanes: Mapping[str, Lane]) -> None:
+        self._shell, self._machine, self._workers, self._lanes = shell, machine, machine.workers, lanes
         # What the processes have said last of themselves.
         self._states: dict[str, str] = {}
         self._pids: dict[str, int] = {}
@@ -61,26 +59,13 @@ class Inspector:
         """Whether this process has reported that it serves."""
         return self._states.get(process) == "running"
 
-    def stopping(self, effect: Stop) -> None:
-        """The machine has an actor ended. Only a hung actor is ended without being marked as stopping."""
-        if effect.force and not self.is_stopping(effect.actor):
-            self.errors.note(effect.actor, "killed because it gave no sign of life", self._shell.system.now_ms())
-
     def exited(self, event: m.ActorExited) -> None:
         """An actor has ended, and the machine does not know yet."""
         now_ms, worker = self._shell.system.now_ms(), self._workers.all.get(event.actor)
-        if not self.is_stopping(event.actor):
+        if not self._machine.is_stopping(event.actor):
             self.errors.exited(event.actor, event.status, now_ms)
         for actor in worker.actors if worker is not None and event.status else ():
             self.errors.note(actor, f"ended with {event.actor}", now_ms)
-
-    def is_stopping(self, actor: str) -> bool:
-        """Whether Node has asked for this actor's end, as it does when a follower becomes the leader."""
-        process, workers = self._machine.table_of(actor).all.get(actor), self._workers
-        # Node ends a worker that has actors only if the worker hangs.
-        if actor in workers.all and not workers.all[actor].actors:
-            process = workers.processes.all.get(actor)
-        return process is not None and process.state == "stopping"
 
     def rows(self) -> list[ActorRow]:
         """All actors of this host, without figures."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import deque
 from itertools import count
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 
@@ -19,13 +20,25 @@ from logeion.actors.controller.machine import ControllerMachine, Request, Settin
 from logeion.actors.controller.topics import Defaults
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import MetadataImage, MetadataRecord
-from logeion.actors.node.machine import events
-from logeion.actors.node.machine.machine import NodeMachine
+from logeion.actors.node.machine import events, machine
+from logeion.actors.node.machine.workers import Workers
 
 GATEWAY = m.Hello(actor="gateway/1", kind="gateway", node=1, pid=9)
 
 
+class NoWorkers(Workers):
+    """Passes starts and stops on as they are. So a test decides when each takes effect, and may lose any of them."""
+
+    def start(self, effect: events.Start, now: float) -> None:
+        self._outbox.emit(effect)
+
+    def stop(self, effect: events.Stop, now: float) -> None:
+        self._outbox.emit(effect)
+
+
 class Host:
+    workers: type[Workers] = NoWorkers
+
     def __init__(self, starts_max: int = 4, *, heartbeat_s: float = 0.1) -> None:
         self.now = 0.0
         self.heartbeat_s = heartbeat_s
@@ -72,14 +85,16 @@ class Host:
     def boot(self) -> None:
         """A fresh Node: what its predecessor had asked of others may still be under way."""
         self.overtaking.clear()
-        self.node = NodeMachine(
-            1,
-            starts_max=self.starts_max,
-            first_incarnation=next(self.incarnations) * 1_000_000,
-            image=MetadataImage(),
-            heartbeat_s=self.heartbeat_s,
-            voters=(1, 2, 3),
-        )
+        with patch.object(machine, "Workers", self.workers):
+            self.node = machine.NodeMachine(
+                1,
+                starts_max=self.starts_max,
+                workers_max=1,
+                first_incarnation=next(self.incarnations) * 1_000_000,
+                image=MetadataImage(),
+                heartbeat_s=self.heartbeat_s,
+                voters=(1, 2, 3),
+            )
         self.told.clear()
         self.soon.clear()
         self.registering = False
@@ -113,7 +128,7 @@ class Host:
                     held = effect.kind in ("partition", "replica") and directory in map(_directory, known)
                     self.collisions += [effect] * held
                     self.to_supervisor.append(effect)
-                case events.Stop() | events.List():
+                case events.Stop() | events.List() | events.StartWorker() | events.ToWorker():
                     self.to_supervisor.append(effect)
                 case events.Ask():
                     self.to_controller.append(effect.message)

@@ -11,7 +11,7 @@ from logeion.actors.node.machine.local import RunningActor
 
 def killed(count: int) -> tuple[ActorTable, mock.Mock]:
     owner = mock.Mock(listing=0)
-    processes = ActorTable(owner, owner, {})
+    processes = ActorTable(owner, owner, owner.end, {})
     for number in range(count):
         process = RunningActor(actor=f"replica/t-{number}", incarnation=1, state="running", pid=7)
         processes.asked(process, 0.0)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import count
 from typing import Any
 
 import msgspec
@@ -11,10 +10,20 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.messages.exit_codes import EXIT_MOVED
 from logeion.actors.node.machine.balance import FRESH_S
-from logeion.actors.node.machine.events import Greeted, List, Parted, Reported, Start, Stop
-from logeion.actors.node.machine.workers import EMPTY_S, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
-
-MACHINE = m.ActorExited | m.ActorStarted | m.ActorsListed
+from logeion.actors.node.machine.events import (
+    FromWorker,
+    Greeted,
+    Parted,
+    Reported,
+    Start,
+    StartWorker,
+    Stop,
+    Tell,
+    ToWorker,
+)
+from logeion.actors.node.machine.outbox import Outbox
+from logeion.actors.node.machine.workers import EMPTY_S, Workers
+from tests.actors.node.host_world import Host
 
 
 def start(partition: int, incarnation: int = 1) -> Start:
@@ -33,27 +42,30 @@ class Bench:
 
     def __init__(self, most: int = 2) -> None:
         self.now = 0.0
-        self.incarnations = count(100)
+        self.outbox = Outbox(100)
         self.in_touch = True
-        self.workers = Workers(1, most, lambda: next(self.incarnations), lambda now: self.in_touch)
+        self.workers = Workers(1, most, self.outbox, lambda now: self.in_touch)
         self.workers.processes.listed = True
         self.forked: list[StartWorker] = []
         self.told: list[ToWorker] = []
         self.heard: list[Any] = []
-        self.to_supervisor: list[m.Message] = []
+        self.moves: list[Tell] = []
+        self.to_supervisor: list[Stop] = []
 
     def take(self) -> None:
         """Sort what the workers' part has decided."""
-        for order in self.workers.orders():
+        self.heard += self.workers.news
+        self.workers.news.clear()
+        for order in self.outbox.take():
             match order:
                 case StartWorker():
                     self.forked.append(order)
                 case ToWorker():
                     self.told.append(order)
-                case ToMachine():
-                    self.heard += order.events
-                case ToSupervisor():
-                    self.to_supervisor.append(order.message)
+                case Tell():
+                    self.moves.append(order)
+                case Stop():
+                    self.to_supervisor.append(order)
 
     def start(self, *partitions: int) -> None:
         for partition in partitions:
@@ -63,7 +75,7 @@ class Bench:
     def up(self, worker: StartWorker, *running: m.ActorEntry) -> None:
         """The worker's process connects, and says who runs in it."""
         started = m.ActorStarted(actor=worker.actor, incarnation=worker.incarnation, pid=7)
-        self.workers.supervisor(started, self.now)
+        self.workers.processes.started(started, self.now)
         self.workers.greeted(Greeted(hello=hello(worker)), self.now)
         self.workers.heard(hello(worker), m.ActorsListed(actors=list(running)), self.now)
         change = m.StateChanged(state="running")
@@ -106,7 +118,7 @@ def test_with_a_worker_all_its_actors_have_ended_and_only_then() -> None:
     bench.workers.parted(Parted(actor=first.actor, incarnation=first.incarnation), bench.now)
     bench.take()
     assert bench.exits() == []  # the process may still write
-    bench.workers.supervisor(m.ActorExited(actor=first.actor, incarnation=first.incarnation, status=-9), bench.now)
+    bench.workers.exited(m.ActorExited(actor=first.actor, incarnation=first.incarnation, status=-9), bench.now)
     bench.take()
     assert bench.exits() == [("partition/orders-0", -9), ("partition/orders-2", -9)]
     bench.start(0)
@@ -131,8 +143,7 @@ def test_a_new_node_hears_of_all_actors_at_once_whatever_comes_first() -> None:
     for early in (True, False):
         bench = Bench()
         bench.workers.processes.listed = False
-        bench.workers.ask_who_runs(List(number=5))
-        worker = StartWorker("worker/1.1", 50)
+        worker = StartWorker(actor="worker/1.1", incarnation=50)
         listed = m.ActorsListed(
             number=5,
             highest=50,
@@ -145,9 +156,9 @@ def test_a_new_node_hears_of_all_actors_at_once_whatever_comes_first() -> None:
         if early:
             bench.workers.greeted(Greeted(hello=hello(worker)), 0.0)
             bench.workers.heard(hello(worker), said, 0.0)
-            bench.workers.supervisor(listed, 0.0)
+            bench.workers.listed(listed, 0.0)
         else:
-            bench.workers.supervisor(listed, 0.0)
+            bench.workers.listed(listed, 0.0)
             bench.take()
             assert bench.heard == []  # who runs in the worker is not known yet
             bench.workers.greeted(Greeted(hello=hello(worker)), 0.0)
@@ -178,7 +189,7 @@ def test_an_end_is_told_to_the_worker_or_answered_at_once() -> None:
     bench.take()
     assert bench.told[-1].what == stop
     assert bench.exits() == [("partition/orders-0", 0)]  # the one of incarnation 8 was never there
-    assert bench.to_supervisor == [m.StopActor(actor="gateway/1", incarnation=3, force=True)]
+    assert bench.to_supervisor == [Stop(actor="gateway/1", incarnation=3, force=True)]
 
 
 def test_a_group_index_is_an_actor_of_its_worker() -> None:
@@ -187,7 +198,7 @@ def test_a_group_index_is_an_actor_of_its_worker() -> None:
     bench.workers.start(index, bench.now)
     bench.take()
     bench.up(bench.forked[0])
-    bench.workers.supervisor(m.ActorsListed(actors=[]), bench.now)
+    bench.workers.listed(m.ActorsListed(actors=[]), bench.now)
     bench.workers.stop(Stop(actor=index.actor, incarnation=1, force=True), bench.now)
     bench.take()
     assert bench.told[-1].worker == "worker/1.1" and not bench.to_supervisor
@@ -202,10 +213,10 @@ def test_an_empty_worker_ends_after_a_while() -> None:
     bench.up(worker)
     gone = m.ActorExited(actor="partition/orders-0", incarnation=1, status=0)
     bench.workers.heard(hello(worker), gone, bench.now)
-    assert bench.workers.deadline == EMPTY_S
+    assert bench.workers.deadlines == [EMPTY_S]
     bench.workers.elapsed(EMPTY_S)
     bench.take()
-    assert bench.to_supervisor == [m.StopActor(actor=worker.actor, incarnation=worker.incarnation, force=False)]
+    assert bench.to_supervisor == [Stop(actor=worker.actor, incarnation=worker.incarnation, force=False)]
     bench.start(1)
     assert len(bench.forked) == 2  # the first is on its way out
 
@@ -219,9 +230,9 @@ def test_a_worker_that_ends_by_itself_gets_no_more_actors() -> None:
     bench.workers.processes.reported(ends, bench.now)
     bench.start(1)
     assert len(bench.forked) == 2 and len(bench.told) == 1
-    assert bench.workers.deadline is not None  # that of the new worker: the old one may take its time
+    assert bench.workers.deadlines  # that of the new worker: the old one may take its time
     bench.up(bench.forked[1])
-    assert bench.workers.deadline is None
+    assert not bench.workers.deadlines
 
 
 def test_a_new_lane_whose_predecessor_has_not_closed_is_asked_first_who_runs() -> None:
@@ -245,7 +256,7 @@ def test_the_last_words_of_a_dead_worker_do_not_hide_where_an_actor_is() -> None
         bench.up(worker)
     dead, other = bench.forked
     bench.workers.heard(hello(other), m.ActorExited(actor="partition/orders-1", incarnation=1), bench.now)
-    bench.workers.supervisor(m.ActorExited(actor=dead.actor, incarnation=dead.incarnation, status=-9), bench.now)
+    bench.workers.exited(m.ActorExited(actor=dead.actor, incarnation=dead.incarnation, status=-9), bench.now)
     bench.workers.start(start(0, incarnation=2), bench.now)
     bench.workers.heard(hello(dead), m.ActorsListed(actors=[entry(0)]), bench.now)
     bench.workers.parted(Parted(actor=dead.actor, incarnation=dead.incarnation), bench.now)
@@ -265,11 +276,12 @@ def two_workers():
 
 def moved_after(bench, worker, load, leaders):
     """The partitions that are asked to move after this report."""
-    bench.told.clear()
+    bench.moves.clear()
     report = m.WorkerBusy(load=load, leaders={start(number).actor: share for number, share in leaders.items()})
     bench.workers.heard(hello(bench.forked[worker]), report, bench.now)
     bench.take()
-    return [order.what.actor for order in bench.told]
+    assert all(move.actor == bench.forked[worker].actor for move in bench.moves)
+    return [move.message.actor for move in bench.moves]
 
 
 def test_a_leader_with_a_queue_stays_in_its_busy_worker():
@@ -282,6 +294,7 @@ def test_a_leader_with_a_queue_stays_in_its_busy_worker():
 
 def test_a_new_actor_avoids_a_worker_as_long_as_that_worker_is_busy():
     bench = two_workers()
+    bench.told.clear()
     moved_after(bench, 0, 0.3, {})
     bench.start(4, 5)
     bench.now += FRESH_S
@@ -311,3 +324,24 @@ def test_no_leader_moves_if_the_move_gains_nothing(other, leaders):
     bench = two_workers()
     moved_after(bench, 1, other, {})
     assert moved_after(bench, 0, sum(leaders.values()), leaders) == []
+
+
+def test_the_machine_asks_for_an_epoch_in_the_step_in_which_a_leaders_worker_has_ended(monkeypatch):
+    monkeypatch.setattr(Host, "workers", Workers)
+    host = Host()
+    host.connect()
+    host.create("orders")
+    host.catch_up()
+    worker = host.to_supervisor.popleft()
+    host.step(m.ActorStarted(actor=worker.actor, incarnation=worker.incarnation, pid=7))
+    host.step(Greeted(hello=hello(worker)))
+    host.step(FromWorker(worker=hello(worker), message=m.ActorsListed(actors=[])))
+    first = host.to_supervisor.popleft().what
+    host.step(Reported(actor=first.actor, incarnation=first.incarnation, change=m.StateChanged(state="running")))
+    assert host.node.readiness.ready and not host.to_controller
+
+    host.step(m.ActorExited(actor=worker.actor, incarnation=worker.incarnation, status=-9))
+    assert isinstance(host.told[-1], m.PartitionStopped) and isinstance(host.to_controller[0], m.GrantEpochs)
+    host.answer_grant()
+    assert isinstance(host.to_supervisor[-1], StartWorker)
+    assert host.node.workers.place_of(first.actor).waiting[first.actor].epoch == first.epoch + 1

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
 from logeion.actors.node.actor import NodeShell
-from logeion.actors.node.machine.events import AnyEffect, AnyEvent, Bound, Greeted, Stop
+from logeion.actors.node.machine.events import AnyEffect, AnyEvent, Bound, Greeted, Hung
 from logeion.actors.node.machine.machine import NodeMachine
 from tests.sim.world.shells import ShellProcess, spec_of
 from tests.sim.world.system import SimSystem
@@ -45,7 +45,7 @@ class _Node(NodeShell):
         return NoPort(f"host-{self.spec.node}:9093")
 
     def _do(self, effect: AnyEffect) -> None:
-        if isinstance(effect, Stop) and effect.force and not self._inspector.is_stopping(effect.actor):
+        if isinstance(effect, Hung):
             self.host.judge_kill(effect.actor, effect.incarnation)
         super()._do(effect)
 
