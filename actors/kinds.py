@@ -1,17 +1,22 @@
 """The kinds of actors, in one table. A new kind is a module with its shell, and a row here. Pure.
 
-An actor's id is the name of its kind, a slash, and what the actor is for: ``gateway/1``, ``partition/orders-0``. The
-Supervisor, Node, the workers, the metrics, the log levels and the commands all read this table.
+The Supervisor, Node, the workers, the metrics, the log levels and the commands all read this table.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto
+from typing import TYPE_CHECKING, NamedTuple
 
+from .restarts import Rule
 from .rules.offsets_topic import OFFSETS_TOPIC
 from .rules.queues_topic import QUEUES_TOPIC
 from .rules.transactions_topic import TRANSACTIONS_TOPIC
+
+if TYPE_CHECKING:
+    from .metadata.image import MetadataImage
 
 
 class Placement(Enum):
@@ -48,6 +53,7 @@ class Kind:
     name: str
     shell: str
     placement: Placement
+    restart: Rule
     # The topic beside whose leaders the actors run.
     topic: str = ""
     # Whether an actor should run in the same worker as that leader.
@@ -60,47 +66,52 @@ class Kind:
     preloaded: bool = True
     # Whether the kind runs only where the settings' section of its name turns it on. Elsewhere it is not even imported.
     optional: bool = False
+    # For ``WHILE_NEEDED``: whether this metadata has work for the kind.
+    needed: Callable[[MetadataImage], bool] = lambda image: False
 
     def __post_init__(self) -> None:
+        if self.shell.startswith("."):
+            self.shell = f"{__package__}{self.shell}"
         self.label = self.label or self.name
         self.logger = self.logger or self.shell.rpartition(".")[0]
 
 
+# The restart rules. ``Rule`` has the defaults: 4 exits in 30 s are free, then the pause doubles from 0.1 s to 5 s.
+TREE = Rule(by="the command", exits_max=10, then="the command then exits")
+VITAL = Rule(by="the Supervisor", exits_max=10, then="the whole tree then restarts")
+EXTRA = Rule(by="the Supervisor", longest_s=2.0, then="clients are served without it")
+# The short period lets an actor that is killed again and again come back at once, but slows down one that crashes as
+# soon as it serves. A worker comes back for its actors, so their pauses are its pauses.
+BY_NODE = Rule(by="Node", period_s=1.0, failed_starts_max=8, offline_s=30.0, then="it is then offline, and is tried")
+# Two things that are restarted are no actors.
+MIRROR_JOB = Rule(by="the Mirror", free=0, first_s=5.0, then="the other mirrors go on")
+LOCAL_NODE = Rule(by="the parent command", free=2, then="the other nodes go on")
+
 # Processes start in this order, and stop in the reverse order: the gateways stop before the actors that they talk to.
+# fmt: off
 _ROWS = (
-    Kind("supervisor", "logeion.actors.tree.supervisor:Supervisor", ROOT, logger="logeion.actors.supervisor"),
-    Kind("controller", "logeion.actors.controller.actor:ControllerShell", EACH_NODE),
-    Kind("node", "logeion.actors.node.actor:NodeShell", EACH_NODE),
-    Kind("worker", "logeion.actors.tree.worker:WorkerShell", POOL, logger="logeion.actors.tree.worker"),
-    Kind("tiering", "logeion.actors.tiering.actor:TieringShell", WHILE_NEEDED, preloaded=False),
-    Kind("gateway", "logeion.actors.gateway.actor:GatewayShell", EACH_NODE),
-    Kind("registry", "logeion.actors.registry.actor:RegistryShell", EACH_NODE, optional=True),
-    Kind("mirror", "logeion.actors.mirror.actor:MirrorShell", WHILE_NEEDED, preloaded=False),
-    Kind("partition", "logeion.actors.partition.actor:PartitionShell", WITH_REPLICA),
-    Kind("replica", "logeion.actors.replica.actor:ReplicaShell", WITH_REPLICA),
-    Kind("coordinator", "logeion.actors.coordinator.actor:CoordinatorShell", ON_DEMAND, OFFSETS_TOPIC),
-    Kind(
-        "index", "logeion.actors.coordinator.index_actor:IndexShell", BESIDE_LEADER, OFFSETS_TOPIC, label="coordinator"
-    ),
-    Kind(
-        "transactions",
-        "logeion.actors.transactions.actor:TransactionShell",
-        BESIDE_LEADER,
-        TRANSACTIONS_TOPIC,
-        in_leaders_worker=True,  # each transaction waits for two appends, which then wake no other process
-        label="coordinator",
-    ),
-    Kind("queue", "logeion.actors.queues.actor:QueueShell", FOR_SHARE_GROUP, in_leaders_worker=True, preloaded=False),
-    Kind(
-        "queuestore",
-        "logeion.actors.queues.store:StoreShell",
-        BESIDE_LEADER,
-        QUEUES_TOPIC,
-        in_leaders_worker=True,
-        label="coordinator",
-        preloaded=False,
-    ),
+    Kind("supervisor", ".tree.supervisor:Supervisor", ROOT, TREE, logger="logeion.actors.supervisor"),
+    Kind("controller", ".controller.actor:ControllerShell", EACH_NODE, VITAL),
+    Kind("node", ".node.actor:NodeShell", EACH_NODE, VITAL),
+    Kind("worker", ".tree.worker:WorkerShell", POOL, BY_NODE, logger="logeion.actors.tree.worker"),
+    Kind("tiering", ".tiering.actor:TieringShell", WHILE_NEEDED, EXTRA,
+         preloaded=False, optional=True, needed=lambda image: image.uses_store),
+    Kind("gateway", ".gateway.actor:GatewayShell", EACH_NODE, VITAL),
+    Kind("registry", ".registry.actor:RegistryShell", EACH_NODE, VITAL, optional=True),
+    Kind("mirror", ".mirror.actor:MirrorShell", WHILE_NEEDED, EXTRA,
+         preloaded=False, needed=lambda image: image.uses_mirrors),
+    Kind("partition", ".partition.actor:PartitionShell", WITH_REPLICA, BY_NODE),
+    Kind("replica", ".replica.actor:ReplicaShell", WITH_REPLICA, BY_NODE),
+    Kind("coordinator", ".coordinator.actor:CoordinatorShell", ON_DEMAND, BY_NODE, OFFSETS_TOPIC),
+    Kind("index", ".coordinator.index_actor:IndexShell", BESIDE_LEADER, BY_NODE, OFFSETS_TOPIC, label="coordinator"),
+    # Each transaction waits for two appends. In the leader's worker they wake no other process.
+    Kind("transactions", ".transactions.actor:TransactionShell", BESIDE_LEADER, BY_NODE, TRANSACTIONS_TOPIC,
+         in_leaders_worker=True, label="coordinator"),
+    Kind("queue", ".queues.actor:QueueShell", FOR_SHARE_GROUP, BY_NODE, in_leaders_worker=True, preloaded=False),
+    Kind("queuestore", ".queues.store:StoreShell", BESIDE_LEADER, BY_NODE, QUEUES_TOPIC,
+         in_leaders_worker=True, label="coordinator", preloaded=False),
 )
+# fmt: on
 KINDS: dict[str, Kind] = {kind.name: kind for kind in _ROWS}
 # The topics beside whose leaders the actors of some kind run.
 COMPANION_TOPICS = frozenset(kind.topic for kind in _ROWS if kind.topic)
@@ -111,6 +122,58 @@ def placed(*placements: Placement) -> tuple[str, ...]:
     return tuple(kind.name for kind in KINDS.values() if kind.placement in placements)
 
 
+def restart_table() -> str:
+    """The restart rules in plain words, as the Markdown table that the documents show."""
+    rows = [("what exits", "restarted by", "without a pause", "longest pause", "gives up"), ("---",) * 5]
+    for rule in (BY_NODE, VITAL, EXTRA, TREE):
+        rows.append((", ".join(f"`{kind.name}`" for kind in _ROWS if kind.restart is rule), *rule.in_words()))
+    rows += [("a job of one mirror", *MIRROR_JOB.in_words()), ("a node of `logeion up -n`", *LOCAL_NODE.in_words())]
+    return "".join(f"| {' | '.join(row)} |\n" for row in rows)
+
+
+class ActorId(NamedTuple):
+    """The parts of an actor's id. Messages, logs and the keys of tables have its text, which ``str`` gives.
+
+    That is the kind and what the actor is for, between slashes: ``gateway/1``, ``partition/orders-0``,
+    ``coordinator/mail``, ``queue/orders-0/mail``. Only a group's name may itself hold a slash.
+    """
+
+    kind: str
+    # The directory of the actor's partition. A Coordinator's id does not name one.
+    directory: str = ""
+    group: str | None = None
+    # Of a process: its node, and after a dot which one it is, if the node has several.
+    number: str = ""
+
+    @classmethod
+    def parse(cls, text: str) -> ActorId:
+        """Any text is accepted, because operators type ids too."""
+        name, _, rest = text.partition("/")
+        kind = KINDS.get(name)
+        if kind is None or kind.placement in OWN_PROCESS:
+            return cls(name, number=rest)
+        if kind.placement is ON_DEMAND:
+            return cls(kind.name, group=rest)
+        if kind.placement is FOR_SHARE_GROUP:
+            directory, _, group = rest.partition("/")
+            return cls(kind.name, directory, group)
+        return cls(kind.name, rest)
+
+    def __str__(self) -> str:
+        place = self.directory or self.number
+        return self.kind + (f"/{place}" if place else "") + ("" if self.group is None else f"/{self.group}")
+
+    @property
+    def topic(self) -> str:
+        """The topic of ``directory``."""
+        return self.directory.rpartition("-")[0]
+
+    @property
+    def partition(self) -> int:
+        """The partition of ``directory``."""
+        return int(self.directory.rpartition("-")[2])
+
+
 def kind_of(actor: str) -> str:
-    """The name of the kind in this actor's id."""
+    """The ``kind`` of this id, where no other part is needed."""
     return actor.partition("/")[0]

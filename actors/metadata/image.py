@@ -14,6 +14,7 @@ import msgspec
 
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 from logeion.wire.copies import MARK
+from logeion.wire.mirrors import PROMOTED
 
 from .entry import MetadataEntry
 from .mirrors import CopyProgress, MirrorChanged, MirrorDeleted, MirrorStop
@@ -482,6 +483,11 @@ class MetadataImage:
     def uses_store(self) -> bool:
         """Whether there is a tiered topic or a pending removal."""
         return bool(self.tiers or self.tier_removals)
+
+    @property
+    def uses_mirrors(self) -> bool:
+        """Whether there is a mirror that is not promoted yet."""
+        return any(mirror.state != PROMOTED for mirror in self.mirrors.values())
 
     def tier_id(self, topic_id: str) -> str:
         """The id under which the topic's objects lie in the store; "" if the topic is not tiered."""

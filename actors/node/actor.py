@@ -14,10 +14,9 @@ import msgspec
 
 from logeion.host import allowance
 from logeion.wire.errors import InvalidRequestError, NotControllerError
-from logeion.wire.mirrors import PROMOTED
 
 from .. import messages as m
-from ..kinds import OWN_PROCESS, placed
+from ..kinds import EACH_NODE, KINDS, OWN_PROCESS, WHILE_NEEDED, placed
 from ..lanes.alarm import Alarm
 from ..lanes.cluster_port import HostPort
 from ..lanes.kept_lane import raise_errors
@@ -101,6 +100,7 @@ class NodeShell(Shell):
         self._levels: dict[str, str] | None = None
         # The same for the kinds that run only while they are needed.
         self._needed: list[str] | None = None
+        self._while_needed = [KINDS[kind] for kind in placed(WHILE_NEEDED) if self.config.runs(kind)]
         self._lanes: dict[str, Lane] = {}
         # The AwaitReady requests: lane, request number, and how many nodes must be in the cluster.
         self._awaiting: list[tuple[Lane, int, int]] = []
@@ -114,7 +114,7 @@ class NodeShell(Shell):
         hung_s = self.config.node.disk_hung_ms / 1000 if voters else 0.0
         self._disk = DiskWatch(self.system, spec.run_dir, hung_s, needed=lambda: bool(self.machine.beats.voters))
         self._pinger = Pinger(self.system, self._step)
-        for table in (self.machine.workers.processes, self.machine.replicas.actors, self.machine.companions.processes):
+        for table in (self.machine.workers.processes, self.machine.replicas.actors, self.machine.companions.actors):
             table.activity = self._pinger.activity
         self.monitor: Monitor = Monitor(self, self.machine.state, self._lanes)
         self.repairs: Repairs = Repairs(self, self.monitor, self._step)
@@ -175,7 +175,7 @@ class NodeShell(Shell):
         self.monitor.close()
         self._sweeper.close()
         self._disk.close()
-        if not self._killed and not self.machine.state.processes:
+        if not self._killed and not self.machine.state.actors:
             clean_shutdown.leave(self.data_dir, self.identity.directory_id, self.system.files)
 
     def on_supervisor(self, message: m.AnyMessage) -> None:
@@ -245,10 +245,7 @@ class NodeShell(Shell):
                     lane.tell(message)
 
     def _note_needed(self) -> None:
-        image = self.machine.image
-        needed = [m.MIRROR] if any(mirror.state != PROMOTED for mirror in image.mirrors.values()) else []
-        if self.config.tiering.on and image.uses_store:
-            needed.append(m.TIERING)
+        needed = [kind.name for kind in self._while_needed if kind.needed(self.machine.image)]
         if needed != self._needed:
             self._needed = needed
             self.tell_supervisor(m.KeepActors(kinds=needed))
@@ -467,7 +464,8 @@ class NodeShell(Shell):
         self._step(events.Parted(actor=peer.actor, incarnation=peer.incarnation))
 
     def _answer_ready(self) -> None:
-        if self.config.registry.on and not self._inspector.is_running(f"registry/{self.spec.node}"):
+        optional = [kind for kind in placed(EACH_NODE) if KINDS[kind].optional and self.config.runs(kind)]
+        if not all(self._inspector.is_running(f"{kind}/{self.spec.node}") for kind in optional):
             return
         readiness, now = self.machine.readiness, self.loop.time()
         answered = [waiting for waiting in self._awaiting if readiness.may_announce(waiting[2], now)]
@@ -477,13 +475,13 @@ class NodeShell(Shell):
         entries = list(self.machine.fixed.values())
         entries += (
             m.ActorEntry(
-                actor=process.actor,
-                kind=process.kind,
+                actor=process.name,
+                kind=process.id.kind,
                 incarnation=process.incarnation,
                 pid=process.pid,
                 restarts=process.restarts,
             )
-            for process in self.machine.state.processes.values()
+            for process in self.machine.state.actors.values()
         )
         ready = m.Ready(
             node=self.spec.node,

@@ -33,7 +33,7 @@ class NodePort(HostPort):
     def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if not isinstance(message, FindLeaders):
             lane.close(f"{LEADERS} does not answer {type(message).__name__}")
-        elif self._node_state.processes and not self._node_state.settled:
+        elif self._node_state.actors and not self._node_state.settled:
             # A Node that has started again without a quorum does not know the leaders that still run.
             lane.reply(request, LeadersFound(pids=[]))
         else:
@@ -41,4 +41,4 @@ class NodePort(HostPort):
 
     def _pid(self, leader: WantedLeader) -> int:
         state, key = self._node_state, (leader.topic_id, leader.partition)
-        return state.processes[state.locals[key].actor].pid if state.serving_epoch(key) == leader.epoch else 0
+        return state.actors[state.locals[key].actor].pid if state.serving_epoch(key) == leader.epoch else 0

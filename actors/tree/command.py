@@ -28,6 +28,7 @@ from ..kinds import KINDS
 from ..lanes.tls import flaws
 from ..messages.exit_codes import EXIT_FAILED
 from ..node.http.access import console_address, shared_token, with_token
+from ..restarts import Restarts
 from ..runtime import node_faults, reserve, signals, stdio
 from ..runtime.object_store import check_store, check_store_settings
 from ..runtime.processes import reap
@@ -42,7 +43,6 @@ from .hang_detector import DISK_MAX_S
 from .options import Options, check_cluster, check_guarded, check_kind, check_tie, held_by, located, settings
 from .ports import Ports
 from .reloading import can_reload, reload
-from .restarts import Policy, Restarts
 from .root import Root
 from .secured import check_listeners, doubts
 
@@ -55,9 +55,7 @@ READY_S, READY_MAX_S = 30.0, 120.0
 STOP_S, STOP_MAX_S = 15.0, DISK_MAX_S + 15.0
 # How long the other nodes may take to become leaders of the partitions that this node led.
 DRAIN_S = 10.0
-# If the tree ends more often than this, another one would not help, and the command gives up.
-TREES = Policy(intensity=10, period_s=30.0)
-# The causes of a tree's end that do not count towards that limit.
+# The causes of a tree's end that do not count towards the limit of its restarts.
 ON_PURPOSE, RESTART = "killed on purpose", "restarted by an operator"
 
 
@@ -231,7 +229,7 @@ class Command:
             log.warning("%s", warning)
         log_build()
         preload(self.config)
-        trees = Restarts(TREES)
+        trees = Restarts(KINDS["supervisor"].restart)
         served = False
         while True:
             reserve.draw_for_start(str(self.directory))
@@ -267,7 +265,7 @@ class Command:
                 return self._say(cause, hint)
             pause = trees.exited(time.monotonic())
             if pause is None:
-                return self._say(f"{trees.cause('the tree of processes')}; last: {cause}", hint)
+                return self._say(f"{trees.why_given_up('the tree of processes')}; last: {cause}", hint)
             log.error("tree ended, starting another cause=%s", cause)
             clear_run(self.directory / "run")
             self._rest(pause)

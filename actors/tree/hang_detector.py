@@ -21,7 +21,7 @@ LATE_S = 0.5
 # How many times longer a process may take that computes, or waits for a disk.
 PATIENCE = 10
 
-STOPPED, BUSY = "Tt", "RD"
+STOPPED = "Tt"
 # How long a stop may wait for one process that waits for a disk or a CPU.
 DISK_MAX_S = 600.0
 
@@ -31,6 +31,17 @@ class Look(NamedTuple):
 
     states: str
     ticks: int
+
+    @property
+    def stopped(self) -> bool:
+        """Whether the process is suspended."""
+        return bool(self.states) and all(state in STOPPED for state in self.states)
+
+
+def _may_work(had: RunTime, now: float, look: Look, most_s: float) -> bool:
+    """Count this look, and return whether the process may be at work."""
+    unseen = had.unseen
+    return (had.look(now, *look, most_s=most_s) or unseen) and not look.stopped
 
 
 class HangDetector:
@@ -43,7 +54,6 @@ class HangDetector:
         # Since when the process owes an answer (None: it owes none), and since when it has done nothing at all.
         self._asked: float | None = None
         self._still = now
-        self._ticks = -1
         self._had = RunTime(now)
 
     @property
@@ -54,7 +64,6 @@ class HangDetector:
     def asked(self, now: float) -> None:
         """The process was asked for a sign of life."""
         self._asked = self._still = now
-        self._ticks = -1
         self._had = RunTime(now)
         self.due = now + LOOK_S
 
@@ -69,14 +78,11 @@ class HangDetector:
         if now - self.due > LATE_S:
             self._asked = self._still = now
             self._had = RunTime(now)
-        self._had.look(now, *look, most_s=LOOK_S + LATE_S)
+        if _may_work(self._had, now, look, LOOK_S + LATE_S):
+            self._still = now
         self.due = now + LOOK_S
         silent = f"no sign of life for {now - self._asked:.1f} s"
-        stopped = bool(look.states) and all(state in STOPPED for state in look.states)
-        if not stopped and (look.ticks != self._ticks or any(state in BUSY for state in look.states)):
-            self._still = now
-        self._ticks = look.ticks
-        if stopped and now - self._asked >= self._hung_s:
+        if look.stopped and now - self._asked >= self._hung_s:
             return f"{silent}: the process is stopped"
         if now - self._still >= self._hung_s:
             return f"{silent}: the process sleeps"
@@ -95,7 +101,6 @@ class Farewell:
     def __init__(self, quiet_s: float, now: float) -> None:
         self._quiet_s = quiet_s
         self._told = self._still = now
-        self._ticks = -1
         self._had = RunTime(now)
         # Whether the process has taken longer than an idle one may.
         self.waited: bool = False
@@ -103,7 +108,7 @@ class Farewell:
     def looked(self, now: float, look: Look) -> str:
         """Check the process. Returns why it must be killed, or an empty text."""
         self.waited = now - self._told >= self._quiet_s
-        self._had.look(now, *look, most_s=self._quiet_s)
+        works = _may_work(self._had, now, look, self._quiet_s)
         if DISK in look.states:
             self._still = now
             return (
@@ -111,10 +116,7 @@ class Farewell:
                 if now - self._told >= DISK_MAX_S
                 else ""
             )
-        stopped = bool(look.states) and all(state in STOPPED for state in look.states)
-        works = not stopped and (look.ticks != self._ticks or any(state in BUSY for state in look.states))
         if works and self._had.seconds < PATIENCE * self._quiet_s and now - self._told < DISK_MAX_S:
             self._still = now
-        self._ticks = look.ticks
         quiet = now - self._still
         return f"the process has done nothing for {quiet:.1f} s" if quiet >= self._quiet_s else ""

@@ -26,8 +26,10 @@ import msgspec
 from logeion import host
 from logeion.wire.errors import ConfigError
 
+from ..kinds import LOCAL_NODE
 from ..messages.exit_codes import EXIT_FAILED
 from ..metadata.safety import defaults_for
+from ..restarts import Restarts
 from ..runtime import quiet_start, stdio
 from ..runtime.object_store import check_store_settings
 from ..runtime.processes import end_descendants, reap
@@ -48,15 +50,12 @@ from .command import (
 from .inspection import inspect
 from .options import Options, check_cluster, check_kind, check_tie, held_by, located, settings
 from .ports import Ports
-from .restarts import Policy, Restarts
 from .secured import check_listeners
 
 log: logging.Logger = logging.getLogger(__name__)
 
 SECRET = "cluster.secret"
 CLUSTER_ADDRESS = "127.0.0.1"
-# A node of a cluster is restarted without limit: the other nodes live on, and it comes back when it can.
-AGAIN = Policy(intensity=sys.maxsize, period_s=30.0, free=2, backoff_min_s=0.1, backoff_max_s=5.0)
 
 Announce = Callable[[list[dict[str, Any]], float, Path], None]
 """Called once all nodes are ready, with their details, the seconds that took, and the data directory."""
@@ -224,7 +223,7 @@ class _Child:
         self.details: dict[str, Any] | None = None
         # Why the node cannot run, and what to do, if the node command has reported that.
         self.failure: tuple[str, str] | None = None
-        self.restarts = Restarts(AGAIN)
+        self.restarts = Restarts(LOCAL_NODE)
         self.due = 0.0
 
     def close(self) -> None:

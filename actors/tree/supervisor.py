@@ -15,7 +15,6 @@ import contextlib
 import logging
 import os
 import signal
-import sys
 import time
 from collections.abc import Sequence
 from datetime import timedelta
@@ -29,6 +28,7 @@ from logeion import host
 from .. import messages as m
 from ..kinds import EACH_NODE, KINDS, POOL, WHILE_NEEDED, kind_of, placed
 from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH, EXIT_INTENSITY
+from ..restarts import Restarts, Rule
 from ..runtime.actor_process import ActorProcess
 from ..runtime.shell import FAILURE
 from ..runtime.specs import ActorSpec
@@ -39,15 +39,9 @@ from ..settings import log_levels
 from ..settings.config import Config
 from .hang_detector import Farewell
 from .hangs import look
-from .restarts import Policy, Restarts
 
 log: logging.Logger = logging.getLogger(KINDS["supervisor"].logger)
 
-# When a fixed actor is started again, and when the Supervisor gives up and leaves it to the command.
-FIXED = Policy(intensity=10, period_s=30.0)
-# The node serves its clients without these actors, so the Supervisor never gives up because of them.
-KEPT = Policy(intensity=sys.maxsize, backoff_max_s=2.0)
-KEPT_KINDS = placed(WHILE_NEEDED)
 # For how many actors the restarts are counted. Beyond that the oldest count is forgotten, and begins at 0 again.
 COUNTED_MAX = 10_000
 # How soon to try again to send what Node did not take, or to accept a connection.
@@ -125,16 +119,16 @@ class Supervisor(Actor):
         self._thespian_sigchld = signal.getsignal(signal.SIGCHLD)
         signal.signal(signal.SIGCHLD, self._on_sigchld)
         self._node = f"node/{self._spec.node}"
-        self._fixed = {actor: Restarts(FIXED) for actor in fixed}
+        self._fixed = {actor: Restarts(rule) for actor, rule in fixed.items()}
 
-    def _prepare(self) -> list[str]:
-        """Give this process its title and its log. Returns the fixed actors."""
+    def _prepare(self) -> dict[str, Rule]:
+        """Give this process its title and its log. Returns the fixed actors, with their restart rules."""
         config = Config.decode(self._spec.config)
         own_logging(config.log, self._spec.actor)
         host.set_title(self._spec.title)
         fixed = [f"{kind}/{self._spec.node}" for kind in placed(EACH_NODE) if config.runs(kind)]
         fixed += (f"gateway/{self._spec.node}.{number}" for number in range(2, config.node.gateways + 1))
-        return fixed
+        return {actor: KINDS[kind_of(actor)].restart for actor in fixed}
 
     def _class_of(self, kind: str) -> type:
         """The Thespian actor that a child of this kind is."""
@@ -211,7 +205,7 @@ class Supervisor(Actor):
                 if child is not None and child.incarnation == message.incarnation:
                     child.signal(signal.SIGKILL if message.force else signal.SIGTERM)
             case m.KeepActors():
-                for kind in KEPT_KINDS:
+                for kind in placed(WHILE_NEEDED):
                     self._keep(f"{kind}/{self._spec.node}", needed=kind in message.kinds)
             case m.ListActors():
                 self._node_end.tell(self._listed(message.number))
@@ -224,7 +218,7 @@ class Supervisor(Actor):
         """Add a fixed actor, or remove it. One that is needed again while it ends is restarted at its exit."""
         child = self._children.get(actor)
         if needed and actor not in self._fixed and self._stopping < 0:
-            self._fixed[actor] = Restarts(KEPT)
+            self._fixed[actor] = Restarts(KINDS[kind_of(actor)].restart)
             if child is None:
                 self._restarts.pop(actor, None)
                 self._start_again(actor)
@@ -320,7 +314,7 @@ class Supervisor(Actor):
         if child.actor not in self._fixed:
             self._node_end.tell(self._listed())
             return
-        if code == EXIT_CONFIG and child.kind not in KEPT_KINDS:
+        if code == EXIT_CONFIG and self._fixed[child.actor].rule.exits_max is not None:
             self._give_up("")
         self._restart(child.actor)
 
@@ -330,7 +324,7 @@ class Supervisor(Actor):
         now = time.monotonic()
         pause = restarts_of.exited(now)
         if pause is None:
-            self._give_up(restarts_of.cause(actor))
+            self._give_up(restarts_of.why_given_up(actor))
         elif pause == 0:
             self._start_again(actor)
         else:

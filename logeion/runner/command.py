@@ -14,15 +14,16 @@ import signal
 import time
 
 from logeion import host
+from logeion.actors.kinds import TREE
+from logeion.actors.restarts import Restarts
 from logeion.actors.runtime import signals, stdio, thespian_traps
 from logeion.actors.runtime.processes import reap
 from logeion.actors.runtime.specs import ActorSpec
 from logeion.actors.settings.config import LogSection
 from logeion.actors.tree.claim import StartError, claim, clear_run
-from logeion.actors.tree.command import TREES, outlives_terminal
+from logeion.actors.tree.command import outlives_terminal
 from logeion.actors.tree.hangs import Hangs
 from logeion.actors.tree.ports import Ports
-from logeion.actors.tree.restarts import Restarts
 from logeion.actors.tree.root import Root
 from logeion.console.jobs import RunnerStatus
 
@@ -62,7 +63,7 @@ class Runner:
         signal.set_wakeup_fd(self._waker)
         log.info("runner starts host=%s instances=%d folder=%s", plan.host, plan.limits.instances, plan.folder)
         gc.freeze()
-        trees = Restarts(TREES)
+        trees = Restarts(TREE)
         while True:
             try:
                 cause = self._start() or self._watch()
@@ -71,7 +72,9 @@ class Runner:
             if self._stop_signals or self._is_done():
                 return
             if (pause := trees.exited(time.monotonic())) is None:
-                raise StartError(f"{trees.cause('the tree of processes')}; last: {cause}", "see the log lines above")
+                raise StartError(
+                    f"{trees.why_given_up('the tree of processes')}; last: {cause}", "see the log lines above"
+                )
             log.error("tree ended, starting another cause=%s", cause)
             clear_run(plan.run_dir)
             select.select([self._wake], [], [], pause)

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from logeion.actors.tree.restarts import Policy, Restarts
+from logeion.actors.restarts import Restarts, Rule
 from logeion.client.instance import EXIT_FAILED
 from logeion.console.jobs import REPORT_MS, InstanceStatus, Order, Pause, Restart, RunnerStatus, Scale, State, words
 
@@ -146,7 +146,7 @@ class RunnerMachine:
 
     def _no_exits(self) -> Restarts:
         most = self._limits.max_restarts
-        return Restarts(Policy(intensity=most, period_s=LOOP_S, free=most * 3 // 10))
+        return Restarts(Rule(by="the Agent", exits_max=most, period_s=LOOP_S, free=most * 3 // 10))
 
     # What happens
 
@@ -193,7 +193,7 @@ class RunnerMachine:
         pause = None if status == EXIT_FAILED else instance.exits.exited(now)
         if pause is None:
             instance.state = "failed"
-            why = "another start cannot help" if status == EXIT_FAILED else instance.exits.cause("it")
+            why = "another start cannot help" if status == EXIT_FAILED else instance.exits.why_given_up("it")
             cause = f"{cause}, and is given up: {why}"
         else:
             instance.restarts, instance.due = instance.restarts + 1, now + pause

@@ -9,6 +9,8 @@ import time
 from collections.abc import Sequence
 
 from logeion import host
+from logeion.actors.kinds import VITAL
+from logeion.actors.restarts import Rule
 from logeion.actors.runtime import signals
 from logeion.actors.runtime.processes import END_S
 from logeion.actors.runtime.thespian_traps import own_logging
@@ -26,13 +28,13 @@ class RunnerSupervisor(Supervisor):
     temporary: Sequence[str] = (KEEPER,)
     stop_order: Sequence[tuple[str, ...]] = ((AGENT,), (KEEPER,))
 
-    def _prepare(self) -> list[str]:
+    def _prepare(self) -> dict[str, Rule]:
         plan = Plan.current
         own_logging(LogSection(level="warning"), f"{plan.name}/supervisor")
         host.set_title(plan.title("supervisor"))
         host.lead_tree()
         self.stop_quiet_s: float = plan.limits.stop_s + FAREWELL_S
-        return [AGENT]
+        return {AGENT: VITAL}
 
     def _class_of(self, kind: str) -> type:
         return Agent if kind == AGENT else Keeper

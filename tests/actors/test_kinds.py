@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from logeion.actors.kinds import KINDS, ActorId, restart_table
 from logeion.actors.settings.log_levels import LOGGERS
 from tests.harness.broker import ANSWER_S, running_broker, until
 from tests.interop.settings import LOGGER, SET, Admin
@@ -24,7 +25,7 @@ class ClockShell(Shell):
 
     def tick(self):
         logging.getLogger(__name__).debug("%s ticks", self.spec.actor)
-        self.loop.call_later(0.05, self.tick)
+        self.after(0.05, self.tick)
 """
 # Python imports ``sitecustomize`` first of all, so the node finds the row as if it stood in the table.
 ROW = """
@@ -37,7 +38,7 @@ KINDS["clock"] = Kind("clock", "clock.actor:ClockShell", {placement})
 
 @pytest.mark.parametrize(
     ("placement", "actor", "title"),
-    [("EACH_NODE", "clock/1", "] clock"), ("BESIDE_LEADER, 'orders'", "clock/orders-0", "] worker")],
+    [("EACH_NODE, VITAL", "clock/1", "] clock"), ("BESIDE_LEADER, BY_NODE, 'orders'", "clock/orders-0", "] worker")],
     ids=["a process of its own", "beside a leader"],
 )
 def test_a_new_kind_is_listed_logged_restarted_and_counted(
@@ -92,3 +93,24 @@ def test_the_loggers_keep_their_names_which_the_metadata_log_stores() -> None:
         "tree.worker",
     ]
     assert set(LOGGERS) == {"root", *(f"logeion.actors.{part}" for part in parts)}
+
+
+def test_the_manual_shows_the_restart_rule_of_every_kind() -> None:
+    table = restart_table()
+    assert table in (Path(__file__).parents[2] / "docs/design/supervision.md").read_text(), table
+    assert all(f"`{kind}`" in table for kind in KINDS)
+
+
+@pytest.mark.parametrize(
+    ("text", "parts"),
+    [
+        ("worker/1.2", ActorId("worker", number="1.2")),
+        ("partition/my-orders-10", ActorId("partition", "my-orders-10")),
+        ("coordinator/queue/a-0/b", ActorId("coordinator", group="queue/a-0/b")),
+        ("coordinator/", ActorId("coordinator", group="")),
+        ("queue/jobs-0/mail/eu-1", ActorId("queue", "jobs-0", "mail/eu-1")),
+        ("nonsense", ActorId("nonsense")),
+    ],
+)
+def test_an_id_keeps_its_text(text: str, parts: ActorId) -> None:
+    assert ActorId.parse(text) == parts and str(parts) == text

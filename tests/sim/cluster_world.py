@@ -33,7 +33,7 @@ import msgspec
 
 from bench.harness import results
 from logeion.actors.coordinator import index_actor
-from logeion.actors.node.machine import local, removal
+from logeion.actors.kinds import BY_NODE
 from logeion.log.disk import journal
 from logeion.log.writer import journal_links
 from tests.sim.clients.population import PopulatedWorld
@@ -75,7 +75,7 @@ SHAPES = ((3, 1), (3, 1), (3, 3), (3, 3), (3, 3), (4, 1), (4, 3), (4, 3), (5, 3)
 # A seed fills several journals, and has appends that are too large for them.
 SIZES = ((journal, "FULL_BYTES", 4096), (journal, "STEP_BYTES", 1024), (journal_links, "ENTRY_BYTES", 1024))
 # What takes longer in real life than a seed has.
-TIMES = ((local, "OFFLINE_RETRY_S", 3.0), (removal, "OFFLINE_RETRY_S", 3.0), (index_actor, "FIRST_UPKEEP_S", 0.7))
+TIMES = ((BY_NODE, "offline_s", 3.0), (index_actor, "FIRST_UPKEEP_S", 0.7))
 
 
 class Crashed(AssertionError):

@@ -78,7 +78,7 @@ class NodeSteering:
 
     async def lines(self, target: str, after_us: int, *, trace: bool) -> Lines:
         found = await self._find_actor(target)
-        if found.actor.startswith("supervisor/"):
+        if kind_of(found.actor) == "supervisor":
             raise HttpError(400, "a supervisor keeps no log and no trace", "read the node's standard error")
         answer = await self._ask(found.node, m.ReadLines(actor=found.actor, after_us=after_us, trace=trace))
         assert isinstance(answer, m.LinesRead)

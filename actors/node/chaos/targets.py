@@ -25,7 +25,7 @@ from logeion.console.steering import (
     Target,
 )
 
-from ...kinds import OWN_PROCESS, kind_of, placed
+from ...kinds import OWN_PROCESS, WITH_REPLICA, ActorId, kind_of, placed
 from ...metadata.image import MetadataImage, PartitionChanged
 
 NODE_OF, WORKER_OF = "node-of:", "worker-of:"
@@ -78,9 +78,9 @@ def is_node(name: str) -> bool:
 def node_in(name: str) -> int | None:
     """The node that the name gives: by ``@``, or within the id of a process."""
     actor, node = _split(name.removeprefix(NODE_OF).removeprefix(WORKER_OF))
-    kind, _, rest = actor.partition("/")
-    number = rest.partition(".")[0]
-    if node is None and kind in placed(*OWN_PROCESS) and is_node(number):
+    parts = ActorId.parse(actor)
+    number = parts.number.partition(".")[0]
+    if node is None and parts.kind in placed(*OWN_PROCESS) and is_node(number):
         return int(number)
     return node
 
@@ -92,7 +92,7 @@ def find(name: str, trees: Sequence[NodeTree], controller: int) -> Target:
         return Target(row.node)
     if not name.startswith(WORKER_OF):
         return Target(row.node, row.id, row.pid or 0)
-    if row.parent is None or not row.parent.startswith("worker/"):
+    if row.parent is None or kind_of(row.parent) != "worker":
         raise HttpError(404, f"{row.id} runs in no worker process", LISTS)
     return Target(row.node, row.parent, row.pid or 0)
 
@@ -103,7 +103,7 @@ def _actor(name: str, trees: Sequence[NodeTree], controller: int) -> ActorDetail
     actor, node = _split(f"controller/{controller}" if name == "controller" else name)
     rows = [row for tree in trees for row in tree.actors if node in (None, row.node)]
     found = [row for row in rows if row.id == actor]
-    if len(found) > 1 and actor.startswith("replica/"):
+    if len(found) > 1 and kind_of(actor) == "replica":
         names = " or ".join(f"{actor}@{row.node}" for row in found)
         raise HttpError(400, f"{len(found)} nodes have {actor}", f"name one: {names}")
     if found:
@@ -144,7 +144,7 @@ def _check_fault_of_hosts(order: Order, targets: list[Target], nodes: int) -> No
     verb, actors = order.verb, [target.actor for target in targets if target.actor]
     if actors and verb in (*HOST_VERBS, *NETWORK_VERBS):
         raise HttpError(400, f"{verb} acts on whole nodes", f"take {NODE_OF}{actors[0]}")
-    if verb == "flip" and (len(targets) > 1 or not targets[0].actor.startswith(("partition/", "replica/"))):
+    if verb == "flip" and (len(targets) > 1 or kind_of(targets[0].actor) not in placed(WITH_REPLICA)):
         raise HttpError(400, "flip acts on one log", "name its actor, such as partition/orders-0 or replica/orders-0@3")
     if verb == "ring" and len(targets) < 3:
         raise HttpError(400, "a ring needs three nodes or more", "name them in the order of the ring")
@@ -156,9 +156,9 @@ def _check_fault_of_hosts(order: Order, targets: list[Target], nodes: int) -> No
 
 def partition_of(image: MetadataImage, actor: str) -> PartitionChanged | None:
     """The partition of this leader or follower."""
-    name, _, number = actor.partition("/")[2].rpartition("-")
-    topic = image.topic(name)
-    return None if topic is None else image.partition(topic.topic_id, int(number))
+    parts = ActorId.parse(actor)
+    topic = image.topic(parts.topic)
+    return None if topic is None else image.partition(topic.topic_id, parts.partition)
 
 
 def last_copy(image: MetadataImage, fault: Fault, active: Iterable[Fault]) -> str:

@@ -36,16 +36,16 @@ IN_THE_WAY = "Node has asked for another incarnation"
 class Owner(Protocol):
     """The part that decides about the actors of an ``ActorTable``: ``Replicas``, ``Companions`` or ``Workers``."""
 
-    def on_greeted(self, process: RunningActor, now: float) -> None:
+    def on_greeted(self, actor: RunningActor, now: float) -> None:
         """The actor has connected, and is not on its way out."""
 
-    def on_reported(self, process: RunningActor, change: m.StateChanged, now: float) -> None:
+    def on_reported(self, actor: RunningActor, change: m.StateChanged, now: float) -> None:
         """The actor reports its state."""
 
-    def on_exited(self, process: RunningActor, event: m.ActorExited, now: float) -> None:
+    def on_exited(self, actor: RunningActor, event: m.ActorExited, now: float) -> None:
         """The actor is gone, and not in ``ActorTable.all`` any more."""
 
-    def on_late(self, process: RunningActor, now: float) -> None:
+    def on_late(self, actor: RunningActor, now: float) -> None:
         """The actor has taken too long to start or to end."""
 
 
@@ -65,7 +65,7 @@ class ActorTable:
         self._stopping: set[str] = set()
         # When an actor last ended by order, and when the Supervisor was last asked about an overdue actor.
         self._ended_at = self._asked_at = float("-inf")
-        self._deadlines: Deadlines[RunningActor] = Deadlines(lambda process: process.deadline)
+        self._deadlines: Deadlines[RunningActor] = Deadlines(lambda actor: actor.deadline)
         # The actors' messages that came before the Supervisor's first list.
         self._early: dict[tuple[str, type], Greeted | Reported] = {}
 
@@ -79,35 +79,35 @@ class ActorTable:
         """Whether many actors are ending."""
         return len(self._stopping) >= CROWD
 
-    def _note(self, process: RunningActor) -> None:
+    def _note(self, actor: RunningActor) -> None:
         """Note that this actor's state or deadline may have changed."""
-        if process.state in ("asked", "starting"):
-            self._starting.add(process.actor)
+        if actor.state in ("asked", "starting"):
+            self._starting.add(actor.name)
         else:
-            self._starting.discard(process.actor)
-        if process.state == "stopping":
-            self._stopping.add(process.actor)
-        self._deadlines.note(process)
+            self._starting.discard(actor.name)
+        if actor.state == "stopping":
+            self._stopping.add(actor.name)
+        self._deadlines.note(actor)
 
-    def asked(self, process: RunningActor, now: float) -> None:
+    def asked(self, actor: RunningActor, now: float) -> None:
         """Note that the start of this actor was asked for."""
-        process.deadline = now + FORK_S
-        process.since = self._outbox.listing
-        self.all[process.actor] = process
-        self._note(process)
+        actor.deadline = now + FORK_S
+        actor.since = self._outbox.listing
+        self.all[actor.name] = actor
+        self._note(actor)
 
-    def stop(self, process: RunningActor, now: float, *, force: bool, reason: str = "") -> None:
+    def stop(self, actor: RunningActor, now: float, *, force: bool, reason: str = "") -> None:
         """End this actor. An actor that does not end in time is killed, again and again."""
-        process.state = "stopping"
-        process.deadline = now + (STOP_GRACE_S if not force else KILL_AGAIN_S if process.killed else KILLED_S)
-        process.killed, process.had = force, None
-        self._note(process)
-        self._end(Stop(actor=process.actor, incarnation=process.incarnation, force=force, reason=reason), now)
+        actor.state = "stopping"
+        actor.deadline = now + (STOP_GRACE_S if not force else KILL_AGAIN_S if actor.killed else KILLED_S)
+        actor.killed, actor.had = force, None
+        self._note(actor)
+        self._end(Stop(actor=actor.name, incarnation=actor.incarnation, force=force, reason=reason), now)
 
-    def ends(self, process: RunningActor, now: float) -> None:
+    def ends(self, actor: RunningActor, now: float) -> None:
         """The actor says that it ends by itself."""
-        process.state, process.deadline, process.killed = "stopping", now + KILL_AGAIN_S, False
-        self._note(process)
+        actor.state, actor.deadline, actor.killed = "stopping", now + KILL_AGAIN_S, False
+        self._note(actor)
 
     @property
     def deadlines(self) -> list[float]:
@@ -129,10 +129,10 @@ class ActorTable:
                 self._forked(known, entry.pid, entry.restarts, now)
             else:
                 self._end(Stop(actor=entry.actor, incarnation=entry.incarnation, force=True, reason=IN_THE_WAY), now)
-        for process in list(self.all.values()):
-            entry_of = alive.get(process.actor)
-            if number > process.since and (entry_of is None or entry_of.incarnation != process.incarnation):
-                self.exited(m.ActorExited(actor=process.actor, incarnation=process.incarnation), now)
+        for actor in list(self.all.values()):
+            entry_of = alive.get(actor.name)
+            if number > actor.since and (entry_of is None or entry_of.incarnation != actor.incarnation):
+                self.exited(m.ActorExited(actor=actor.name, incarnation=actor.incarnation), now)
         early, self._early = self._early, {}
         for event in early.values():
             if isinstance(event, Greeted):
@@ -140,9 +140,9 @@ class ActorTable:
             else:
                 self.reported(event, now)
 
-    def _stranger(self, actor: str, incarnation: int, pid: int, restarts: int, now: float) -> RunningActor:
-        process = self.all[actor] = RunningActor(
-            actor=actor,
+    def _stranger(self, name: str, incarnation: int, pid: int, restarts: int, now: float) -> RunningActor:
+        actor = self.all[name] = RunningActor(
+            name=name,
             incarnation=incarnation,
             state="starting",
             pid=pid,
@@ -150,38 +150,38 @@ class ActorTable:
             since=self._outbox.listing,
             deadline=now + HELLO_S,
         )
-        self._note(process)
-        return process
+        self._note(actor)
+        return actor
 
-    def _forked(self, process: RunningActor, pid: int, restarts: int, now: float) -> None:
-        process.pid, process.restarts = pid, restarts
-        if process.state == "asked":
-            process.state, process.deadline = "starting", now + START_S
-            self._note(process)
+    def _forked(self, actor: RunningActor, pid: int, restarts: int, now: float) -> None:
+        actor.pid, actor.restarts = pid, restarts
+        if actor.state == "asked":
+            actor.state, actor.deadline = "starting", now + START_S
+            self._note(actor)
 
     def started(self, event: m.ActorStarted, now: float) -> None:
         """The actor exists."""
-        process = self.all.get(event.actor)
-        if process is None:
+        actor = self.all.get(event.actor)
+        if actor is None:
             # An earlier Node's start came after the list, or the actor's exit has overtaken this message.
             self._stranger(event.actor, event.incarnation, event.pid, event.restarts, now)
-        elif process.incarnation == event.incarnation:
-            self._forked(process, event.pid, event.restarts, now)
+        elif actor.incarnation == event.incarnation:
+            self._forked(actor, event.pid, event.restarts, now)
         else:
             self._end(Stop(actor=event.actor, incarnation=event.incarnation, force=True, reason=IN_THE_WAY), now)
 
     def exited(self, event: m.ActorExited, now: float) -> None:
         """The actor is gone."""
         self._forget_early(event.actor, event.incarnation)
-        process = self.all.get(event.actor)
-        if process is not None and process.incarnation == event.incarnation:
+        actor = self.all.get(event.actor)
+        if actor is not None and actor.incarnation == event.incarnation:
             del self.all[event.actor]
             self._starting.discard(event.actor)
             if event.actor in self._stopping:
                 self._stopping.remove(event.actor)
                 self._ended_at = now
-            process.deadline = None
-            self._owner.on_exited(process, event, now)
+            actor.deadline = None
+            self._owner.on_exited(actor, event, now)
 
     def _forget_early(self, actor: str, incarnation: int) -> None:
         """Drop the early messages of an actor that may have ended. An actor that lives repeats them."""
@@ -200,87 +200,87 @@ class ActorTable:
         if not self.listed:
             self._early[hello.actor, Greeted] = event
             return
-        process = self.all.get(hello.actor)
-        if process is None:
+        actor = self.all.get(hello.actor)
+        if actor is None:
             # An earlier Node has started this actor, and got the confirmation.
-            process = self._stranger(hello.actor, hello.incarnation, hello.pid, 0, now)
-        greeted = process.greeted(hello)
-        if greeted and process.state == "starting":
-            process.deadline = now + START_S
-        self._note(process)
+            actor = self._stranger(hello.actor, hello.incarnation, hello.pid, 0, now)
+        greeted = actor.greeted(hello)
+        if greeted and actor.state == "starting":
+            actor.deadline = now + START_S
+        self._note(actor)
         if greeted:
-            self._owner.on_greeted(process, now)
+            self._owner.on_greeted(actor, now)
 
-    def parted(self, actor: str, incarnation: int, now: float) -> None:
+    def parted(self, name: str, incarnation: int, now: float) -> None:
         """An actor's lane has closed."""
-        self._forget_early(actor, incarnation)
-        process = self.all.get(actor)
-        if process is not None:
-            process.part(incarnation, now)
-            self._note(process)
+        self._forget_early(name, incarnation)
+        actor = self.all.get(name)
+        if actor is not None:
+            actor.part(incarnation, now)
+            self._note(actor)
 
     def reported(self, event: Reported, now: float) -> None:
         """An actor reports its state."""
         if not self.listed:
             self._early[event.actor, Reported] = event
             return
-        process = self.all.get(event.actor)
-        if process is None or process.incarnation != event.incarnation:
+        actor = self.all.get(event.actor)
+        if actor is None or actor.incarnation != event.incarnation:
             return
-        if event.change.state == "running" and process.state in ("asked", "starting", "running"):
-            process.state, process.ran, process.deadline = "running", True, None
-            self._note(process)
-        self._owner.on_reported(process, event.change, now)
+        if event.change.state == "running" and actor.state in ("asked", "starting", "running"):
+            actor.state, actor.ran, actor.deadline = "running", True, None
+            self._note(actor)
+        self._owner.on_reported(actor, event.change, now)
 
     # Time
 
     def elapsed(self, now: float) -> None:
         """Deal with the actors whose deadline has passed."""
-        for process in self._deadlines.due(now):
-            if process.deadline is None or process.deadline > now:
+        for actor in self._deadlines.due(now):
+            if actor.deadline is None or actor.deadline > now:
                 continue
-            if not process.pid or process.parted:
+            if not actor.pid or actor.parted:
                 # A request, its answer or the report of an exit is lost. The next list will tell.
-                process.deadline = now + FORK_S
-                self._note(process)
+                actor.deadline = now + FORK_S
+                self._note(actor)
                 self._ask_list(now)
-                process.overdue += 1
-                if process.overdue >= FORKS_MAX:
-                    self._owner.on_late(process, now)
-            elif self._is_only_slow(process, now, late=now - process.deadline > LATE_S):
-                process.deadline = now + FORK_S
-                self._note(process)
-            elif process.state == "starting" and process.topic_id is not None:
-                process.deadline = None
-                self._owner.on_late(process, now)
-            elif process.killed and process.overdue < QUEUED_MAX and (self.crowded or now < self._ended_at + KILLED_S):
+                actor.overdue += 1
+                if actor.overdue >= FORKS_MAX:
+                    self._owner.on_late(actor, now)
+            elif self._is_only_slow(actor, now, late=now - actor.deadline > LATE_S):
+                actor.deadline = now + FORK_S
+                self._note(actor)
+            elif actor.state == "starting" and actor.topic_id is not None:
+                actor.deadline = None
+                self._owner.on_late(actor, now)
+            elif actor.killed and actor.overdue < QUEUED_MAX and (self.crowded or now < self._ended_at + KILLED_S):
                 # The actor waits for its turn in the worker. Reporting it as late would cause another election.
-                process.overdue += 1
-                process.deadline = now + KILLED_S
-                self._note(process)
+                actor.overdue += 1
+                actor.deadline = now + KILLED_S
+                self._note(actor)
             else:
-                if process.killed:
+                if actor.killed:
                     # The actor does not end, or its exit was not told.
-                    self._owner.on_late(process, now)
+                    self._owner.on_late(actor, now)
                     self._ask_list(now)
-                missed = "end" if process.state == "stopping" else "start"
-                self.stop(process, now, force=True, reason=f"it did not {missed} in time")
+                missed = "end" if actor.state == "stopping" else "start"
+                self.stop(actor, now, force=True, reason=f"it did not {missed} in time")
 
-    def _is_only_slow(self, process: RunningActor, now: float, *, late: bool) -> bool:
+    def _is_only_slow(self, actor: RunningActor, now: float, *, late: bool) -> bool:
         """Whether an overdue hello, or a worker's overdue start or end, may be for its or Node's lack of CPU.
 
         An actor that is told to end gets no more time, because its successor waits for the log.
         """
-        unheard = process.state == "starting" and not process.connected
-        if process.killed or not (unheard or process.kind == "worker"):
+        unheard = actor.state == "starting" and not actor.connected
+        if actor.killed or not (unheard or actor.id.kind == "worker"):
             return False
-        states, ticks = self.activity(process.pid)
-        if process.had is None:
+        states, ticks = self.activity(actor.pid)
+        if actor.had is None:
             if not late and RUNNABLE not in states:
                 return False
-            process.had = RunTime(now)
-        process.had.look(now, states, ticks, most_s=FORK_S)
-        return process.had.seconds < AT_WORK_S
+            actor.had = RunTime(now)
+        actor.had.look(now, states, ticks, most_s=FORK_S)
+        return actor.had.seconds < AT_WORK_S
 
     def _ask_list(self, now: float) -> None:
         """Ask for one list for all actors that are overdue at about this time: each list costs a pass over all."""

@@ -10,17 +10,18 @@ request for a missing Coordinator starts it.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 
 from ... import messages as m
 from ...deadlines import Deadlines
-from ...kinds import BESIDE_LEADER, FOR_SHARE_GROUP, KINDS, ON_DEMAND, Kind, kind_of, placed
+from ...kinds import BESIDE_LEADER, FOR_SHARE_GROUP, KINDS, ON_DEMAND, ActorId, placed
 from ...messages.groups import CROWDED, IDLE, KAFKA_FORMAT, UPKEEP
 from ...metadata.features import writes_kafka_format
 from ...metadata.image import Key
 from .adoption import ActorTable
 from .events import Start, ToGateways
-from .local import Backoff, RunningActor
+from .local import COORDINATOR, QUEUE, Failures, RunningActor
 from .outbox import Outbox
 from .state import NodeState
 from .workers import Workers
@@ -29,46 +30,34 @@ COMPANIONS = placed(BESIDE_LEADER, ON_DEMAND, FOR_SHARE_GROUP)
 TOPICS = frozenset(KINDS[kind].topic for kind in COMPANIONS)
 
 
-class Companion(Backoff, kw_only=True):
+class Companion(Failures, kw_only=True):
     """One companion that should run. ``key`` is its partition, once that is known."""
 
     actor: str
+    id: ActorId
     key: Key | None = None
     wanted: bool = True
     upkeep: bool = False
 
     @property
-    def kind(self) -> Kind:
-        return KINDS[kind_of(self.actor)]
-
-    @property
     def group(self) -> str | None:
-        """The group for which this companion was started on demand."""
-        return self.actor.partition("/")[2] if self.kind.placement is ON_DEMAND else None
-
-    @property
-    def share_group(self) -> str | None:
-        """The group of a Queue, whose id is ``queue/TOPIC-PARTITION/GROUP``."""
-        return self.actor.split("/", 2)[2] if self.kind.placement is FOR_SHARE_GROUP else None
-
-    @property
-    def topic(self) -> str:
-        """The topic beside whose leader this companion runs."""
-        return self.kind.topic or self.actor.split("/")[1].rpartition("-")[0]
+        """The group of a Coordinator."""
+        return self.id.group if KINDS[self.id.kind].placement is ON_DEMAND else None
 
 
 class Companions:
-    """The companions of a node: ``all`` has those that should run, ``processes`` those that do."""
+    """The companions of a node: ``all`` has those that should run, ``actors`` those that do."""
 
     def __init__(self, state: NodeState, outbox: Outbox, workers: Workers, coordinators_max: int) -> None:
         self._state, self._outbox, self._workers = state, outbox, workers
         self.coordinators_max = coordinators_max
         self.all: dict[str, Companion] = {}
-        self.processes: ActorTable = ActorTable(self, outbox, workers.stop, {})
+        self.actors: ActorTable = ActorTable(self, outbox, workers.stop, {})
         self._queue: dict[str, None] = {}
         # Thousands of Coordinators may come and go within a minute. So no start or exit looks at all companions.
         self._retries: Deadlines[Companion] = Deadlines(lambda companion: companion.retry_at)
-        self._share_queues: set[str] = set()
+        # How many of each kind should run. Coordinators and Queues each have the limit for themselves.
+        self._counts: Counter[str] = Counter()
         # The partitions led here that may have Queues.
         self._shared: set[Key] = set()
 
@@ -85,23 +74,23 @@ class Companions:
         if isinstance(wish, m.EnsureQueue):
             self._want_queue(asker, wish)
             return
-        actor = f"coordinator/{wish.group}"
-        companion = self.all.get(actor)
+        name = str(ActorId(COORDINATOR, group=wish.group))
+        companion = self.all.get(name)
         if companion is None:
-            if (count := self._count(queues=False)) >= self.coordinators_max:
+            if (count := self._counts[COORDINATOR]) >= self.coordinators_max:
                 # Clients may name any number of groups. Idle Coordinators make room before long.
                 cause = f"{count} coordinators run on this node (groups.coordinators_max)"
                 stopped = m.CoordinatorStopped(group=wish.group, incarnation=0, cause=cause)
                 self._outbox.emit(ToGateways(message=stopped, actor=asker))
                 return
-            companion = self._of(actor)
+            companion = self._of(name)
             companion.upkeep = wish.upkeep
         companion.key = (wish.topic_id, wish.partition)
         companion.wanted = True
         companion.upkeep = companion.upkeep and wish.upkeep
-        process = self.processes.all.get(actor)
-        if process is not None and process.state == "running":
-            self._tell_running(companion, process, asker)
+        actor = self.actors.all.get(name)
+        if actor is not None and actor.state == "running":
+            self._tell_running(companion, actor, asker)
         elif companion.offline:
             self._tell_stopped(companion, 0, asker)
         self._try(companion)
@@ -112,8 +101,8 @@ class Companions:
         topic, partition = image.topic_by_id(wish.topic_id), image.partition(*key)
         if topic is None or partition is None or partition.leader != self._state.node:
             return
-        actor = f"queue/{topic.name}-{wish.partition}/{wish.group}"
-        if actor not in self.all and (count := self._count(queues=True)) >= self.coordinators_max:
+        actor = str(ActorId(QUEUE, f"{topic.name}-{wish.partition}", wish.group))
+        if actor not in self.all and (count := self._counts[QUEUE]) >= self.coordinators_max:
             cause = f"{count} queues run on this node (groups.coordinators_max)"
         else:
             companion = self._of(actor)
@@ -124,10 +113,6 @@ class Companions:
         if cause:
             refused = m.QueueRefused(group=wish.group, topic_id=wish.topic_id, partition=wish.partition, cause=cause)
             self._outbox.emit(ToGateways(message=refused, actor=asker))
-
-    def _count(self, *, queues: bool) -> int:
-        """Queues and the other companions each have the limit for themselves."""
-        return len(self._share_queues) if queues else len(self.all) - len(self._share_queues)
 
     def follow(self, key: Key, now: float, only: Companion | None = None) -> None:
         """The leader of this partition has come, gone or changed its epoch. Or ``only`` this companion has changed."""
@@ -141,26 +126,24 @@ class Companions:
         elif topic is not None:
             for kind in placed(BESIDE_LEADER):
                 if KINDS[kind].topic == topic.name:
-                    standing = self._of(f"{kind}/{topic.name}-{key[1]}")
+                    standing = self._of(str(ActorId(kind, f"{topic.name}-{key[1]}")))
                     # The leadership may have come back before the earlier companion has ended.
                     standing.key, standing.wanted = key, True
         companions = [only] if only else [companion for companion in self.all.values() if companion.key == key]
         for companion in companions:
             if not here:
                 companion.wanted = False
-            process = self.processes.all.get(companion.actor)
-            if process is None:
+            actor = self.actors.all.get(companion.actor)
+            if actor is None:
                 if companion.wanted:
                     self._try(companion)
                 else:
                     self._drop(companion)
             elif (
-                process.epoch is not None
-                and process.state != "stopping"
-                and (not here or epoch not in (None, process.epoch))
+                actor.epoch is not None and actor.state != "stopping" and (not here or epoch not in (None, actor.epoch))
             ):
-                self.processes.stop(process, now, force=True, reason="its leader epoch is over")
-                self._tell_stopped(companion, process.incarnation)
+                self.actors.stop(actor, now, force=True, reason="its leader epoch is over")
+                self._tell_stopped(companion, actor.incarnation)
         if epoch is not None:
             for companion in companions:
                 self._try(companion)
@@ -171,7 +154,7 @@ class Companions:
             self._queue[companion.actor] = None
 
     def _can_start(self, companion: Companion) -> bool:
-        if not companion.wanted or companion.actor in self.processes.all or companion.key is None:
+        if not companion.wanted or companion.actor in self.actors.all or companion.key is None:
             return False
         return self._state.settled and self._state.serving_epoch(companion.key) is not None
 
@@ -195,27 +178,27 @@ class Companions:
         flags = {UPKEEP: companion.upkeep, KAFKA_FORMAT: writes_kafka_format(self._state.image)}
         # Otherwise single commits for thousands of groups would fill all places, and each would keep its own for long.
         half = self.coordinators_max // 2
-        flags[CROWDED] = companion.group is not None and self._count(queues=False) > half
+        flags[CROWDED] = companion.group is not None and self._counts[COORDINATOR] > half
         start = Start(
             actor=companion.actor,
-            kind=companion.kind.name,
+            kind=companion.id.kind,
             incarnation=self._outbox.new_incarnation(),
-            topic=companion.topic,
+            topic=KINDS[companion.id.kind].topic or companion.id.topic,
             topic_id=companion.key[0],
             partition=companion.key[1],
             epoch=self._state.serving_epoch(companion.key),
             configs={name: "true" for name, holds in flags.items() if holds},
-            group=companion.share_group if companion.group is None else companion.group,
+            group=companion.id.group,
             restarts=companion.restarts,
         )
-        self.processes.asked(RunningActor.of(start), now)
+        self.actors.asked(RunningActor.of(start), now)
         self._workers.start(start, now)
         companion.upkeep = False
 
     def _drop(self, companion: Companion) -> None:
-        self.all.pop(companion.actor, None)
+        if self.all.pop(companion.actor, None) is not None:
+            self._counts[companion.id.kind] -= 1
         self._queue.pop(companion.actor, None)
-        self._share_queues.discard(companion.actor)
         companion.retry_at = None
 
     # The companions that run
@@ -223,9 +206,9 @@ class Companions:
     def _of(self, actor: str) -> Companion:
         """The companion of this id. An actor that an earlier Node has started names its partition by ``Hello``."""
         if actor not in self.all:
-            self.all[actor] = Companion(actor=actor, retries=self._retries)
-            if actor.startswith("queue/"):
-                self._share_queues.add(actor)
+            parts = ActorId.parse(actor)
+            self.all[actor] = Companion(KINDS[parts.kind].restart, actor=actor, id=parts, retries=self._retries)
+            self._counts[parts.kind] += 1
         return self.all[actor]
 
     def listed(self) -> None:
@@ -233,73 +216,71 @@ class Companions:
         for companion in list(self.all.values()):
             self._try(companion)
 
-    def on_exited(self, process: RunningActor, event: m.ActorExited, now: float) -> None:
+    def on_exited(self, actor: RunningActor, event: m.ActorExited, now: float) -> None:
         """A companion is gone."""
-        companion = self._of(process.actor)
-        if process.state != "stopping":
-            process.restarts = max(process.restarts, event.restarts)
-            companion.note_exit(process, now)
-        self._tell_stopped(companion, process.incarnation)
+        companion = self._of(actor.name)
+        if actor.state != "stopping":
+            actor.restarts = max(actor.restarts, event.restarts)
+            companion.note_exit(actor, now)
+        self._tell_stopped(companion, actor.incarnation)
         if companion.wanted and companion.key is not None:
             self._try(companion)
         else:
             self._drop(companion)
 
-    def on_greeted(self, process: RunningActor, now: float) -> None:
+    def on_greeted(self, actor: RunningActor, now: float) -> None:
         """A companion has connected (again)."""
-        if process.topic_id is not None and process.partition is not None:
-            companion, key = self._of(process.actor), (process.topic_id, process.partition)
+        if actor.topic_id is not None and actor.partition is not None:
+            companion, key = self._of(actor.name), (actor.topic_id, actor.partition)
             is_known, companion.key = companion.key == key and companion.group is not None, key
-            if companion.share_group is not None:
+            if companion.id.kind == QUEUE:
                 self._shared.add(key)
             self.follow(key, now, companion if is_known else None)
 
-    def on_reported(self, process: RunningActor, change: m.StateChanged, now: float) -> None:
+    def on_reported(self, actor: RunningActor, change: m.StateChanged, now: float) -> None:
         """A companion reports its state."""
-        companion = self._of(process.actor)
+        companion = self._of(actor.name)
         if change.state == "failed":
             companion.cause = change.cause
-        elif process.state == "stopping":
+        elif actor.state == "stopping":
             return
         elif change.state == "stopping" and change.cause == IDLE:
             # Any later request for the group starts a new Coordinator.
             companion.wanted = False
-            self.processes.ends(process, now)
-            self._tell_stopped(companion, process.incarnation)
+            self.actors.ends(actor, now)
+            self._tell_stopped(companion, actor.incarnation)
         elif change.state == "running":
             companion.note_running()
-            self._tell_running(companion, process)
+            self._tell_running(companion, actor)
 
-    def on_late(self, process: RunningActor, now: float) -> None:
+    def on_late(self, actor: RunningActor, now: float) -> None:
         """Kill a companion that starts too slowly, unless it has connected.
 
         A connected companion is reading a long log, and pings would find a hang.
         """
-        if process.state == "starting" and not process.connected:
-            self.processes.stop(process, now, force=True, reason="it did not start in time")
+        if actor.state == "starting" and not actor.connected:
+            self.actors.stop(actor, now, force=True, reason="it did not start in time")
 
     def greeted_gateway(self, gateway: str) -> None:
         """Tell a new gateway which companions run."""
-        for process in self.processes.all.values():
-            if process.state == "running":
-                self._tell_running(self._of(process.actor), process, gateway)
+        for actor in self.actors.all.values():
+            if actor.state == "running":
+                self._tell_running(self._of(actor.name), actor, gateway)
 
     # Node tells the gateways of the actors of groups. Gateways of all hosts find other companions by the metadata.
 
-    def _tell_running(self, companion: Companion, process: RunningActor, gateway: str | None = None) -> None:
+    def _tell_running(self, companion: Companion, actor: RunningActor, gateway: str | None = None) -> None:
         """Tell this gateway, or all gateways, that the companion runs."""
-        topic_id, partition, epoch = process.topic_id, process.partition, process.epoch
+        topic_id, partition, epoch = actor.topic_id, actor.partition, actor.epoch
         if topic_id is None or partition is None or epoch is None:
             return
         message: m.CoordinatorRunning | m.IndexRunning
         if (group := companion.group) is not None:
             message = m.CoordinatorRunning(
-                group=group, topic_id=topic_id, partition=partition, epoch=epoch, incarnation=process.incarnation
+                group=group, topic_id=topic_id, partition=partition, epoch=epoch, incarnation=actor.incarnation
             )
-        elif companion.kind.name == "index":
-            message = m.IndexRunning(
-                topic_id=topic_id, partition=partition, epoch=epoch, incarnation=process.incarnation
-            )
+        elif companion.id.kind == "index":
+            message = m.IndexRunning(topic_id=topic_id, partition=partition, epoch=epoch, incarnation=actor.incarnation)
         else:
             return
         self._outbox.emit(ToGateways(message=message, actor=gateway))
@@ -310,7 +291,7 @@ class Companions:
         if (group := companion.group) is not None:
             cause = companion.cause if companion.offline else ""
             message = m.CoordinatorStopped(group=group, incarnation=incarnation, cause=cause)
-        elif companion.kind.name == "index":
+        elif companion.id.kind == "index":
             topic_id, partition = companion.key or ("", -1)
             message = m.IndexStopped(topic_id=topic_id, partition=partition, incarnation=incarnation)
         else:
@@ -324,4 +305,4 @@ class Companions:
         for companion in self._retries.due(now):
             companion.retry_at = None
             self._try(companion)
-        self.processes.elapsed(now)
+        self.actors.elapsed(now)

@@ -10,25 +10,18 @@ from logeion.wire.errors import KafkaStorageError
 
 from ... import messages as m
 from ...deadlines import Deadlines
-from ...kinds import kind_of
+from ...kinds import KINDS, ActorId
+from ...restarts import Restarts, Rule
 from ...run_time import RunTime
 from .events import Start
 
 # The kinds of actor that hold a partition's directory, one at a time.
 LEADER, FOLLOWER = "partition", "replica"
+# The kinds of actor that are started for a group.
+COORDINATOR, QUEUE = "coordinator", "queue"
 
 # How long Node waits for an actor's exit or next lane, after the actor's lane has closed.
 PARTED_S = 1.0
-
-BACKOFF_MIN_S = 0.1
-BACKOFF_MAX_S = 5.0
-# Starts in a row that never came to run, after which a partition is offline and tried only now and then.
-FAILED_STARTS_MAX = 8
-OFFLINE_RETRY_S = 30.0
-# So many exits of a running actor are followed by a start at once; four exits a second are forgotten. So an actor that
-# is killed again and again comes back without delay, but an actor that crashes as soon as it serves is slowed down.
-FREE_EXITS = 4
-FORGOTTEN_PER_S = 4.0
 
 
 class RunningActor(msgspec.Struct, kw_only=True):
@@ -39,7 +32,9 @@ class RunningActor(msgspec.Struct, kw_only=True):
     last slice that the actor was told.
     """
 
-    actor: str
+    # The text of the actor's id, and its parts, which are parsed once.
+    name: str
+    id: ActorId = ActorId("")
     incarnation: int
     state: str
     topic_id: str | None = None
@@ -63,11 +58,14 @@ class RunningActor(msgspec.Struct, kw_only=True):
     configs: dict[str, str] | None = None
     slice: m.Slice | None = None
 
+    def __post_init__(self) -> None:
+        self.id = ActorId.parse(self.name)
+
     @classmethod
     def of(cls, start: Start) -> RunningActor:
         """The record of a start that is being asked for."""
         return cls(
-            actor=start.actor,
+            name=start.actor,
             incarnation=start.incarnation,
             state="asked",
             topic_id=start.topic_id,
@@ -77,15 +75,6 @@ class RunningActor(msgspec.Struct, kw_only=True):
             configs=start.configs,
             slice=start.slice,
         )
-
-    @property
-    def kind(self) -> str:
-        return kind_of(self.actor)
-
-    @property
-    def directory(self) -> str:
-        """The directory that its actor's id names."""
-        return self.actor.partition("/")[2]
 
     @property
     def answers(self) -> bool:
@@ -120,13 +109,10 @@ class RunningActor(msgspec.Struct, kw_only=True):
         return True
 
 
-class Backoff(msgspec.Struct, kw_only=True):
+class Failures(Restarts, kw_only=True):
     """How soon an actor may start again after it has ended by itself. ``retries`` is told of each ``retry_at``."""
 
     restarts: int = 0
-    failed_starts: int = 0
-    heat: float = 0.0
-    heat_at: float = 0.0
     retry_at: float | None = None
     offline: bool = False
     cause: str = ""
@@ -139,31 +125,24 @@ class Backoff(msgspec.Struct, kw_only=True):
         if self.retries is not None:
             self.retries.note(self)
 
-    def note_exit(self, process: RunningActor, now: float) -> None:
+    def note_exit(self, actor: RunningActor, now: float) -> None:
         """The actor has ended by itself: set the time of its next start.
 
-        ``process.restarts`` already includes this exit.
+        ``actor.restarts`` already includes this exit.
         """
-        self.restarts = max(self.restarts + 1, process.restarts)
-        if process.ran:
-            self.failed_starts = 0
-            self.heat = max(0.0, self.heat - (now - self.heat_at) * FORGOTTEN_PER_S) + 1.0
-            self.heat_at = now
-            steps = self.heat - FREE_EXITS
-        else:
-            self.failed_starts += 1
-            steps = self.failed_starts - 1.0
-        if self.failed_starts >= FAILED_STARTS_MAX:
+        self.restarts = max(self.restarts + 1, actor.restarts)
+        pause = self.exited(now, served=actor.ran)
+        if pause is None:
             self.go_offline(now)
-        elif steps > 0 and not self.offline:
-            self.retry(now + min(BACKOFF_MAX_S, BACKOFF_MIN_S * 2 ** (steps - 1)))
+        elif pause and not self.offline:
+            self.retry(now + pause)
 
     def go_offline(self, now: float, code: int = KafkaStorageError.code) -> None:
         """Give up for now; ``code`` is Kafka's: a disk is the usual reason to fail at every start."""
         self.offline = True
         self.code = self.code or code
         self.cause = self.cause or f"{self.failed_starts} starts in a row failed; the log of this node says why"
-        self.retry(now + OFFLINE_RETRY_S)
+        self.retry(now + self.rule.offline_s)
 
     def note_running(self) -> None:
         """The actor serves: forget its failed starts."""
@@ -174,12 +153,14 @@ class Backoff(msgspec.Struct, kw_only=True):
         self.retry_at = None
 
 
-class Local(Backoff, kw_only=True):
+class Local(Failures, kw_only=True):
     """One partition this node should hold, or whose directory it still has to remove (``role`` None).
 
     ``role`` is the kind of actor that the metadata log wants here.
     """
 
+    # The leader and the follower share one count of failures, because they share the log.
+    rule: Rule = msgspec.field(default_factory=lambda: KINDS[LEADER].restart)
     topic: str
     topic_id: str
     partition: int

@@ -156,7 +156,7 @@ class NodeMachine:
             self._starts.ask()
             if self._starts.waiting or self.companions.waiting:
                 room = self._starts.pump(now)
-                self.companions.pump(room - self.companions.processes.starting, now)
+                self.companions.pump(room - self.companions.actors.starting, now)
 
     @property
     def deadline(self) -> float | None:
@@ -166,7 +166,7 @@ class NodeMachine:
         moments += self.replicas.actors.deadlines
         if self.companions.all:
             moments += self.companions.deadlines
-            moments += self.companions.processes.deadlines
+            moments += self.companions.actors.deadlines
         moments += self.pings.deadlines
         moments += (moment for moment in (self.state.retries.next, self._starts.downs.retry_at) if moment is not None)
         return min(moments, default=None)
@@ -237,7 +237,7 @@ class NodeMachine:
         self.state.note_listed()
         self.fixed = {entry.actor: entry for entry in event.actors if entry.kind not in WORKER_KINDS}
         self.outbox.incarnation_seen(event.highest)
-        for table, kinds in ((self.replicas.actors, REPLICAS), (self.companions.processes, COMPANIONS)):
+        for table, kinds in ((self.replicas.actors, REPLICAS), (self.companions.actors, COMPANIONS)):
             table.found((entry for entry in event.actors if entry.kind in kinds), event.number, now)
         if first:
             self.companions.listed()
@@ -256,13 +256,13 @@ class NodeMachine:
         kind = kind_of(actor)
         if kind == WORKER:
             return self.workers.processes
-        return self.companions.processes if kind in COMPANIONS else self.replicas.actors
+        return self.companions.actors if kind in COMPANIONS else self.replicas.actors
 
-    def is_stopping(self, actor: str) -> bool:
+    def is_stopping(self, name: str) -> bool:
         """Whether Node has asked for this actor's end, as it does when a follower becomes the leader."""
-        process, worker = self.table_of(actor).all.get(actor), self.workers.all.get(actor)
+        actor, worker = self.table_of(name).all.get(name), self.workers.all.get(name)
         # Node ends a worker that has actors only if the worker hangs.
-        return process is not None and process.state == "stopping" and not (worker is not None and worker.actors)
+        return actor is not None and actor.state == "stopping" and not (worker is not None and worker.actors)
 
     def _gone(self, actor: str, incarnation: int) -> None:
         self.pings.gone(actor, incarnation)
@@ -273,12 +273,12 @@ class NodeMachine:
         """The actors of the routine pings: the processes. An actor in a worker is pinged only when suspected."""
         return list(self._running)
 
-    def _answering(self, actor: str) -> int | None:
+    def _answering(self, name: str) -> int | None:
         """The incarnation of an actor that runs and can be asked for a sign of life."""
-        if kind_of(actor) not in WORKER_KINDS:
-            return self._running.get(actor)
-        process = self.table_of(actor).all.get(actor)
-        return process.incarnation if process is not None and process.answers else None
+        if kind_of(name) not in WORKER_KINDS:
+            return self._running.get(name)
+        actor = self.table_of(name).all.get(name)
+        return actor.incarnation if actor is not None and actor.answers else None
 
     def _greeted(self, event: events.Greeted, now: float) -> None:
         hello = event.hello
@@ -323,5 +323,5 @@ class NodeMachine:
                 self.outbox.emit(hung)
             kill = events.Stop(actor=hung.actor, incarnation=hung.incarnation, force=True, reason=hung.reason)
             self.workers.stop(kill, now)
-            if hung.again and (process := self.state.processes.get(hung.actor)) is not None:
-                self.replicas.on_late(process, now)
+            if hung.again and (actor := self.state.actors.get(hung.actor)) is not None:
+                self.replicas.on_late(actor, now)

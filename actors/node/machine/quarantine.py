@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from ...backoff import pause_s
 from .events import Damaged, Mend, Mended, ToGateways
-from .local import BACKOFF_MIN_S, LEADER, OFFLINE_RETRY_S, Local
+from .local import LEADER, Local
 from .outbox import Outbox
 from .removal import Directories
 from .starts import Starts
@@ -11,6 +12,8 @@ from .state import NodeState
 
 # After so many failed starts in a row, the log has damage that a repair does not find.
 HOPELESS_STARTS = 3
+# The pause after the first repair that has failed.
+REPAIR_AGAIN_S = 0.2
 
 
 class Quarantine:
@@ -54,8 +57,8 @@ class Quarantine:
         elif (partition := state.image.partition(*local.key)) is not None:
             local.cause, local.maybe_torn = event.cause or local.damage, event.maybe_torn
             local.go_offline(now)
-            local.repairs = min(local.repairs + 1, 16)
-            local.retry(now + max(min(BACKOFF_MIN_S * 2**local.repairs, OFFLINE_RETRY_S), event.pause_s))
+            local.repairs += 1
+            local.retry(now + max(pause_s(local.repairs, REPAIR_AGAIN_S, local.rule.offline_s), event.pause_s))
             if local.role == LEADER:
                 self._outbox.emit(ToGateways(message=local.stopped(partition.leader_epoch)))
             if state.node in (*partition.isr, *partition.elr):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from ...metadata.image import Key
 from .events import RemoveDirectory
-from .local import OFFLINE_RETRY_S, Local, RunningActor
+from .local import Local, RunningActor
 from .outbox import Outbox
 from .state import NodeState
 
@@ -91,19 +91,18 @@ class Directories:
             )
         )
 
-    def remove_unknown(self, process: RunningActor) -> None:
+    def remove_unknown(self, actor: RunningActor) -> None:
         """Remove a deleted topic's directory, which an earlier Node's late actor may have made again.
 
         Until the directory is gone, its name is not free, even for a new topic that had already taken the name.
         """
         state = self._state
-        if not state.caught_up or process.topic_id is None or process.partition is None:
+        if not state.caught_up or actor.topic_id is None or actor.partition is None:
             return
-        key = (process.topic_id, process.partition)
-        if key in state.locals or state.image.topic_by_id(process.topic_id) is not None:
+        key = (actor.topic_id, actor.partition)
+        if key in state.locals or state.image.topic_by_id(actor.topic_id) is not None:
             return
-        topic = process.directory.rpartition("-")[0]
-        local = self._add(Local(topic=topic, topic_id=process.topic_id, partition=process.partition))
+        local = self._add(Local(topic=actor.id.topic, topic_id=actor.topic_id, partition=actor.partition))
         self._owners[local.directory] = key
         self.remove(local)
 
@@ -119,7 +118,7 @@ class Directories:
             local.retry(now + REFUSED_AGAIN_S)
             return True
         if partition.leader >= 0 and now >= local.aside_at:
-            local.aside_at = now + OFFLINE_RETRY_S
+            local.aside_at = now + local.rule.offline_s
             self.remove(local, keep=True)
         elif partition.leader >= 0 and local.retry_at is None:
             # The log is lost again too soon, and no other event will bring the next attempt.
@@ -137,6 +136,6 @@ class Directories:
         """The rename is over, for a lost log or for a partition that was assigned here again meanwhile."""
         local.removing = False
         if local.lost and failed:
-            local.retry(now + OFFLINE_RETRY_S)
+            local.retry(now + local.rule.offline_s)
         else:
             local.begin_afresh()

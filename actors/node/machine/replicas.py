@@ -41,7 +41,7 @@ class Replicas:
     ) -> None:
         self._state, self._outbox = state, outbox
         self._beats, self._gateways, self._companions = beats, gateways, companions
-        self.actors: ActorTable = ActorTable(self, outbox, workers.stop, state.processes)
+        self.actors: ActorTable = ActorTable(self, outbox, workers.stop, state.actors)
         self.directories: Directories = Directories(state, outbox)
         self.updates: Updates = Updates(state, outbox)
         self.starts: Starts = Starts(
@@ -60,8 +60,8 @@ class Replicas:
         """Reconcile all partitions, and end the actors that have none."""
         for key in list(self._state.locals):
             self.reconcile(key, now)
-        for process in list(self._state.processes.values()):
-            self._stop_orphan(process, now)
+        for actor in list(self._state.actors.values()):
+            self._stop_orphan(actor, now)
 
     def _take_step(self, key: Key, now: float) -> None:
         local = self._state.locals.get(key)
@@ -69,17 +69,17 @@ class Replicas:
             return
         partition = self._state.image.partition(*key)
         holders = self._state.holders(local)
-        for process in holders:
+        for actor in holders:
             # An actor that has not said hello may be the right actor; its deadline limits the wait.
-            mine = process.topic_id == local.topic_id
-            if mine and process.state != "stopping" and not self._state.right(process, local):
+            mine = actor.topic_id == local.topic_id
+            if mine and actor.state != "stopping" and not self._state.right(actor, local):
                 hurry = self.actors.crowded and not self._beats.stopping and not self._gateways.leaving
                 hurry = hurry or bool(local.damage)
-                force = hurry or partition is None or process.kind == FOLLOWER
+                force = hurry or partition is None or actor.id.kind == FOLLOWER
                 reason = "its log is damaged" if local.damage else "its role or epoch is over"
-                self.actors.stop(process, now, force=force, reason=reason)
-                if process.epoch is not None:
-                    self._outbox.emit(ToGateways(message=local.stopped(process.epoch)))
+                self.actors.stop(actor, now, force=force, reason=reason)
+                if actor.epoch is not None:
+                    self._outbox.emit(ToGateways(message=local.stopped(actor.epoch)))
         if holders or local.removing or local.mending:
             return
         if local.role is None:
@@ -96,11 +96,11 @@ class Replicas:
         else:
             self.starts.want(key)
 
-    def _stop_orphan(self, process: RunningActor, now: float) -> None:
+    def _stop_orphan(self, actor: RunningActor, now: float) -> None:
         """Kill an actor whose partition no longer exists, or no longer belongs on this node."""
-        runs = process.connected and process.state != "stopping"
-        if self._state.caught_up and runs and self._local_of(process) is None:
-            self.actors.stop(process, now, force=True, reason="its partition is not on this node any more")
+        runs = actor.connected and actor.state != "stopping"
+        if self._state.caught_up and runs and self._local_of(actor) is None:
+            self.actors.stop(actor, now, force=True, reason="its partition is not on this node any more")
 
     def removed(self, event: DirectoryRemoved, now: float) -> None:
         """A partition's directory is out of the way, or its rename has failed."""
@@ -136,20 +136,20 @@ class Replicas:
 
     # What the actors do
 
-    def on_greeted(self, process: RunningActor, now: float) -> None:
+    def on_greeted(self, actor: RunningActor, now: float) -> None:
         """A Partition or Replica has connected, and is not on its way out."""
-        local = self._local_of(process)
+        local = self._local_of(actor)
         if local is not None:
             self.directories.owned_by(local)
             self.reconcile(local.key, now)
             self.updates.configure(local)
             self.updates.slice(local)
         else:
-            self._stop_orphan(process, now)
+            self._stop_orphan(actor, now)
 
-    def on_reported(self, process: RunningActor, change: m.StateChanged, now: float) -> None:
+    def on_reported(self, actor: RunningActor, change: m.StateChanged, now: float) -> None:
         """A Partition or Replica reports its state."""
-        local = self._local_of(process)
+        local = self._local_of(actor)
         if local is None:
             return
         if change.state == "failed":
@@ -158,37 +158,37 @@ class Replicas:
                 self.quarantine.admit(local, change.cause)
             elif change.code:
                 self._lose(local, change.code, now)
-        elif process.state == "running" and process.kind == local.role:
+        elif actor.state == "running" and actor.id.kind == local.role:
             local.note_running()
             local.lost = False
-            if process.epoch is not None:
-                running = m.PartitionRunning(topic_id=local.topic_id, partition=local.partition, epoch=process.epoch)
+            if actor.epoch is not None:
+                running = m.PartitionRunning(topic_id=local.topic_id, partition=local.partition, epoch=actor.epoch)
                 self._outbox.emit(ToGateways(message=running))
                 self._companions.follow(local.key, now)
 
-    def on_exited(self, process: RunningActor, event: m.ActorExited, now: float) -> None:
+    def on_exited(self, actor: RunningActor, event: m.ActorExited, now: float) -> None:
         """A Partition or Replica has ended, by order or by itself."""
-        self.directories.remove_unknown(process)
-        for key in self.directories.of_name(process.directory):
+        self.directories.remove_unknown(actor)
+        for key in self.directories.of_name(actor.id.directory):
             local = self._state.locals.get(key)
             if local is None:
                 continue  # dropped together with an earlier partition of this name
-            if process.topic_id == local.topic_id:
-                if process.state != "stopping" and event.status != EXIT_MOVED:
-                    self._failed(local, process, event, now)
-                if process.kind == LEADER and process.epoch is not None:
-                    self._outbox.emit(ToGateways(message=local.stopped(process.epoch)))
+            if actor.topic_id == local.topic_id:
+                if actor.state != "stopping" and event.status != EXIT_MOVED:
+                    self._failed(local, actor, event, now)
+                if actor.id.kind == LEADER and actor.epoch is not None:
+                    self._outbox.emit(ToGateways(message=local.stopped(actor.epoch)))
             self.reconcile(key, now)
 
-    def _failed(self, local: Local, process: RunningActor, event: m.ActorExited, now: float) -> None:
+    def _failed(self, local: Local, actor: RunningActor, event: m.ActorExited, now: float) -> None:
         """The actor has ended by itself: decide on its back-off, its log, and a report to the controller."""
-        process.restarts = max(process.restarts, event.restarts)
-        local.note_exit(process, now)
+        actor.restarts = max(actor.restarts, event.restarts)
+        local.note_exit(actor, now)
         if event.status == EXIT_DAMAGED:
             self.quarantine.admit(local, "its actor has met damage")
         elif event.status == EXIT_STORAGE:
             self._lose(local, KafkaStorageError.code, now)
-        if local.lost or local.retry_at is not None or not process.ran:
+        if local.lost or local.retry_at is not None or not actor.ran:
             self.starts.report_down(local)
 
     def _lose(self, local: Local, code: int, now: float) -> None:
@@ -198,13 +198,13 @@ class Replicas:
         partition = self._state.image.partition(*local.key)
         local.lost = code == KafkaStorageError.code and partition is not None and len(partition.replicas) > 1
 
-    def on_late(self, process: RunningActor, now: float) -> None:
+    def on_late(self, actor: RunningActor, now: float) -> None:
         """Report a leader that recovers for long, or a follower that does not make way: another replica may lead."""
-        local = self._local_of(process)
+        local = self._local_of(actor)
         if local is not None and local.role == LEADER:
             self.starts.report_down(local)
 
-    def _local_of(self, process: RunningActor) -> Local | None:
-        if process.topic_id is None or process.partition is None:
+    def _local_of(self, actor: RunningActor) -> Local | None:
+        if actor.topic_id is None or actor.partition is None:
             return None
-        return self._state.locals.get((process.topic_id, process.partition))
+        return self._state.locals.get((actor.topic_id, actor.partition))

@@ -28,7 +28,7 @@ class NodeState:
         # The partitions to look at again, and when.
         self.retries: Deadlines[Local] = Deadlines(lambda local: local.retry_at)
         # The Partitions and Replicas that run, by their ids. Their ``ActorTable`` keeps this up to date.
-        self.processes: dict[str, RunningActor] = {}
+        self.actors: dict[str, RunningActor] = {}
 
     # Changes
 
@@ -122,24 +122,24 @@ class NodeState:
 
     def holders(self, local: Local) -> list[RunningActor]:
         """The actors that hold this partition's directory, or are about to."""
-        found = (self.processes.get(f"{LEADER}/{local.directory}"), self.processes.get(f"{FOLLOWER}/{local.directory}"))
-        return [process for process in found if process is not None]
+        found = (self.actors.get(f"{LEADER}/{local.directory}"), self.actors.get(f"{FOLLOWER}/{local.directory}"))
+        return [actor for actor in found if actor is not None]
 
-    def right(self, process: RunningActor, local: Local) -> bool:
+    def right(self, actor: RunningActor, local: Local) -> bool:
         """Whether the metadata log wants this actor for the partition."""
         partition = self.image.partition(*local.key)
-        if partition is None or local.damage or process.topic_id != local.topic_id or process.kind != local.role:
+        if partition is None or local.damage or actor.topic_id != local.topic_id or actor.id.kind != local.role:
             return False
-        return process.kind == FOLLOWER or process.epoch == partition.leader_epoch
+        return actor.id.kind == FOLLOWER or actor.epoch == partition.leader_epoch
 
     def serving(self, local: Local) -> bool:
         """Whether the right actor runs for this partition."""
-        process = self.processes.get(local.actor)
-        return process is not None and process.state == "running" and self.right(process, local)
+        actor = self.actors.get(local.actor)
+        return actor is not None and actor.state == "running" and self.right(actor, local)
 
     def serving_epoch(self, key: Key) -> int | None:
         """The epoch in which this host's leader of the partition serves now."""
         local = self.locals.get(key)
         if local is None or local.role != LEADER or not self.serving(local):
             return None
-        return self.processes[local.actor].epoch
+        return self.actors[local.actor].epoch

@@ -39,14 +39,14 @@ class Updates:
 
     def configure(self, local: Local | None) -> None:
         """Send the actor its topic's configuration, if the actor may have an older configuration and is connected."""
-        process = self._reachable(local)
-        if local is None or process is None:
+        actor = self._reachable(local)
+        if local is None or actor is None:
             return
         configs = self._state.image.topic_configs(local.topic)
-        if process.configs != configs:
-            process.configs = configs
+        if actor.configs != configs:
+            actor.configs = configs
             message = m.Configure(configs=configs)
-            self._outbox.emit(Tell(actor=process.actor, incarnation=process.incarnation, message=message))
+            self._outbox.emit(Tell(actor=actor.name, incarnation=actor.incarnation, message=message))
 
     def configure_all(self) -> None:
         """Any topic's configuration may have changed."""
@@ -74,16 +74,16 @@ class Updates:
 
     def slice(self, local: Local) -> None:
         """Send this partition's actor its slice, if the slice has changed."""
-        process, state = self._reachable(local), self._state
-        if process is None:
+        actor, state = self._reachable(local), self._state
+        if actor is None:
             return
-        last = process.slice
+        last = actor.slice
         if last is not None and (last.applied, last.broker_epoch) == (state.applied, state.broker_epoch):
             return
         newest = self.slice_of(local.key)
         if newest is not None and not same(last, newest):
-            process.slice = newest
-            self._outbox.emit(Tell(actor=process.actor, incarnation=process.incarnation, message=newest))
+            actor.slice = newest
+            self._outbox.emit(Tell(actor=actor.name, incarnation=actor.incarnation, message=newest))
 
     def slice_of(self, key: Key) -> m.Slice | None:
         """The present slice of this partition."""
@@ -97,7 +97,7 @@ class Updates:
         """The right actor of this partition, if that actor can get messages now."""
         if not self._state.caught_up:
             return None
-        process = self._state.processes.get(local.actor) if local is not None else None
-        if local is None or process is None or not process.connected or process.state == "stopping":
+        actor = self._state.actors.get(local.actor) if local is not None else None
+        if local is None or actor is None or not actor.connected or actor.state == "stopping":
             return None
-        return process if self._state.right(process, local) else None
+        return actor if self._state.right(actor, local) else None

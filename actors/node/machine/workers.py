@@ -13,12 +13,12 @@ from collections.abc import Callable
 import msgspec
 
 from ... import messages as m
-from ...kinds import IN_WORKER, KINDS, kind_of, placed
+from ...kinds import IN_WORKER, KINDS, ActorId, kind_of, placed
 from ...messages.exit_codes import EXIT_MOVED
 from .adoption import ActorTable
 from .balance import Balance
 from .events import Greeted, List, Parted, Start, StartWorker, Stop, Tell, ToWorker
-from .local import LEADER, RunningActor
+from .local import LEADER, QUEUE, RunningActor
 from .outbox import Outbox
 
 KIND = "worker"
@@ -99,7 +99,7 @@ class Workers:
                 return self._fork(now)
             return min(usable, key=lambda worker: (worker.actor == left, self._balance.load(worker.actor, now)))
         if KINDS[start.kind].in_leaders_worker and len(usable) >= self.most:
-            beside = self._places.get(f"{LEADER}/{start.topic}-{start.partition}")
+            beside = self._places.get(str(ActorId(LEADER, f"{start.topic}-{start.partition}")))
             if beside is not None and beside in usable:
                 return beside
         best = min(usable, key=lambda worker: self._balance.weight(worker.actor, len(worker.actors), now), default=None)
@@ -117,7 +117,7 @@ class Workers:
             number += 1
         worker = Worker(actor=actor, incarnation=self._outbox.new_incarnation(), fresh=True)
         self.all[actor] = worker
-        self.processes.asked(RunningActor(actor=actor, incarnation=worker.incarnation, state="asked"), now)
+        self.processes.asked(RunningActor(name=actor, incarnation=worker.incarnation, state="asked"), now)
         self._outbox.emit(StartWorker(actor=actor, incarnation=worker.incarnation))
         return worker
 
@@ -204,7 +204,7 @@ class Workers:
 
     def on_exited(self, process: RunningActor, event: m.ActorExited, now: float) -> None:
         """A worker's process is gone, and so are its actors."""
-        self._empty_out(process.actor, event.status)
+        self._empty_out(process.name, event.status)
 
     def on_greeted(self, process: RunningActor, now: float) -> None:
         """A worker has connected, and will list its actors next."""
@@ -285,9 +285,11 @@ class Workers:
         if len(others) + 1 < self.most:
             others.append("a new worker")
         # A move would end the Queues beside the leader, and so the locks of running jobs.
-        shared = {f"{LEADER}/{actor.split('/')[1]}" for actor in self._places if actor.startswith("queue/")}
+        shared = {ActorId.parse(actor).directory for actor in self._places if kind_of(actor) == QUEUE}
         movable = {
-            actor: load for actor, load in report.leaders.items() if actor in worker.actors and actor not in shared
+            actor: load
+            for actor, load in report.leaders.items()
+            if actor in worker.actors and ActorId.parse(actor).directory not in shared
         }
         report = msgspec.structs.replace(report, leaders=movable)
         # A leader that has moved needs a new epoch from the Controller.

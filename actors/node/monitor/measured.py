@@ -16,7 +16,7 @@ from logeion.console.time_slices import next_turn
 from logeion.console.view import Metric, Sample
 
 from ... import messages as m
-from ...kinds import KINDS, kind_of
+from ...kinds import KINDS, ActorId, kind_of
 from ...runtime.usage import usage
 from ...settings.config import Config
 from .chronicle import GAPS, Chronicle
@@ -27,7 +27,7 @@ from .service import Monitor
 IDLE_S = 0.5
 # These kinds of actors have samples from the start. Prometheus sees no increase in a series' first sample.
 # A Node does not outlive its own failure, nor that of the Supervisor.
-COUNTED = [name for name, kind in KINDS.items() if name not in ("supervisor", "node") and not kind.optional]
+COUNTED = [name for name in KINDS if name not in ("supervisor", "node", "registry")]
 _TRAFFIC = {
     "messagesin": "records_in",
     "bytesin": "bytes_in",
@@ -157,7 +157,7 @@ class Measured:
 def _clients(names: dict[str, str], gateways: dict[str, m.LogsDescribed]) -> Iterator[Metric]:
     """Each Gateway has its own series, because its counters begin again when it restarts."""
     rows = [
-        (f'{{topic="{names[topic_id]}",gateway="{actor.partition("/")[2]}"}}', traffic)
+        (f'{{topic="{names[topic_id]}",gateway="{ActorId.parse(actor).number}"}}', traffic)
         for actor, answer in gateways.items()
         for topic_id, traffic in answer.traffic.items()
         if topic_id in names
@@ -175,7 +175,7 @@ def _clients(names: dict[str, str], gateways: dict[str, m.LogsDescribed]) -> Ite
 
 
 def _refusals(gateways: dict[str, m.LogsDescribed]) -> Iterator[Metric]:
-    answers = {actor.partition("/")[2]: answer for actor, answer in gateways.items()}
+    answers = {ActorId.parse(actor).number: answer for actor, answer in gateways.items()}
     logins = [
         ({"listener": listener, "gateway": gateway}, count)
         for gateway, answer in answers.items()

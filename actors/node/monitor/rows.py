@@ -11,7 +11,7 @@ from logeion.console.view import ActorRow
 from ...kinds import KINDS, kind_of
 from ...messages import ActorEntry
 from ..machine.companions import Companion
-from ..machine.local import FOLLOWER, Backoff, Local, RunningActor
+from ..machine.local import FOLLOWER, Failures, Local, RunningActor
 from ..machine.machine import NodeMachine
 
 # The state that is shown for an actor whose start was only asked for.
@@ -22,12 +22,12 @@ def actor_rows(machine: NodeMachine, states: Mapping[str, str], pids: Mapping[st
     """One row an actor, the supervisor first; ``states`` and ``pids`` are what the fixed actors said last."""
     rows = [_fixed(machine, entry, states, pids) for entry in machine.fixed.values()]
     for local in sorted(machine.state.locals.values(), key=lambda local: (local.topic, local.partition)):
-        if local.wanted and (machine.state.due(local) or local.actor in machine.state.processes):
+        if local.wanted and (machine.state.due(local) or local.actor in machine.state.actors):
             rows.append(_partition(machine, local))
     known = {row.id for row in rows}
-    for process in machine.state.processes.values():
-        if process.actor not in known:
-            rows.append(_leaving(machine, process))
+    for actor in machine.state.actors.values():
+        if actor.name not in known:
+            rows.append(_leaving(machine, actor))
     rows += (
         _companion(machine, companion)
         for companion in sorted(machine.companions.all.values(), key=lambda companion: companion.actor)
@@ -52,8 +52,8 @@ def _fixed(machine: NodeMachine, entry: ActorEntry, states: Mapping[str, str], p
 
 
 def _partition(machine: NodeMachine, local: Local) -> ActorRow:
-    process = machine.state.processes.get(local.actor)
-    mine = process if process is not None and process.topic_id in (local.topic_id, None) else None
+    actor = machine.state.actors.get(local.actor)
+    mine = actor if actor is not None and actor.topic_id in (local.topic_id, None) else None
     image = machine.image.partition(*local.key)
     cause = local.cause
     if not cause and local.role == FOLLOWER and image is not None and machine.state.node not in image.isr:
@@ -63,35 +63,36 @@ def _partition(machine: NodeMachine, local: Local) -> ActorRow:
 
 
 def _companion(machine: NodeMachine, companion: Companion) -> ActorRow:
-    process = machine.companions.processes.all.get(companion.actor)
+    actor = machine.companions.actors.all.get(companion.actor)
     topic_id, partition = companion.key or (None, None)
     topic = machine.image.topic_by_id(topic_id) if topic_id is not None else None
-    return _housed(machine, companion.actor, companion, process, topic.name if topic is not None else None, partition)
+    return _housed(machine, companion.actor, companion, actor, topic.name if topic is not None else None, partition)
 
 
-def _leaving(machine: NodeMachine, process: RunningActor) -> ActorRow:
+def _leaving(machine: NodeMachine, actor: RunningActor) -> ActorRow:
     """An actor whose partition is deleted or led elsewhere by now."""
-    topic, _, partition = process.directory.rpartition("-")
-    return _housed(machine, process.actor, Backoff(), process, topic, int(partition))
+    return _housed(
+        machine, actor.name, Failures(KINDS[actor.id.kind].restart), actor, actor.id.topic, actor.id.partition
+    )
 
 
 def _housed(
-    machine: NodeMachine, actor: str, past: Backoff, process: RunningActor | None, topic: str | None, number: int | None
+    machine: NodeMachine, name: str, past: Failures, actor: RunningActor | None, topic: str | None, number: int | None
 ) -> ActorRow:
     """An actor in a worker, with its ``past`` failures. ``number`` is its partition."""
-    if process is not None:
-        state = _SHOWN.get(process.state, process.state)
+    if actor is not None:
+        state = _SHOWN.get(actor.state, actor.state)
     else:
         state = "failed" if past.offline else "starting"
     return ActorRow(
-        kind=KINDS[kind_of(actor)].label,
-        id=actor,
+        kind=KINDS[kind_of(name)].label,
+        id=name,
         node=machine.state.node,
-        pid=(process.pid or None) if process is not None else None,
+        pid=(actor.pid or None) if actor is not None else None,
         topic=topic,
         partition=number,
-        epoch=process.epoch if process is not None else None,
+        epoch=actor.epoch if actor is not None else None,
         state=state,
-        restarts=max(past.restarts, process.restarts if process is not None else 0),
+        restarts=max(past.restarts, actor.restarts if actor is not None else 0),
         cause=past.cause,
     )

@@ -116,7 +116,7 @@ class Host:
             self.run(actor)
 
     def step(self, event: events.AnyEvent) -> None:
-        self.overtaking -= {process.incarnation for process in self.node.state.processes.values()}
+        self.overtaking -= {process.incarnation for process in self.node.state.actors.values()}
         for effect in self.node.step(event, self.now):
             match effect:
                 case events.Start():

@@ -170,8 +170,11 @@ def test_an_index_that_reads_a_long_log_is_left_alone() -> None:
 
 
 def test_there_is_a_limit_to_how_many_run_at_once() -> None:
-    host = hosting("a", "b")
-    host.node.companions.coordinators_max = 3
+    host = hosting("a")
+    host.node.companions.coordinators_max = 2
+    want(host, "b")
+    host.settle()
+    assert {INDEX, "coordinator/a", "coordinator/b"} <= host.processes.keys(), "the index does not count"
     want(host, "one too many")
     host.settle()
     assert "groups.coordinators_max" in told(host, m.CoordinatorStopped)[-1].cause
@@ -218,7 +221,7 @@ class Storm(RuleBasedStateMachine):
         self.host.greet(actor)
         self.host.run(actor)
         self.host.run(actor, "stopping", "idle")
-        if actor in self.host.node.companions.processes.all:
+        if actor in self.host.node.companions.actors.all:
             self.wanted.discard(actor)
 
     @precondition(lambda self: self.host.to_supervisor)

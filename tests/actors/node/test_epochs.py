@@ -137,7 +137,7 @@ class Storm(RuleBasedStateMachine):
     @rule()
     def a_dead_node_s_order_is_carried_out(self) -> None:
         order = self.late_orders.popleft()
-        if isinstance(order, Start) and order.actor in self.host.node.state.processes:
+        if isinstance(order, Start) and order.actor in self.host.node.state.actors:
             self.host.overtaking.add(order.incarnation)
         self.host.to_supervisor.appendleft(order)
         self.host.supervise()

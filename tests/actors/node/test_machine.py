@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.kinds import BY_NODE
 from logeion.actors.metadata.image import ClusterCreated
 from logeion.actors.node.machine.events import Greeted, Looked, Parted, Reported, Start, Stop, Tell
-from logeion.actors.node.machine.local import BACKOFF_MAX_S, FAILED_STARTS_MAX, OFFLINE_RETRY_S
 
 from .host_world import GATEWAY, Host
 
@@ -215,7 +215,7 @@ def test_a_partition_that_fails_at_every_start_backs_off_and_goes_offline_with_i
     topic_id = host.create("orders")
     host.catch_up()
     delays = []
-    for _ in range(FAILED_STARTS_MAX):
+    for _ in range(BY_NODE.failed_starts_max):
         began = host.now
         while not host.to_supervisor:
             host.elapse(0.05)
@@ -228,14 +228,14 @@ def test_a_partition_that_fails_at_every_start_backs_off_and_goes_offline_with_i
         host.kill("partition/orders-0")
     assert delays[1] < 0.1
     assert delays == sorted(delays)
-    assert delays[-1] <= BACKOFF_MAX_S + 0.1
+    assert delays[-1] <= BY_NODE.longest_s + 0.1
     assert host.told[-1] == m.PartitionStopped(
-        topic_id=topic_id, partition=0, epoch=FAILED_STARTS_MAX - 1, cause="orders-0: the disk is full", code=56
+        topic_id=topic_id, partition=0, epoch=BY_NODE.failed_starts_max - 1, cause="orders-0: the disk is full", code=56
     )
     assert host.node.readiness.ready, "an offline partition keeps nobody waiting"
-    host.elapse(OFFLINE_RETRY_S)
+    host.elapse(BY_NODE.offline_s)
     host.settle()
-    assert running(host)[-1] == (0, FAILED_STARTS_MAX)
+    assert running(host)[-1] == (0, BY_NODE.failed_starts_max)
 
 
 def test_a_failure_that_needs_a_person_goes_offline_at_once(host: Host) -> None:
@@ -247,7 +247,7 @@ def test_a_failure_that_needs_a_person_goes_offline_at_once(host: Host) -> None:
     host.kill("partition/orders-0")
     stopped = host.told[-1]
     assert isinstance(stopped, m.PartitionStopped) and stopped.cause == "a sync failed"
-    host.elapse(OFFLINE_RETRY_S / 2)
+    host.elapse(BY_NODE.offline_s / 2)
     assert not host.to_controller
 
 
@@ -481,7 +481,7 @@ def test_one_that_is_told_to_end_and_whose_exit_is_never_told_is_found_out(host:
     host.processes.clear()
     host.elapse(7)
     host.settle()
-    assert not host.node.state.processes and not host.node.state.locals
+    assert not host.node.state.actors and not host.node.state.locals
 
 
 def test_an_old_list_does_not_make_anybody_disappear(host: Host) -> None:
@@ -507,7 +507,7 @@ def test_one_that_nobody_asked_for_is_ended_and_ours_started(host: Host) -> None
     host.settle()
     other = msgspec.structs.replace(host.processes["partition/orders-0"], incarnation=7)
     host.processes["partition/orders-0"] = other
-    host.step(Parted(actor=other.actor, incarnation=host.node.state.processes[other.actor].incarnation))
+    host.step(Parted(actor=other.actor, incarnation=host.node.state.actors[other.actor].incarnation))
     host.elapse(1.1)
     host.settle()
     assert host.processes["partition/orders-0"].incarnation != 7 and host.node.readiness.ready

@@ -13,7 +13,7 @@ def killed(count: int) -> tuple[ActorTable, mock.Mock]:
     owner = mock.Mock(listing=0)
     processes = ActorTable(owner, owner, owner.end, {})
     for number in range(count):
-        process = RunningActor(actor=f"replica/t-{number}", incarnation=1, state="running", pid=7)
+        process = RunningActor(name=f"replica/t-{number}", incarnation=1, state="running", pid=7)
         processes.asked(process, 0.0)
         processes.stop(process, 0.0, force=True)
     return processes, owner

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.kinds import BY_NODE
 from logeion.actors.metadata.image import TopicDeleted
 from logeion.actors.node.machine.adoption import KILLED_S, START_S
 from logeion.actors.node.machine.events import Parted, Stale, Stop, Stray
-from logeion.actors.node.machine.local import OFFLINE_RETRY_S
 
 from .host_world import Host
 
@@ -233,7 +233,7 @@ def test_a_snapshot_without_a_topic_removes_it_only_with_proof_of_the_deletion(h
     image = host.controller.image.restored([*host.controller.image.records(), TopicDeleted(topic_id=topic_id)])
     records = [record for record in image.records() if proven or not isinstance(record, TopicDeleted)]
     host.step(m.Committed(offset=0, next_offset=len(host.log), records=records, snapshot=True))
-    host.step(m.ActorExited(actor=FOLLOWER, incarnation=host.node.state.processes[FOLLOWER].incarnation, status=-9))
+    host.step(m.ActorExited(actor=FOLLOWER, incarnation=host.node.state.actors[FOLLOWER].incarnation, status=-9))
     assert [directory.stray for directory in host.removing] == [not proven]
 
 
@@ -491,7 +491,7 @@ def test_a_disk_that_fails_again_and_again_is_not_tried_again_and_again(host: Ho
             host.kill(FOLLOWER, status=74)
         host.settle()
     assert len(host.removed) == 1 and not host.processes
-    host.elapse(OFFLINE_RETRY_S + 1)
+    host.elapse(BY_NODE.offline_s + 1)
     host.settle()
     assert len(host.removed) == 2 and list(host.processes) == [FOLLOWER]
 
@@ -501,7 +501,7 @@ def test_the_only_replica_s_lost_log_stays_and_is_tried_again(host: Host) -> Non
     host.run(LEADER, "failed", "a sync failed", 56)
     host.kill(LEADER, status=74)
     assert not host.to_controller
-    host.elapse(OFFLINE_RETRY_S + 1)
+    host.elapse(BY_NODE.offline_s + 1)
     host.settle()
     assert list(host.processes) == [LEADER] and not host.removed
     assert not host.node.state.locals[topic_id, 0].offline
@@ -513,7 +513,7 @@ def test_a_directory_that_cannot_be_set_aside_is_tried_again(host: Host) -> None
     host.answer_grant()
     host.remove(failed=True)
     assert not host.to_supervisor and not host.removing
-    host.elapse(OFFLINE_RETRY_S + 1)
+    host.elapse(BY_NODE.offline_s + 1)
     host.settle()
     assert list(host.processes) == [FOLLOWER]
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import doctest
 from unittest.mock import Mock
 
-import logeion.actors.tree.restarts as restarts
-from logeion.actors.tree.restarts import Policy, Restarts
+from logeion.actors import restarts
+from logeion.actors.kinds import BY_NODE
+from logeion.actors.restarts import Restarts, Rule
 from logeion.actors.tree.supervisor import Supervisor
 
 
@@ -15,30 +16,36 @@ def test_the_doctest_holds() -> None:
 
 
 def test_the_first_exits_are_answered_at_once_and_the_next_ever_later() -> None:
-    child = Restarts(Policy(intensity=100, free=2, backoff_min_s=0.1, backoff_max_s=1.0))
+    child = Restarts(Rule(by="a test", exits_max=100, free=2, first_s=0.1, longest_s=1.0))
     assert [child.exited(0.001 * n) for n in range(8)] == [0.0, 0.0, 0.1, 0.2, 0.4, 0.8, 1.0, 1.0]
 
 
 def test_one_too_many_within_the_period_gives_up() -> None:
-    child = Restarts(Policy(intensity=3, period_s=10.0))
+    child = Restarts(Rule(by="a test", exits_max=3, period_s=10.0))
     assert [child.exited(at) is None for at in (0.0, 3.0, 6.0, 9.0)] == [False, False, False, True]
 
 
 def test_the_supervisor_gives_up_with_the_cause() -> None:
-    supervisor = Mock(_fixed={"node/1": Restarts(Policy(intensity=0, period_s=10.0))})
+    supervisor = Mock(_fixed={"node/1": Restarts(Rule(by="a test", exits_max=0, period_s=10.0))})
     Supervisor._restart(supervisor, "node/1")
     supervisor._give_up.assert_called_once_with("node/1 ended 1 times within 10 s")
 
 
 def test_exits_older_than_the_period_are_forgotten() -> None:
-    child = Restarts(Policy(intensity=1, period_s=10.0))
+    child = Restarts(Rule(by="a test", exits_max=1, period_s=10.0))
     assert [child.exited(at) for at in (0.0, 10.0, 20.0)] == [0.0, 0.0, 0.0]
-    assert child.total == 3
 
 
 def test_thousands_of_exits_neither_overflow_nor_gather() -> None:
-    child = Restarts(Policy(intensity=10**9, period_s=1.0, free=0))
+    child = Restarts(Rule(by="a test", exits_max=10**9, period_s=1.0, free=0))
     for n in range(5000):
         assert child.exited(n * 1e-6) is not None
-    assert child.exited(1e6) == child.policy.backoff_min_s
-    assert child.cause("it") == "it ended 1 times within 1 s"
+    assert child.exited(1e6) == child.rule.first_s
+    assert child.why_given_up("it") == "it ended 1 times within 1 s"
+
+
+def test_failed_starts_count_in_a_row_however_long_they_take() -> None:
+    child = Restarts(BY_NODE)
+    pauses = [child.exited(100.0 * n, served=False) for n in range(8)]
+    assert pauses == [0.0, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, None]
+    assert (child.exited(900.0), child.exited(900.1, served=False)) == (0.0, 0.0)
