@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections import deque
 from functools import partial
@@ -13,16 +12,15 @@ from typing import assert_never
 import msgspec
 
 from logeion.host import allowance
-from logeion.wire.errors import InvalidRequestError, NotControllerError
+from logeion.wire.errors import NotControllerError
 
 from .. import messages as m
+from ..component import handles
 from ..kinds import EACH_NODE, KINDS, OWN_PROCESS, WHILE_NEEDED, placed
 from ..lanes.alarm import Alarm
 from ..lanes.cluster_port import HostPort
-from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, socket_path
 from ..lanes.port_file import PortFile
-from ..lanes.stream import Frame
 from ..lanes.tls import http_context
 from ..metadata.features import OFFERED, OFFERED_WITH_STORE
 from ..metadata.image import MetadataImage
@@ -60,6 +58,11 @@ log: logging.Logger = logging.getLogger(__name__)
 # A node with more partitions logs only the starts that follow a crash.
 NAMED_MAX = 1_000
 PROCESSES = placed(*OWN_PROCESS)
+
+
+def _peer(lane: Lane) -> m.Hello:
+    assert lane.peer is not None, "an accepted lane begins with its peer's Hello"
+    return lane.peer
 
 
 class NodeShell(Shell):
@@ -108,7 +111,7 @@ class NodeShell(Shell):
         self._ready = self._swept = False
         self._draining: dict[int, tuple[Lane, int]] = {}
         self._drains = count(1)
-        self._http: asyncio.Task[None] | None = None
+        self._serves_http = False
         self._sweeper = Sweeper(self.system, self.data_dir, self._step)
         # Without another voter, no new leader could be elected while this disk hangs.
         hung_s = self.config.node.disk_hung_ms / 1000 if voters else 0.0
@@ -154,15 +157,14 @@ class NodeShell(Shell):
     def open_cluster_port(self) -> HostPort:
         """Let other hosts reach the actors of this one."""
         self.monitor.listen()
-        self.system.listen(socket_path(self.spec.run_dir, m.REPAIR), self.repairs.on_lane)
-        self.system.listen(socket_path(self.spec.run_dir, m.STEERING), self.steering.on_lane)
+        self.system.listen(socket_path(self.spec.run_dir, m.REPAIR), self.repairs.accept)
+        self.system.listen(socket_path(self.spec.run_dir, m.STEERING), self.steering.accept)
         return NodePort(self.system, self.config.cluster, self.spec.run_dir, self.machine.state)
 
     async def stop(self) -> None:
         """Close all lanes and ports, and mark the stop as clean if all actors have ended well."""
         self._stopped = True
-        if self._http is not None:
-            self._http.cancel()
+        self.cancel_tasks()
         self._alarm.close()
         self._controller_lane.close()
         if self._detours is not None:
@@ -171,10 +173,11 @@ class NodeShell(Shell):
             self._hosts.close()
         self._listener.close()
         self.admin.close()
-        self.repairs.close()
+        # The next Node takes up a repair that is under way.
+        self.repairs.cancel_tasks()
         self.monitor.close()
         self._sweeper.close()
-        self._disk.close()
+        self._disk.cancel_tasks()
         if not self._killed and not self.machine.state.actors:
             clean_shutdown.leave(self.data_dir, self.identity.directory_id, self.system.files)
 
@@ -217,7 +220,7 @@ class NodeShell(Shell):
             )
         if self.machine.state.caught_up and not self._swept:
             self._swept = True
-            self.loop.create_task(self._sweeper.sweep(self.machine.state))
+            self._sweeper.spawn(self._sweeper.sweep(self.machine.state))
 
     def _conclude(self) -> None:
         """Once for all events of a turn of the loop: set the timer, and tell that the node is ready."""
@@ -362,13 +365,11 @@ class NodeShell(Shell):
     # The actors of this host
 
     def _on_lane(self, lane: Lane) -> None:
-        peer = lane.peer
-        assert peer is not None
+        peer = _peer(lane)
         if peer.kind == "node":
-            lane.on_message = self.monitor.offsets.on_message
+            self.monitor.offsets.accept(lane)
             return
-        lane.on_message = self._on_message
-        lane.on_closed = self._on_closed
+        self.accept(lane)
         self._lanes[peer.actor] = lane
         if self._levels is not None and peer.kind not in WORKER_KINDS:
             lane.tell(m.LogLevels(levels=self._levels))
@@ -380,68 +381,85 @@ class NodeShell(Shell):
                 self.tell_supervisor(m.ListActors())
         self._step(events.Greeted(hello=peer))
 
-    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-        peer = lane.peer
-        assert peer is not None
-        match message:
-            case m.ActorsListed() | m.ActorExited() | m.WorkerBusy():
-                self.steering.note(message)
-                self._step(events.FromWorker(worker=peer, message=message))
-            case m.StateChanged():
-                if peer.kind in PROCESSES:
-                    self._inspector.note_state(peer.actor, message.state)
-                if message.state == "running":
-                    self.monitor.chronicle.running(peer.actor, self.loop.time())
-                if message.cause:
-                    level = logging.WARNING if message.state == "failed" else logging.DEBUG
-                    log.log(level, "%s is %s: %s", peer.actor, message.state, message.cause)
-                self._step(events.Reported(actor=peer.actor, incarnation=peer.incarnation, change=message))
-            case m.GroupChanged():
-                self.monitor.chronicle.group(message)
-            case m.ListenersBound():
-                self._step(events.Bound(actor=peer.actor, addresses=message.addresses))
-            case m.EnsureCoordinator() | m.EnsureQueue():
-                self._step(events.Wanted(actor=peer.actor, wish=message))
-            case m.FindLeader():
-                lane.reply(request, find_leader(self.machine.state, message))
-            case m.PartitionWanted() | m.LogReport():
-                self._step(message)
-            case m.ReadFailed():
-                self.repairs.suspect((message.topic_id, message.partition), message.offset)
-            case m.DiskFull():
-                self._hand_over(message)
-            case m.AlterPartition():
-                self._alter(lane, request, message)
-            case m.Suspect():
-                self._step(events.Suspected(actor=message.actor, incarnation=message.incarnation))
-            case m.Drain():
-                number = next(self._drains)
-                self._draining[number] = (lane, request)
-                log.info("draining")
-                self._injector.heal()
-                self._step(events.DrainAsked(request=number, timeout_s=message.timeout_ms / 1000))
-            case m.Ping():
-                lane.reply(request, m.Pong())
-            case m.InjectActorFault() | m.Steer():
-                self.steering.on_message(lane, request, message, frame)
-            case m.ErrorLogged():
-                self._inspector.errors.logged(message)
-            case m.AwaitSweep():
-                self._sweeper.swept.add_done_callback(lambda _: lane.reply(request, m.Done()))
-            case m.AwaitReady():
-                self._awaiting.append((lane, request, message.nodes))
-                self._answer_ready()
-            case _:
-                refusal = f"node does not answer {type(message).__name__}"
-                lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=refusal))
+    @handles(m.ActorsListed, m.ActorExited, m.WorkerBusy)
+    def _from_worker(self, lane: Lane, request: int, message: m.ActorsListed | m.ActorExited | m.WorkerBusy) -> None:
+        self.steering.note(message)
+        self._step(events.FromWorker(worker=_peer(lane), message=message))
 
-    def _hand_over(self, full: m.DiskFull) -> None:
+    @handles(m.StateChanged)
+    def _state_changed(self, lane: Lane, request: int, message: m.StateChanged) -> None:
+        peer = _peer(lane)
+        if peer.kind in PROCESSES:
+            self._inspector.note_state(peer.actor, message.state)
+        if message.state == "running":
+            self.monitor.chronicle.running(peer.actor, self.loop.time())
+        if message.cause:
+            level = logging.WARNING if message.state == "failed" else logging.DEBUG
+            log.log(level, "%s is %s: %s", peer.actor, message.state, message.cause)
+        self._step(events.Reported(actor=peer.actor, incarnation=peer.incarnation, change=message))
+
+    @handles(m.PartitionWanted, m.LogReport, m.Suspect)
+    def _for_machine(self, lane: Lane, request: int, message: m.PartitionWanted | m.LogReport | m.Suspect) -> None:
+        self._step(message)
+
+    @handles(m.ListenersBound)
+    def _bound(self, lane: Lane, request: int, message: m.ListenersBound) -> None:
+        self._step(events.Bound(actor=_peer(lane).actor, addresses=message.addresses))
+
+    @handles(m.EnsureCoordinator, m.EnsureQueue)
+    def _ensure(self, lane: Lane, request: int, message: m.EnsureCoordinator | m.EnsureQueue) -> None:
+        self._step(events.Wanted(actor=_peer(lane).actor, wish=message))
+
+    @handles(m.GroupChanged)
+    def _group_changed(self, lane: Lane, request: int, message: m.GroupChanged) -> None:
+        self.monitor.chronicle.group(message)
+
+    @handles(m.ErrorLogged)
+    def _error_logged(self, lane: Lane, request: int, message: m.ErrorLogged) -> None:
+        self._inspector.errors.logged(message)
+
+    @handles(m.FindLeader)
+    def _find_leader(self, lane: Lane, request: int, message: m.FindLeader) -> m.Message:
+        return find_leader(self.machine.state, message)
+
+    @handles(m.ReadFailed)
+    def _read_failed(self, lane: Lane, request: int, message: m.ReadFailed) -> None:
+        self.repairs.suspect((message.topic_id, message.partition), message.offset)
+
+    @handles(m.Drain)
+    def _drain(self, lane: Lane, request: int, message: m.Drain) -> None:
+        number = next(self._drains)
+        self._draining[number] = (lane, request)
+        log.info("draining")
+        self._injector.heal()
+        self._step(events.DrainAsked(request=number, timeout_s=message.timeout_ms / 1000))
+
+    @handles(m.Ping)
+    def _pong(self, lane: Lane, request: int, message: m.Ping) -> m.Pong:
+        return m.Pong()
+
+    @handles(m.InjectActorFault, m.Steer)
+    def _steer(self, lane: Lane, request: int, message: m.InjectActorFault | m.Steer) -> None:
+        self.steering.dispatch(lane, request, message)
+
+    @handles(m.AwaitSweep)
+    def _await_sweep(self, lane: Lane, request: int, message: m.AwaitSweep) -> None:
+        self._sweeper.swept.add_done_callback(lambda _: lane.reply(request, m.Done()))
+
+    @handles(m.AwaitReady)
+    def _await_ready(self, lane: Lane, request: int, message: m.AwaitReady) -> None:
+        self._awaiting.append((lane, request, message.nodes))
+        self._answer_ready()
+
+    @handles(m.DiskFull)
+    def _hand_over(self, lane: Lane, request: int, full: m.DiskFull) -> None:
         """Ask the other voters, because this host's Controller has the same disk. The leader repeats its report."""
-        request = hand_over(self.machine.image, self.spec.node, self.machine.state.broker_epoch, full)
-        if request is not None and self._detours is not None:
+        wish = hand_over(self.machine.image, self.spec.node, self.machine.state.broker_epoch, full)
+        if wish is not None and self._detours is not None:
             for voter in self.machine.beats.voters:
-                self._detours.call(voter, request, lambda reply: None)
+                self._detours.call(voter, wish, lambda reply: None)
 
+    @handles(m.AlterPartition)
     def _alter(self, lane: Lane, request: int, message: m.AlterPartition) -> None:
         """Relay a leader's ISR proposal to the Controller, with this node's broker epoch."""
         epoch = self.machine.state.broker_epoch
@@ -452,9 +470,8 @@ class NodeShell(Shell):
             self.machine.beats.stay_home()
             self._controller_lane.relay(lane, request, proposal)
 
-    def _on_closed(self, lane: Lane, reason: str) -> None:
-        peer = lane.peer
-        assert peer is not None
+    def on_lane_closed(self, lane: Lane, reason: str) -> None:
+        peer = _peer(lane)
         self._awaiting = [waiting for waiting in self._awaiting if waiting[0] is not lane]
         if self._lanes.get(peer.actor) is not lane:
             return
@@ -499,7 +516,7 @@ class NodeShell(Shell):
     # HTTP
 
     def _serve_http(self) -> None:
-        if self._http is None:
+        if not self._serves_http:
+            self._serves_http = True
             view = NodeView(self.config, self.machine, self.repairs, self.steering)
-            self._http = self.loop.create_task(self.admin.serve(view, self._guard))
-            self._http.add_done_callback(raise_errors)
+            self.spawn(self.admin.serve(view, self._guard))

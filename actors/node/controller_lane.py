@@ -10,12 +10,13 @@ from pathlib import Path
 from logeion.wire.errors import BrokerNotAvailableError, NotControllerError, StaleBrokerEpochError
 
 from .. import messages as m
+from ..component import Component
 from ..lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, OnReply, RefusedError, socket_path
 from ..lanes.metadata_lane import MetadataLane
 from ..lanes.suspicion import Suspicion
 from ..metadata.image import MetadataImage
 from ..runtime.system import System
-from .machine.events import AnyEvent, Beat, BeatAnswered, BeatFailed, DownFailed, GrantFailed, Stale, Suspected
+from .machine.events import AnyEvent, Beat, BeatAnswered, BeatFailed, DownFailed, GrantFailed, Stale
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -31,7 +32,7 @@ RELAY_S = 8.0
 RELAYS_MAX = 10_000
 
 
-class ControllerLane:
+class ControllerLane(Component):
     """Keeps the lane to the Controller open.
 
     ``image`` and ``applied`` are what Node has of the metadata log, ``registration`` is its registration.
@@ -47,15 +48,15 @@ class ControllerLane:
         applied: Callable[[], int],
         registration: Callable[[], m.RegisterNode],
     ) -> None:
-        self._loop = system.loop
+        super().__init__(system.loop)
         self._step = step
         self._registration = registration
         # The heartbeats suffice to find a hung Controller soon. A Controller that waits for a quorum answers no
         # heartbeat either, but does answer the ping.
-        self._suspicion = Suspicion(self._loop, self._suspect)
+        self._suspicion = Suspicion(self.loop, self._suspect)
         self._relays = 0
         self._lane = MetadataLane(
-            self._loop,
+            self.loop,
             partial(system.dial, socket_path(run_dir, "controller")),
             image=image,
             applied=applied,
@@ -79,10 +80,10 @@ class ControllerLane:
         if isinstance(reply, m.NodeRegistered):
             self._step(reply)
         elif _code(reply) == BrokerNotAvailableError.code:
-            self._loop.call_later(LONGEST_S, self.register)
+            self.after(LONGEST_S, self.register)
         elif self._lane.lane is not None:
             log.warning("the controller did not register this node: %s", reply)
-            self._loop.call_later(REGISTER_AGAIN_S, self.register)
+            self.after(REGISTER_AGAIN_S, self.register)
 
     def ask(self, message: m.GrantEpochs | m.ReplicasDown) -> None:
         """Send a request. The answer or the failure becomes an event, never before this returns."""
@@ -93,13 +94,13 @@ class ControllerLane:
         """Ask this host's Controller; without a lane the answer is an error."""
         lane = self._lane.lane
         if lane is None:
-            self._loop.call_soon(on_reply, LaneClosed("there is no lane to the controller"))
+            self.loop.call_soon(on_reply, LaneClosed("there is no lane to the controller"))
         else:
             self._suspicion.call(lane, message, on_reply=on_reply, timeout_s=timeout_s)
 
     def _suspect(self, message: m.Message) -> None:
         if isinstance(message, m.Suspect):
-            self._step(Suspected(actor=message.actor, incarnation=message.incarnation))
+            self._step(message)
 
     def _on_granted(self, reply: m.AnyMessage | LaneError) -> None:
         if isinstance(reply, m.EpochsGranted):

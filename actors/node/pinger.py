@@ -8,6 +8,7 @@ from collections.abc import Callable
 import msgspec
 
 from .. import messages as m
+from ..component import Component
 from ..lanes.lane import Lane, LaneError
 from ..runtime.system import System
 from .machine.events import AnyEvent, Looked, Ponged, SendPing
@@ -17,12 +18,12 @@ from .machine.pings import LOOK_S
 PING_S = 3600.0
 
 
-class Pinger:
+class Pinger(Component):
     """``step`` hands an event to the node's machine."""
 
     def __init__(self, system: System, step: Callable[[AnyEvent], None]) -> None:
+        super().__init__(system.loop)
         self._system = system
-        self._loop = system.loop
         self._step = step
         # What the processes did at the last look, by their pids.
         self._activities: dict[int, tuple[str, int]] = {}
@@ -33,7 +34,7 @@ class Pinger:
         """Ping an actor, unless its lane has just closed: such an actor ends, or dials again by itself."""
         alive = Ponged(**msgspec.structs.asdict(effect))
         if lane is None:
-            self._loop.call_soon(self._step, alive)
+            self.loop.call_soon(self._step, alive)
             return
 
         def on_reply(reply: m.AnyMessage | LaneError) -> None:
@@ -46,7 +47,7 @@ class Pinger:
 
     def catch_up(self) -> None:
         """Take the looks that are overdue, so that the machine judges no deadline by an old one."""
-        now = self._loop.time()
+        now = self.loop.time()
         for ping, (pid, due, _) in list(self._looks.items()):
             if due <= now:
                 self._look(ping, pid)
@@ -57,7 +58,7 @@ class Pinger:
 
     def _look_later(self, ping: SendPing, pid: int) -> None:
         self._cancel(ping)
-        self._looks[ping] = pid, self._loop.time() + LOOK_S, self._loop.call_later(LOOK_S, self._look, ping, pid)
+        self._looks[ping] = pid, self.loop.time() + LOOK_S, self.after(LOOK_S, self._look, ping, pid)
 
     def _look(self, ping: SendPing, pid: int) -> None:
         states, ticks = self.activity(pid)
@@ -67,7 +68,7 @@ class Pinger:
     def activity(self, pid: int) -> tuple[str, int]:
         """What a process does. Thousands of its actors may owe an answer: one look counts for all of them."""
         if not self._activities:
-            self._loop.call_later(LOOK_S / 2, self._activities.clear)
+            self.after(LOOK_S / 2, self._activities.clear)
         if pid not in self._activities:
             self._activities[pid] = self._system.activity(pid)
         return self._activities[pid]

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 
 from logeion.log.steps import Steps
 
+from ..component import Component
 from ..kinds import COMPANION_TOPICS
 from ..messages import WorkerBusy
 from ..runtime.resident import Resident
@@ -21,7 +22,7 @@ IDLE = 0.1
 BUSIEST = 8
 
 
-class LoadMeter:
+class LoadMeter(Component):
     """Reports from the second busy period in a row on: a short burst moves no leader.
 
     ``run`` takes the steps of a measurement, which visits every actor.
@@ -34,16 +35,16 @@ class LoadMeter:
         tell: Callable[[WorkerBusy], None],
         run: Callable[[Steps[None]], None],
     ) -> None:
-        self._loop = loop
+        super().__init__(loop)
         self._residents = residents
         self._tell, self._run = tell, run
         self._begin(was_busy=False)
 
     def _begin(self, *, was_busy: bool) -> None:
-        self._loop.call_later(PERIOD_S, self._measure, self._loop.time(), time.process_time(), was_busy)
+        self.after(PERIOD_S, self._measure, self.loop.time(), time.process_time(), was_busy)
 
     def _measure(self, began: float, cpu_s: float, was_busy: bool) -> None:
-        load = (time.process_time() - cpu_s) / (self._loop.time() - began)
+        load = (time.process_time() - cpu_s) / (self.loop.time() - began)
         self._begin(was_busy=load >= IDLE)
         if load >= IDLE:
             self._run(self._visit(load, was_busy))

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from logeion.wire.errors import UnsupportedVersionError
 
+from ..component import Component, handles
 from ..controller import history
 from ..controller.features import check_registration
 from ..controller.history import History
@@ -124,13 +125,26 @@ async def _refuse_twin(system: System, address: _Address) -> None:
                 )
 
 
+class _Subscription(Component):
+    """Queues the records that a voter sends."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(loop)
+        self.arrived: asyncio.Queue[AnyMessage | LaneError] = asyncio.Queue()
+
+    @handles(Committed)
+    def _committed(self, lane: Lane, request: int, message: Committed) -> None:
+        self.arrived.put_nowait(message)
+
+
 async def _metadata(system: System, address: _Address) -> tuple[MetadataImage, int] | str:
     """What this voter knows to be committed, and the end of that; else why it does not tell."""
-    arrived: asyncio.Queue[AnyMessage | LaneError] = asyncio.Queue()
+    subscription = _Subscription(system.loop)
+    arrived = subscription.arrived
     image, end = MetadataImage(node=system.config.node.id), 0
     try:
         async with _visit(system, address) as lane:
-            lane.on_message = lambda lane, request, message, frame: arrived.put_nowait(message)
+            subscription.accept(lane)
             # The request names no history: a voter that sees a fork in it would put this node out of the cluster.
             lane.call(Subscribe(from_offset=0), on_reply=arrived.put_nowait, timeout_s=VISIT_S)
             while isinstance(answer := await arrived.get(), Committed):

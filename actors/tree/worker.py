@@ -16,6 +16,8 @@ from concurrent.futures import ThreadPoolExecutor
 import msgspec
 
 from .. import messages as m
+from ..component import handles
+from ..lanes.lane import Lane
 from ..messages.exit_codes import EXIT_CRASH, EXIT_LOST, EXIT_MOVED
 from ..partition.actor import PartitionShell
 from ..replica.actor import ReplicaShell
@@ -75,9 +77,8 @@ class WorkerShell(Shell):
 
     def on_node_lane(self) -> None:
         """Send a new Node the list of this worker's actors. Node asks for no start before it has that list."""
-        if self.node_lane is not None:
-            running = [self._entry(resident) for resident in self.residents.values()]
-            self.node_lane.tell(m.ActorsListed(actors=running, highest=self._highest))
+        running = [self._entry(resident) for resident in self.residents.values()]
+        self.tell_node(m.ActorsListed(actors=running, highest=self._highest))
         # A new Node does not know of pauses, and would never end them.
         self._resume_all()
 
@@ -91,25 +92,24 @@ class WorkerShell(Shell):
             restarts=self._restarts.get(spec.actor, 0),
         )
 
-    def on_node(self, request: int, message: m.AnyMessage) -> None:
-        """Start or end an actor."""
-        match message:
-            case m.StartActor():
-                self._start(message)
-            case m.StopActor():
-                resident = self.residents.get(message.actor)
-                if resident is None or resident.spec.incarnation != message.incarnation:
-                    return
-                self._to_stop[resident] = message.force or self._to_stop.get(resident, False)
-                self._stop_some()
-            case m.MoveLeader():
-                resident = self.residents.get(message.actor)
-                if resident is not None and resident.spec.incarnation == message.incarnation:
-                    resident.move()
-            case m.DescribeLogs() if self.node_lane is not None:
-                self.node_lane.reply(request, log_figures.described(self.residents.values(), message))
-            case _:
-                super().on_node(request, message)
+    @handles(m.DescribeLogs)
+    def _describe_logs(self, lane: Lane, request: int, message: m.DescribeLogs) -> m.Message:
+        return log_figures.described(self.residents.values(), message)
+
+    @handles(m.MoveLeader)
+    def _move(self, lane: Lane, request: int, message: m.MoveLeader) -> None:
+        if (resident := self._resident(message)) is not None:
+            resident.move()
+
+    @handles(m.StopActor)
+    def _stop_actor(self, lane: Lane, request: int, message: m.StopActor) -> None:
+        if (resident := self._resident(message)) is not None:
+            self._to_stop[resident] = message.force or self._to_stop.get(resident, False)
+            self._stop_some()
+
+    def _resident(self, message: m.StopActor | m.MoveLeader) -> Resident | None:
+        resident = self.residents.get(message.actor)
+        return resident if resident is not None and resident.spec.incarnation == message.incarnation else None
 
     def _stop_some(self) -> None:
         while self._to_stop and self._stopped < STOPS:
@@ -154,14 +154,15 @@ class WorkerShell(Shell):
         while self._paused:
             self._paused.pop().loop.resume()
 
-    def _start(self, message: m.StartActor) -> None:
+    @handles(m.StartActor)
+    def _start(self, lane: Lane, request: int, message: m.StartActor) -> None:
         self._highest = max(self._highest, message.incarnation)
         if self._leaving:
-            self._tell(m.ActorExited(actor=message.actor, incarnation=message.incarnation, status=0))
+            self.tell_node(m.ActorExited(actor=message.actor, incarnation=message.incarnation, status=0))
             return
         if message.actor in self.residents:
             log.warning("start refused actor=%s incarnation=%s", message.actor, message.incarnation)
-            self._tell(m.ActorExited(actor=message.actor, incarnation=message.incarnation, status=EXIT_CRASH))
+            self.tell_node(m.ActorExited(actor=message.actor, incarnation=message.incarnation, status=EXIT_CRASH))
             return
         spec = ActorSpec.decode(message.spec)
         spec = msgspec.structs.replace(spec, incarnation=message.incarnation, config=self.spec.config)
@@ -174,7 +175,7 @@ class WorkerShell(Shell):
         if self._pool is None:
             self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix="disk")
             self._syncs = SharedSyncs(self.system, others_busy=self._is_busy)
-            LoadMeter(self.loop, self.residents, self._tell, Line(self.system.pacer, self.loop).keep_up)
+            LoadMeter(self.loop, self.residents, self.tell_node, Line(self.system.pacer, self.loop).keep_up)
         return Resident(
             spec,
             self._make,
@@ -220,7 +221,8 @@ class WorkerShell(Shell):
         self._paused.discard(resident)
         self.system.metadata.end(resident.loop)
         restarts = self._restarts.pop(spec.actor, 0) + 1
-        self._tell(m.ActorExited(actor=spec.actor, incarnation=spec.incarnation, restarts=restarts, status=status))
+        # Without a lane nothing is lost: the next Node gets the list of actors.
+        self.tell_node(m.ActorExited(actor=spec.actor, incarnation=spec.incarnation, restarts=restarts, status=status))
         log.log(
             logging.INFO if status in _PLAIN_ENDS else logging.WARNING,
             "actor exited actor=%s incarnation=%s %s",
@@ -231,11 +233,6 @@ class WorkerShell(Shell):
         self._entitle()
         if self._leaving and not self._has_served():
             self._quiet.set()
-
-    def _tell(self, message: m.Message) -> None:
-        # Without a lane nothing is lost: the next Node gets the list of actors.
-        if self.node_lane is not None:
-            self.node_lane.tell(message)
 
     def _entitle(self) -> None:
         """Name the process for its actor, if it has only one."""

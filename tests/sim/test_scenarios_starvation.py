@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.node.machine.events import Suspected
+from logeion.actors.messages import Suspect
 from logeion.wire.errors import UnknownMemberIdError
 from tests.sim.clients.groups import Site
 from tests.sim.clients.members import ClassicMember, ConsumerMember
@@ -32,7 +32,7 @@ def staged() -> tuple[Stage, Any, Any]:
 
 
 def suspect(node: Any, worker: Any) -> None:
-    node.run(node.step, Suspected(actor=worker.hello.actor, incarnation=worker.hello.incarnation))
+    node.run(node.step, Suspect(actor=worker.hello.actor, incarnation=worker.hello.incarnation))
 
 
 @pytest.mark.parametrize(("worker_gap_s", "node_gap_s"), [(12.0, 0.0), (2.0, 0.55)])

@@ -15,6 +15,7 @@ from logeion.client.net.connection import Connection
 from logeion.wire.errors import LogeionError
 
 from ... import messages as m
+from ...component import Component
 from ...lanes.cluster_port import connect_host
 from ...lanes.lane import LaneError, connect, socket_path
 from ...lanes.new_connection import NewConnection
@@ -33,7 +34,7 @@ class UserCluster(Cluster):
         super().__init__("node:1", client_id=client_id, request_timeout_s=within_s, deadline_s=within_s)
         self._peers, self._node = peers, peers.node
         self._greeting = msgspec.msgpack.encode(client)
-        self._carrying: set[asyncio.Task[None]] = set()
+        self._relays = Component(peers.system.loop)
         self.bootstrap: list[Address] = [Address("node", self._node)]
 
     async def _refresh(self, names: frozenset[str] | None, auto_create: bool) -> None:
@@ -68,16 +69,16 @@ class UserCluster(Cluster):
 
     def _relayed(self, gateway: NewConnection) -> socket.socket:
         ours, theirs = socket.socketpair()
-        task = asyncio.create_task(self._carry(gateway, theirs))
-        self._carrying.add(task)
-        task.add_done_callback(self._carrying.discard)
+        self._relays.spawn(self._carry(gateway, theirs))
         return ours
 
     async def _carry(self, gateway: NewConnection, sock: socket.socket) -> None:
         """Copy the bytes both ways until one side ends: asyncio cannot take over a socket that has TLS already."""
         client = NewConnection(asyncio.get_running_loop(), sock)
         with contextlib.closing(gateway), contextlib.closing(client), contextlib.suppress(OSError):
-            ways = [asyncio.create_task(gateway.pass_to(client)), asyncio.create_task(client.pass_to(gateway))]
+            # Not spawned: an error only ends this connection.
+            copies = (gateway.pass_to(client), client.pass_to(gateway))
+            ways = [asyncio.gather(copy, return_exceptions=True) for copy in copies]
             await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
             for way in ways:
                 way.cancel()

@@ -115,7 +115,7 @@ class Injector:
             self._forget_pauses(target)
         if fault.seconds:
             self.active[fault.id], self._keys[fault.id] = fault, key
-            self._timers[fault.id] = self._shell.loop.call_later(fault.seconds, self._end, fault.id)
+            self._timers[fault.id] = self._shell.after(fault.seconds, self._end, fault.id)
         if self._here(fault):
             log.warning("on purpose: %s", fault.text)
         try:
@@ -149,7 +149,7 @@ class Injector:
         except OSError as error:
             raise LaneError("the node is still starting, or is stopping") from error
         outage = node_faults.Outage(paused=fault.verb == "pause", seconds=fault.seconds, key=key)
-        self._shell.loop.call_later(ANSWER_FIRST_S, node_faults.order, command, outage)
+        self._shell.after(ANSWER_FIRST_S, node_faults.order, command, outage)
         # This Node runs again only after the outage, however soon that ends.
         self._drop(fault, Target(self._node))
 
@@ -163,11 +163,11 @@ class Injector:
         if verb == "flip":
             await flip(self._repairs, actor)
         elif verb == "crash" and actor == shell.spec.actor:
-            shell.loop.call_later(ANSWER_FIRST_S, crash)
+            shell.after(ANSWER_FIRST_S, crash)
         elif worker is not None or verb not in SIGNALS:
             await self.inject_actor_fault(m.InjectActorFault(actor=actor, how=cast(m.How, verb)))
         elif actor in (shell.spec.actor, f"supervisor/{self._node}"):
-            shell.loop.call_later(ANSWER_FIRST_S, signals.send, [pid], SIGNALS[verb])
+            shell.after(ANSWER_FIRST_S, signals.send, [pid], SIGNALS[verb])
         else:
             if verb == "pause":
                 self._note_stopped(self._inspector.stopped | {pid})
@@ -196,7 +196,7 @@ class Injector:
         for place in away:
             await asyncio.to_thread(node_faults.end, *place)
             # An outage that was ordered just now may not have begun.
-            self._shell.loop.call_later(AGAIN_S, self._shell.loop.run_in_executor, None, node_faults.end, *place)
+            self._shell.after(AGAIN_S, self._shell.loop.run_in_executor, None, node_faults.end, *place)
 
     def _forget_pauses(self, target: Target) -> None:
         for fault in [fault for fault in self.active.values() if fault.verb == "pause"]:

@@ -23,12 +23,11 @@ from logeion.console.steering import (
 from logeion.wire.errors import InvalidRequestError
 
 from ... import messages as m
+from ...component import Component, handles
 from ...kinds import kind_of
-from ...lanes.kept_lane import raise_errors
 from ...lanes.lane import Lane, LaneError, RefusedError
 from ...lanes.lookups import to_node
 from ...lanes.pool import LanePool
-from ...lanes.stream import Frame
 from ...runtime import node_faults
 from ...runtime.shell import Shell
 from ..machine.state import NodeState
@@ -42,15 +41,15 @@ ASK_S, FENCED_S, INJECT_S = 2.0, 0.8, 5.0
 SIMILAR = 20
 
 
-class NodeSteering:
+class NodeSteering(Component):
     """The console's ``Steering``."""
 
     def __init__(self, shell: Shell, state: NodeState, inspector: Inspector, injector: Injector) -> None:
+        super().__init__(shell.loop)
         self._shell, self._state, self._node = shell, state, state.node
         self.inspector = inspector
         self.injector = injector
         self._peers = LanePool(shell.loop, self._dial)
-        self._answering: set[asyncio.Task[None]] = set()
 
     def note(self, message: m.Message) -> None:
         """Hear what the Supervisor or a worker reports, before the node's machine does."""
@@ -168,7 +167,7 @@ class NodeSteering:
         if order.dry_run:
             command.close()
         else:
-            self._shell.loop.call_later(ANSWER_FIRST_S, node_faults.order, command, node_faults.Stop(order.restart))
+            self.after(ANSWER_FIRST_S, node_faults.order, command, node_faults.Stop(order.restart))
 
     # Between Nodes
 
@@ -198,23 +197,13 @@ class NodeSteering:
         except ConnectionRefusedError as error:
             raise LaneError("connection refused") from error
 
-    def on_lane(self, lane: Lane) -> None:
-        """The Node of another host has dialled."""
-        lane.on_message = self.on_message
-
-    def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+    @handles(m.DescribeActors, m.ReadLines, m.InjectFault, m.StopNode, m.Steer, m.InjectActorFault)
+    async def _reply(self, lane: Lane, request: int, message: m.AnyMessage) -> m.AnyMessage:
         """Another Node asks, or a test on this host."""
-
-        async def reply() -> None:
-            try:
-                lane.reply(request, await self._answer(message))
-            except (HttpError, LaneError) as error:
-                lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=str(error)))
-
-        task = self._shell.loop.create_task(reply())
-        self._answering.add(task)
-        task.add_done_callback(self._answering.discard)
-        task.add_done_callback(raise_errors)
+        try:
+            return await self._answer(message)
+        except (HttpError, LaneError) as error:
+            return m.Refused(code=InvalidRequestError.code, reason=str(error))
 
     async def _answer(self, message: m.AnyMessage) -> m.AnyMessage:
         match message:
@@ -231,5 +220,5 @@ class NodeSteering:
             case m.InjectActorFault():
                 await self.injector.inject_actor_fault(message)
             case _:
-                raise HttpError(400, f"node does not answer {type(message).__name__}")
+                raise AssertionError(f"{type(message).__name__} is no request for steering")
         return m.Done()

@@ -16,7 +16,7 @@ from logeion.log.disk.store import Store
 from logeion.log.formats.names import DELETED, STRAY
 from logeion.wire.errors import StorageError
 
-from ...lanes.kept_lane import raise_errors
+from ...component import Component
 from ...messages import Committed
 from ...metadata.image import Key, TopicDeleted
 from ...runtime.system import System
@@ -34,10 +34,11 @@ TOGETHER = 200
 PURGE_S = 1.0
 
 
-class Sweeper:
+class Sweeper(Component):
     """``step`` gives an event to the machine. Renames go before removals: a new topic may wait for the name."""
 
     def __init__(self, system: System, data_dir: Path, step: Callable[[AnyEvent], None]) -> None:
+        super().__init__(system.loop)
         # Done when the sweep at the start has ended.
         self.swept: asyncio.Future[None] = system.loop.create_future()
         self._system = system
@@ -52,8 +53,7 @@ class Sweeper:
 
     def close(self) -> None:
         """Begin nothing more. The next Node finds what is left."""
-        for task in filter(None, (self._task, self._purging)):
-            task.cancel()
+        self.cancel_tasks()
         self._thread.shutdown(wait=False, cancel_futures=True)
 
     def remove(self, effect: RemoveDirectory) -> None:
@@ -108,8 +108,7 @@ class Sweeper:
     def _purge_soon(self, node_state: NodeState) -> None:
         self._purge_due = True
         if self._purging is None or self._purging.done():
-            self._purging = self._system.loop.create_task(self._purge(node_state))
-            self._purging.add_done_callback(raise_errors)
+            self._purging = self.spawn(self._purge(node_state))
 
     async def _purge(self, node_state: NodeState) -> None:
         """Remove what was set aside of deleted topics."""
@@ -126,8 +125,7 @@ class Sweeper:
 
     def _begin(self) -> None:
         if self._task is None:
-            self._task = self._system.loop.create_task(self._work())
-            self._task.add_done_callback(raise_errors)
+            self._task = self.spawn(self._work())
 
     async def _work(self) -> None:
         while self._going or self._aside:

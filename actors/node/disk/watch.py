@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from ...lanes.kept_lane import raise_errors
+from ...component import Component
 from ...runtime.system import System
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -21,7 +21,7 @@ PAUSE = 0.25
 WAITS = 4
 
 
-class DiskWatch:
+class DiskWatch(Component):
     """A thread overwrites and syncs one byte, again and again, while ``needed`` holds.
 
     ``hung`` is true once such a probe has run for more than ``limit_s``, and until a later one ends in time. A limit of
@@ -29,19 +29,14 @@ class DiskWatch:
     """
 
     def __init__(self, system: System, run_dir: Path, limit_s: float, needed: Callable[[], bool]) -> None:
+        super().__init__(system.loop)
         self.hung: bool = False
         self._system, self._path, self._limit_s, self._needed = system, run_dir / NAME, limit_s, needed
-        self._task = system.loop.create_task(self._watch())
-        self._task.add_done_callback(raise_errors)
-
-    def close(self) -> None:
-        """Begin no further probe."""
-        self._task.cancel()
+        if limit_s:
+            self.spawn(self._watch())
 
     async def _watch(self) -> None:
-        if not self._limit_s:
-            return
-        loop, thread = self._system.loop, self._system.threads(1, NAME)
+        loop, thread = self.loop, self._system.threads(1, NAME)
         while True:
             await asyncio.sleep(PAUSE * self._limit_s)
             if not self._needed():

@@ -6,13 +6,14 @@ limit for good.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from typing import Any
 
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from logeion.host import prepare_stream
+
+from ...lanes.alarm import Alarm
 
 CONNECTIONS_MAX = 200
 IDLE_S = 30
@@ -21,8 +22,9 @@ IDLE_S = 30
 class HttpConnection(H11Protocol):
     """A connection that waits at most ``IDLE_S`` for its client. At the limit, the longest waiter gives way."""
 
-    _timer: asyncio.TimerHandle | None = None
     _since = 0.0
+    # How many bytes were still to be sent when the wait began.
+    _unsent = 0
 
     def connection_made(self, transport: Any) -> None:
         if len(self.connections) >= CONNECTIONS_MAX:
@@ -37,12 +39,12 @@ class HttpConnection(H11Protocol):
         with contextlib.suppress(OSError):
             prepare_stream(transport.get_extra_info("socket"), 0)
         super().connection_made(transport)
+        self._alarm = Alarm(self.loop, self._look)
         self._wait_anew()
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
-        if self._timer is not None:
-            self._timer.cancel()
+        self._alarm.close()
 
     def on_response_complete(self) -> None:
         self._wait_anew()
@@ -57,14 +59,13 @@ class HttpConnection(H11Protocol):
         return not self.cycle or self.cycle.response_complete or self.flow.write_paused
 
     def _wait_anew(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
+        self._alarm.cancel()
         if self in self.connections:
-            self._since = self.loop.time()
-            self._timer = self.loop.call_later(IDLE_S, self._look, self.transport.get_write_buffer_size())
+            self._since, self._unsent = self.loop.time(), self.transport.get_write_buffer_size()
+            self._alarm.set(self._since + IDLE_S)
 
-    def _look(self, unsent: int) -> None:
-        if self._waits() and self.transport.get_write_buffer_size() == unsent:
+    def _look(self) -> None:
+        if self._waits() and self.transport.get_write_buffer_size() == self._unsent:
             self._end()
         else:
             self._wait_anew()

@@ -12,20 +12,20 @@ import socket
 import ssl
 from collections.abc import Callable
 
+from ...component import Component
+
 PAUSE_S, BACKLOG = 0.01, 128
 HANDSHAKES_MAX, HANDSHAKE_S = 64, 10.0
 
 
-class HttpsAcceptor:
+class HttpsAcceptor(Component):
     """Gives each connection a ``protocol``."""
 
     def __init__(
         self, sockets: list[socket.socket], context: ssl.SSLContext, protocol: Callable[[], asyncio.Protocol]
     ) -> None:
-        self._loop = asyncio.get_running_loop()
+        super().__init__(asyncio.get_running_loop())
         self._sockets, self._context, self._protocol = sockets, context, protocol
-        # The oldest handshake is the first, and gives way at the limit.
-        self._handshakes: list[asyncio.Task[None]] = []
         for bound in sockets:
             # A longer queue would keep a new client waiting for seconds behind silent connections.
             bound.listen(BACKLOG)
@@ -33,29 +33,29 @@ class HttpsAcceptor:
 
     def _listen(self, bound: socket.socket) -> None:
         if bound.fileno() >= 0:
-            self._loop.add_reader(bound, self._accept, bound)
+            self.loop.add_reader(bound, self._accept, bound)
 
     def _accept(self, bound: socket.socket) -> None:
-        self._loop.remove_reader(bound)
-        self._loop.call_later(PAUSE_S, self._listen, bound)
+        self.loop.remove_reader(bound)
+        self.after(PAUSE_S, self._listen, bound)
         try:
             sock, _ = bound.accept()
         except OSError:
             return
-        self._handshakes = [task for task in self._handshakes if not task.done()]
-        if len(self._handshakes) >= HANDSHAKES_MAX:
-            self._handshakes.pop(0).cancel()
-        self._handshakes.append(self._loop.create_task(self._secure(sock)))
+        # The oldest handshake is the first, and gives way at the limit.
+        handshakes = [task for task in self.tasks if not task.cancelling()]
+        if len(handshakes) >= HANDSHAKES_MAX:
+            handshakes[0].cancel()
+        self.spawn(self._secure(sock))
 
     async def _secure(self, sock: socket.socket) -> None:
         with contextlib.suppress(OSError):
-            await self._loop.connect_accepted_socket(
+            await self.loop.connect_accepted_socket(
                 self._protocol, sock, ssl=self._context, ssl_handshake_timeout=HANDSHAKE_S
             )
 
     def close(self) -> None:
         """End the handshakes. The caller closes the listening sockets right afterwards."""
         for bound in self._sockets:
-            self._loop.remove_reader(bound)
-        for task in self._handshakes:
-            task.cancel()
+            self.loop.remove_reader(bound)
+        self.cancel_tasks()

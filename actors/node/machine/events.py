@@ -88,13 +88,6 @@ class BeatFailed(Event, frozen=True, kw_only=True):
     code: int
 
 
-class Suspected(Event, frozen=True, kw_only=True):
-    """Another actor waits in vain for an answer of this actor."""
-
-    actor: str
-    incarnation: int
-
-
 class Ponged(Event, frozen=True, kw_only=True):
     """An actor has answered its ping."""
 
@@ -161,6 +154,7 @@ AnyEvent = (
     | m.Recorded
     | m.PartitionWanted
     | m.LogReport
+    | m.Suspect
     | m.ActorsListed
     | m.ActorStarted
     | m.ActorExited
@@ -175,7 +169,6 @@ AnyEvent = (
     | Stale
     | BeatAnswered
     | BeatFailed
-    | Suspected
     | Ponged
     | Looked
     | DrainAsked

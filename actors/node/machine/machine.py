@@ -126,7 +126,7 @@ class NodeMachine:
                 self.replicas.found_stray((event.topic_id, event.partition), now)
             case events.Wanted():
                 self.companions.want(event.actor, event.wish, now)
-            case events.Suspected():
+            case m.Suspect():
                 self.pings.suspect(event.actor, event.incarnation, now)
                 if (worker := self.workers.place_of(event.actor)) is not None:
                     self.pings.suspect(worker.actor, worker.incarnation, now)

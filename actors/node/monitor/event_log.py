@@ -8,6 +8,8 @@ from collections import deque
 
 from logeion.console.shapes import Event
 
+from ...component import Component
+
 log: logging.Logger = logging.getLogger("logeion.actors.node.events")
 
 # So many lines are written in each period, and so many events wait at most.
@@ -15,11 +17,11 @@ LINES, PERIOD_S, WAITING_MAX = 20, 0.05, 4_000
 _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 
 
-class EventLog:
+class EventLog(Component):
     """Writes each event with the time at which it happened."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._loop = loop
+        super().__init__(loop)
         self._soon: deque[Event] = deque()
         self._waiting: deque[Event] = deque()
         self._period = self._written = self._dropped = 0
@@ -28,7 +30,7 @@ class EventLog:
         """Write the event now or soon. An event about a whole node never waits."""
         if not log.isEnabledFor(_LEVELS[event.level]):
             return
-        period = int(self._loop.time() / PERIOD_S)
+        period = int(self.loop.time() / PERIOD_S)
         self._period, self._written = period, (self._written + 1 if period == self._period else 1)
         if event.kind.startswith(("node.", "quorum.")):
             self._flush()
@@ -36,12 +38,12 @@ class EventLog:
         elif self._written <= LINES and not self._waiting:
             # Node first acts on the event: clients may wait for that.
             self._soon.append(event)
-            self._loop.call_soon(self._flush)
+            self.loop.call_soon(self._flush)
         elif len(self._waiting) >= WAITING_MAX:
             self._dropped += 1
         else:
             if not self._waiting:
-                self._loop.call_later(PERIOD_S, self._go_on)
+                self.after(PERIOD_S, self._go_on)
             self._waiting.append(event)
 
     def _flush(self) -> None:
@@ -51,7 +53,7 @@ class EventLog:
     def _go_on(self) -> None:
         self._some()
         if self._waiting:
-            self._loop.call_later(PERIOD_S, self._go_on)
+            self.after(PERIOD_S, self._go_on)
         else:
             self.close()
 

@@ -181,7 +181,7 @@ class Inspector:
 
     def _memory_of(self, pid: int) -> int:
         if not self._memory:
-            self._shell.loop.call_later(MEMORY_S, self._memory.clear)
+            self._shell.after(MEMORY_S, self._memory.clear)
         if pid not in self._memory:
             self._memory[pid] = host.memory([pid])
         return self._memory[pid]

@@ -26,7 +26,7 @@ from .service import Monitor
 # The shortest time over which the idle share of a process is taken.
 IDLE_S = 0.5
 # These kinds of actors have samples from the start. Prometheus sees no increase in a series' first sample.
-# A Node does not outlive its own failure, nor that of the Supervisor.
+# A Node does not outlive its own failure, nor that of the Supervisor. The Registry has a series only after a failure.
 COUNTED = [name for name in KINDS if name not in ("supervisor", "node", "registry")]
 _TRAFFIC = {
     "messagesin": "records_in",

@@ -12,11 +12,10 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from logeion.console.time_slices import Recent
-from logeion.wire.errors import InvalidRequestError
 
 from ... import messages as m
+from ...component import Component, handles
 from ...lanes.lane import Lane, LaneError
-from ...lanes.stream import Frame
 from ...metadata.image import Key, PartitionChanged
 from ...rules.offsets_topic import OFFSETS_TOPIC, index_socket
 from ...rules.queues_topic import QUEUES_TOPIC, store_socket
@@ -29,26 +28,26 @@ POSITIONS_S, LOGS_S = 4.0, 2.0
 OPENED_MAX = 200
 
 
-class OffsetsGathering:
+class OffsetsGathering(Component):
     """Gathers the offsets. ``lanes`` lead to the actors of this host, by their ids."""
 
     def __init__(self, peers: Peers, lanes: Mapping[str, Lane]) -> None:
+        super().__init__(peers.system.loop)
         self._peers = peers
-        self._loop = peers.system.loop
         self._lanes = lanes
-        self._gathering: asyncio.Task[Offsets] | None = None
-        self._answering: set[asyncio.Task[None]] = set()
+        self._gathering: asyncio.Future[tuple[Offsets]] | None = None
         self._unable: set[Key] = set()
         self.stalled: Recent[list[Key]] = Recent(self._find_stalled)
 
     async def gather(self) -> Offsets:
         """The offsets that arrive in time. Concurrent callers share one gathering."""
         if self._gathering is None:
-            self._gathering = self._loop.create_task(self._gather())
+            # Not spawned: an error fails the callers' requests, and must not end Node.
+            self._gathering = asyncio.gather(self._gather())
             self._gathering.add_done_callback(self._gathered)
-        return await asyncio.shield(self._gathering)
+        return (await asyncio.shield(self._gathering))[0]
 
-    def _gathered(self, task: asyncio.Task[Offsets]) -> None:
+    def _gathered(self, gathering: asyncio.Future[tuple[Offsets]]) -> None:
         self._gathering = None
 
     async def _gather(self) -> Offsets:
@@ -161,17 +160,7 @@ class OffsetsGathering:
         before, self._unable = self._unable, led.difference(*(answer.able for answer in workers.values()))
         return list(before & self._unable)
 
-    # Other hosts' Nodes
-
-    def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+    @handles(m.DescribeLogs)
+    async def _answer(self, lane: Lane, request: int, question: m.DescribeLogs) -> m.Message:
         """The Node of another host asks."""
-        if isinstance(message, m.DescribeLogs):
-            task = self._loop.create_task(self._answer(lane, request, message))
-            self._answering.add(task)
-            task.add_done_callback(self._answering.discard)
-        else:
-            refusal = f"node does not answer {type(message).__name__} of another node"
-            lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=refusal))
-
-    async def _answer(self, lane: Lane, request: int, question: m.DescribeLogs) -> None:
-        lane.reply(request, await self._here(question))
+        return await self._here(question)

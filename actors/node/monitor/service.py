@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from concurrent.futures import Executor
 from functools import cached_property
@@ -14,8 +13,8 @@ from logeion.console.shapes import Found
 from logeion.wire.errors import InvalidRequestError, LogeionError
 
 from ... import messages as m
+from ...component import Component, handles
 from ...lanes.lane import Lane, LaneError, LaneListener, socket_path
-from ...lanes.stream import Frame
 from ...runtime.shell import Shell
 from ...storage.remote_view import RemoteReads
 from ..machine.state import NodeState
@@ -30,10 +29,11 @@ LEADER_S = 2.0
 SEARCHES_MAX = 256
 
 
-class Monitor:
+class Monitor(Component):
     """``lanes`` lead to the actors of this host, by their ids."""
 
     def __init__(self, shell: Shell, node_state: NodeState, lanes: Mapping[str, Lane]) -> None:
+        super().__init__(shell.loop)
         spec, system = shell.spec, shell.system
         self.node_state: NodeState = node_state
         self.data_dir: Path = Path(spec.data_dir)
@@ -45,13 +45,12 @@ class Monitor:
         self._system = system
         self._remote = RemoteReads(system, spec.run_dir)
         self._searches = 0
-        self._answering: set[asyncio.Task[None]] = set()
         self._path = socket_path(spec.run_dir, m.MONITOR)
         self._listener: LaneListener | None = None
 
     def listen(self) -> None:
         """Answer the Nodes of other hosts."""
-        self._listener = self._system.listen(self._path, self._on_lane)
+        self._listener = self._system.listen(self._path, self.accept)
 
     def close(self) -> None:
         """Close all lanes."""
@@ -61,24 +60,16 @@ class Monitor:
         self._remote.close()
         self._log.close()
 
-    def _on_lane(self, lane: Lane) -> None:
-        lane.on_message = self._on_message
+    @handles(m.ListEvents)
+    def _list_events(self, lane: Lane, request: int, message: m.ListEvents) -> m.EventsListed:
+        return m.EventsListed(events=self.chronicle.events(message, own=True))
 
-    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-        if isinstance(message, m.ListEvents):
-            lane.reply(request, m.EventsListed(events=self.chronicle.events(message, own=True)))
-        elif isinstance(message, m.SearchLog):
-            task = self._system.loop.create_task(self._answer(lane, request, message))
-            self._answering.add(task)
-            task.add_done_callback(self._answering.discard)
-        else:
-            lane.close(f"{m.MONITOR} does not answer {type(message).__name__}")
-
-    async def _answer(self, lane: Lane, request: int, message: m.SearchLog) -> None:
+    @handles(m.SearchLog)
+    async def _search_log(self, lane: Lane, request: int, message: m.SearchLog) -> m.LogSearched | m.Refused:
         try:
-            lane.reply(request, await self.search_here(message))
+            return await self.search_here(message)
         except LaneError as error:
-            lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=str(error)))
+            return m.Refused(code=InvalidRequestError.code, reason=str(error))
 
     @cached_property
     def _thread(self) -> Executor:

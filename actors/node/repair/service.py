@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from collections.abc import Callable
 
 from logeion.console.metrics import single
 from logeion.console.view import Metric
@@ -16,9 +15,8 @@ from logeion.log.formats import names
 from logeion.wire.errors import KafkaStorageError, StorageError
 
 from ... import messages as m
-from ...lanes.kept_lane import raise_errors
+from ...component import Component, handles
 from ...lanes.lane import Lane
-from ...lanes.stream import Frame
 from ...metadata.image import Key
 from ...runtime.shell import Shell
 from ..machine.events import AnyEvent, Mend, Mended
@@ -27,34 +25,27 @@ from .copies import Copies, Copy
 from .mender import ASK_S, Mender
 from .scrubber import Scrubber, has_topic_id
 
-T = TypeVar("T")
-
 REPAIRS_MAX = 2
 # So many logs are read at a time because a read has failed, each at most once in this time.
 SUSPECTS_MAX, SUSPECT_AGAIN_S = 4, 5.0
 
 
-class Repairs:
+class Repairs(Component):
     """``step`` gives an event to the node's machine."""
 
     def __init__(self, shell: Shell, monitor: Monitor, step: Callable[[AnyEvent], None]) -> None:
-        self._shell, self._step = shell, step
+        super().__init__(shell.loop)
+        self._step = step
         self.monitor = monitor
         self.copies: Copies = Copies(shell.system, shell.spec.data_dir, monitor.node_state)
         self.scrubber: Scrubber = Scrubber(self.copies, shell.config.scrub, step)
-        self._tasks: dict[asyncio.Task[Any], None] = {}
         self._turns = asyncio.Semaphore(REPAIRS_MAX)
         self._suspects: set[Key] = set()
         self._checks: dict[Key, asyncio.Task[bool]] = {}
         self._counts: Counter[str] = monitor.chronicle.counts
         self._fetched = 0
         if shell.config.scrub.interval_ms:
-            self._spawn(self.scrubber.run())
-
-    def close(self) -> None:
-        """Stop. The next Node takes up a repair that is under way."""
-        for task in self._tasks:
-            task.cancel()
+            self.spawn(self.scrubber.run())
 
     def metrics(self) -> list[Metric]:
         """The figures since this Node has started."""
@@ -69,13 +60,6 @@ class Repairs:
             single("logeion_scrub_rounds_total", self.scrubber.rounds),
         ]
 
-    def _spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        task = self._shell.loop.create_task(work)
-        self._tasks[task] = None
-        task.add_done_callback(self._tasks.pop)
-        task.add_done_callback(raise_errors)
-        return task
-
     # The logs of this host
 
     def suspect(self, key: Key, offset: int | None) -> None:
@@ -88,11 +72,11 @@ class Repairs:
 
         if key not in self._suspects and len(self._suspects) < SUSPECTS_MAX:
             self._suspects.add(key)
-            self._spawn(check())
+            self.spawn(check())
 
     def mend(self, order: Mend) -> None:
         """Try to mend this log, and tell the machine ``Mended``."""
-        self._spawn(self._mend(order))
+        self.spawn(self._mend(order))
 
     async def _mend(self, order: Mend) -> None:
         local, note = self.copies.node_state.locals[order.key], self.monitor.chronicle.replica
@@ -114,32 +98,22 @@ class Repairs:
 
     # For other Nodes
 
-    def on_lane(self, lane: Lane) -> None:
-        """The Node of another host has dialled."""
-        lane.on_message = self._on_message
-
-    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-        if isinstance(message, m.ReadCopy | m.CheckCopy):
-            self._spawn(self._answer(lane, request, message))
-        else:
-            lane.close(f"{m.REPAIR} does not answer {type(message).__name__}")
-
-    async def _answer(self, lane: Lane, request: int, message: m.ReadCopy | m.CheckCopy) -> None:
+    @handles(m.ReadCopy, m.CheckCopy)
+    async def _answer(self, lane: Lane, request: int, message: m.ReadCopy | m.CheckCopy) -> m.Message:
         copy = self.copies.find((message.topic_id, message.partition))
         try:
             if copy is None:
                 raise StorageError("this node does not know of such a replica")
             if isinstance(message, m.CheckCopy):
-                lane.reply(request, m.CopyChecked(sound=await self._check(copy.key)))
-            else:
-                lane.reply(request, await self.copies.run(_lend, copy, message))
+                return m.CopyChecked(sound=await self._check(copy.key))
+            return await self.copies.run(_lend, copy, message)
         except StorageError as error:
-            lane.reply(request, m.Refused(code=KafkaStorageError.code, reason=str(error)))
+            return m.Refused(code=KafkaStorageError.code, reason=str(error))
 
     async def _check(self, key: Key) -> bool | None:
         task = self._checks.get(key)
         if task is None:
-            task = self._checks[key] = self._spawn(self.scrubber.check(key))
+            task = self._checks[key] = self.spawn(self.scrubber.check(key))
             task.add_done_callback(lambda _: self._checks.pop(key))
         await asyncio.wait([task], timeout=ASK_S / 2)
         return task.result() if task.done() else None

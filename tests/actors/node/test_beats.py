@@ -15,7 +15,6 @@ from logeion.actors.node.machine.events import (
     Looked,
     SendPing,
     Stop,
-    Suspected,
 )
 from logeion.actors.node.machine.heartbeats import AGAIN_S, DETOUR_S, PATIENCE_S, Heartbeats
 from logeion.actors.node.machine.pings import AT_WORK_S, LATE_S, LOOK_S, ROUTINE_S, SUSPECT_S
@@ -197,7 +196,7 @@ def test_a_drain_ends_in_time_though_no_controller_answers(host: Host) -> None:
 
 def suspect(host: Host, actor: str) -> int:
     incarnation = host.processes[actor].incarnation
-    host.step(Suspected(actor=actor, incarnation=incarnation))
+    host.step(m.Suspect(actor=actor, incarnation=incarnation))
     return incarnation
 
 
@@ -247,7 +246,7 @@ def test_a_process_that_hangs_unsuspected_is_found(host: Host) -> None:
 def test_gateways_and_the_controller_are_pinged_too(host: Host) -> None:
     host.run_fixed("gateway/1", 9)
     host.hung.add("gateway/1")
-    host.step(Suspected(actor="gateway/1", incarnation=9))
+    host.step(m.Suspect(actor="gateway/1", incarnation=9))
     host.elapse(SUSPECT_S + 0.01)
     assert kills(host) == ["gateway/1"]
     host.step(m.ActorExited(actor="gateway/1", incarnation=9))
@@ -323,5 +322,5 @@ def test_a_drained_request_is_answered_once() -> None:
 
 
 def test_the_gateway_of_this_world_is_no_actor_that_runs(host: Host) -> None:
-    host.step(Suspected(actor=GATEWAY.actor, incarnation=GATEWAY.incarnation))
+    host.step(m.Suspect(actor=GATEWAY.actor, incarnation=GATEWAY.incarnation))
     assert not host.pings

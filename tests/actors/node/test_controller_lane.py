@@ -14,7 +14,7 @@ from logeion.actors.lanes import suspicion
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node.controller_lane import ControllerLane
-from logeion.actors.node.machine.events import AnyEvent, Beat, Suspected
+from logeion.actors.node.machine.events import AnyEvent, Beat
 from logeion.actors.node.voter_lanes import VoterLanes
 from logeion.actors.runtime.system import System
 from logeion.wire.errors import NotControllerError
@@ -70,12 +70,12 @@ def test_a_controller_that_leaves_heartbeats_unanswered_is_suspected(
             await asyncio.sleep(0.002)
         following.beat(Beat(attempt=1, message=m.Heartbeat(node=1, broker_epoch=1, applied=0), voter=None))
         deadline = loop.time() + 0.3
-        while loop.time() < deadline and not any(isinstance(event, Suspected) for event in events):
+        while loop.time() < deadline and not any(isinstance(event, m.Suspect) for event in events):
             await asyncio.sleep(0.002)
         assert len(beaten) == 1 and partition.reply.call_args.args[1].code == NotControllerError.code
         following.close()
         listener.close()
         return events
 
-    found = [event for event in waiting_clock.run(run()) if isinstance(event, Suspected)]
-    assert found == ([] if answers else [Suspected(actor="controller/1", incarnation=7)])
+    found = [event for event in waiting_clock.run(run()) if isinstance(event, m.Suspect)]
+    assert found == ([] if answers else [m.Suspect(actor="controller/1", incarnation=7)])

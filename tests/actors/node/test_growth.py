@@ -9,7 +9,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.node.machine import down_reports, grants
 from logeion.actors.node.machine.adoption import FORK_S
-from logeion.actors.node.machine.events import AnyEvent, Elapsed, List, Suspected
+from logeion.actors.node.machine.events import AnyEvent, Elapsed, List
 from tests.harness.operations import operations
 
 from .host_world import Host
@@ -36,9 +36,9 @@ def end(host: Host) -> m.ActorExited:
     return m.ActorExited(actor=process.actor, incarnation=process.incarnation, status=-9)
 
 
-def hang(host: Host) -> Suspected:
+def hang(host: Host) -> m.Suspect:
     process = host.processes["partition/t-0"]
-    return Suspected(actor=process.actor, incarnation=process.incarnation)
+    return m.Suspect(actor=process.actor, incarnation=process.incarnation)
 
 
 @pytest.mark.parametrize("event_of", [creation, deletion, end, hang, lambda host: Elapsed()])

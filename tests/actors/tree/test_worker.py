@@ -11,7 +11,7 @@ from typing import Any, ClassVar, NoReturn
 import pytest
 
 from logeion.actors.lanes.lane import RefusedError
-from logeion.actors.messages import ActorExited, ActorsListed, Message, StartActor, StopActor
+from logeion.actors.messages import ActorExited, ActorsListed, Message, MoveLeader, StartActor, StopActor
 from logeion.actors.messages.exit_codes import EXIT_LOST
 from logeion.actors.runtime import resident as module
 from logeion.actors.runtime.companion import CompanionShell
@@ -45,7 +45,7 @@ def start(worker: WorkerShell, incarnation: int) -> str:
     """Have an actor started, as Node does."""
     actor = f"partition/orders-{incarnation}"
     spec = ActorSpec(actor=actor, kind="partition", node=1, incarnation=0, data_dir=worker.spec.data_dir, config=b"")
-    worker.on_node(0, StartActor(actor=actor, kind="partition", incarnation=incarnation, spec=spec.encode()))
+    worker.dispatch(None, 0, StartActor(actor=actor, kind="partition", incarnation=incarnation, spec=spec.encode()))
     return actor
 
 
@@ -63,7 +63,7 @@ async def test_a_new_node_hears_which_incarnations_were_used(tmp_path: Path, mon
     monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Quiet)
     worker = worker_in(tmp_path)
     for incarnation in (7, 5):
-        worker.on_node(0, StopActor(actor=start(worker, incarnation), incarnation=incarnation, force=True))
+        worker.dispatch(None, 0, StopActor(actor=start(worker, incarnation), incarnation=incarnation, force=True))
     assert not worker.residents
     worker.node_lane = NodeLane()  # type: ignore[assignment]
     worker.on_node_lane()
@@ -91,7 +91,7 @@ async def test_a_long_recovery_ends_no_worker_and_keeps_none_from_its_end(
     worker = worker_in(tmp_path)
     actor = start(worker, 2)
     await begun.wait()
-    worker.on_node(0, StopActor(actor=actor, incarnation=2, force=True))
+    worker.dispatch(None, 0, StopActor(actor=actor, incarnation=2, force=True))
     looked = asyncio.Event()
     loop.call_later(0.001, looked.set)  # after the worker has looked whether a thread hangs
     await looked.wait()
@@ -137,3 +137,26 @@ async def test_a_planned_stop_makes_no_start_a_failure(tmp_path, monkeypatch, ca
     start(worker, 2)
     assert await said.get() == 0
     assert {record.levelname for record in caplog.records} <= {"DEBUG", "INFO"}
+
+
+@pytest.mark.anyio
+async def test_only_the_incarnation_that_node_names_moves(tmp_path, monkeypatch):
+    serving, moved = asyncio.Event(), asyncio.Queue()
+
+    class Leader(Shell):
+        tells_node = False
+
+        async def start(self):
+            serving.set()
+
+        def move(self):
+            moved.put_nowait(self.spec.incarnation)
+
+    monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Leader)
+    worker = worker_in(tmp_path)
+    first, second = start(worker, 1), start(worker, 2)
+    await serving.wait()
+    for actor in (first, second):
+        worker.dispatch(None, 0, MoveLeader(actor=actor, incarnation=2))
+    assert await moved.get() == 2 and moved.empty()
+    await worker.stop()

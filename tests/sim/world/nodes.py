@@ -51,7 +51,7 @@ class _Node(NodeShell):
 
     def _on_lane(self, lane: Any) -> None:
         """A simulated process has one socket. Other Nodes dial it only for repairs."""
-        (self.repairs.on_lane if lane.peer.kind == "node" else super()._on_lane)(lane)
+        (self.repairs.accept if lane.peer.kind == "node" else super()._on_lane)(lane)
 
 
 class NodeProcess(ShellProcess):
