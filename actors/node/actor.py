@@ -117,7 +117,7 @@ class NodeShell(Shell):
         hung_s = self.config.node.disk_hung_ms / 1000 if voters else 0.0
         self._disk = DiskWatch(self.system, spec.run_dir, hung_s, needed=lambda: bool(self.machine.beats.voters))
         self._pinger = Pinger(self.system, self._step)
-        for table in (self.machine.workers.processes, self.machine.replicas.actors, self.machine.companions.actors):
+        for table in self.machine.tables:
             table.activity = self._pinger.activity
         self.monitor: Monitor = Monitor(self, self.machine.state, self._lanes)
         self.repairs: Repairs = Repairs(self, self.monitor, self._step)

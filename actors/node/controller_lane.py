@@ -16,7 +16,7 @@ from ..lanes.metadata_lane import MetadataLane
 from ..lanes.suspicion import Suspicion
 from ..metadata.image import MetadataImage
 from ..runtime.system import System
-from .machine.events import AnyEvent, Beat, BeatAnswered, BeatFailed, DownFailed, GrantFailed, Stale
+from .machine.events import AnyEvent, AskFailed, Beat, BeatAnswered, BeatFailed, Stale
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -87,8 +87,7 @@ class ControllerLane(Component):
 
     def ask(self, message: m.GrantEpochs | m.ReplicasDown) -> None:
         """Send a request. The answer or the failure becomes an event, never before this returns."""
-        on_reply = self._on_granted if isinstance(message, m.GrantEpochs) else self._on_recorded
-        self.call(message, on_reply, REQUEST_S)
+        self.call(message, partial(self._on_answer, message), REQUEST_S)
 
     def call(self, message: m.Message, on_reply: OnReply, timeout_s: float) -> None:
         """Ask this host's Controller; without a lane the answer is an error."""
@@ -102,19 +101,15 @@ class ControllerLane(Component):
         if isinstance(message, m.Suspect):
             self._step(message)
 
-    def _on_granted(self, reply: m.AnyMessage | LaneError) -> None:
-        if isinstance(reply, m.EpochsGranted):
+    def _on_answer(self, request: m.GrantEpochs | m.ReplicasDown, reply: m.AnyMessage | LaneError) -> None:
+        if isinstance(reply, m.EpochsGranted | m.Recorded):
             self._step(reply)
-        else:
+            return
+        if isinstance(request, m.GrantEpochs):
             log.warning("no leader epochs granted: %s", reply)
-            self._step(GrantFailed(code=_code(reply), reason=str(reply)))
-
-    def _on_recorded(self, reply: m.AnyMessage | LaneError) -> None:
-        if isinstance(reply, m.Recorded):
-            self._step(reply)
         else:
             log.warning("the controller was not told of replicas that are down: %s", reply)
-            self._step(DownFailed(code=_code(reply), reason=str(reply)))
+        self._step(AskFailed(request=request, code=_code(reply)))
 
     def on_beaten(self, attempt: int, reply: m.AnyMessage | LaneError) -> None:
         """Turn a heartbeat's result into an event, whichever way the heartbeat went."""

@@ -16,6 +16,7 @@ import logging
 import os
 import signal
 import time
+from collections import Counter
 from collections.abc import Sequence
 from datetime import timedelta
 from typing import Any
@@ -42,8 +43,6 @@ from .hangs import look
 
 log: logging.Logger = logging.getLogger(KINDS["supervisor"].logger)
 
-# For how many actors the restarts are counted. Beyond that the oldest count is forgotten, and begins at 0 again.
-COUNTED_MAX = 10_000
 # How soon to try again to send what Node did not take, or to accept a connection.
 FLUSH_S, FLUSH = 0.02, "flush"
 TEMPORARY = placed(POOL)
@@ -90,7 +89,8 @@ class Supervisor(Actor):
         restore_fault_signals()
         fixed = self._prepare()
         self._children: dict[str, Child] = {}
-        self._restarts: dict[str, int] = {}
+        # The ids are few: a new worker takes the lowest number that is free.
+        self._restarts: Counter[str] = Counter()
         self._incarnation = time.time_ns()
         # The highest incarnation that Node has asked for. A restarted Node numbers new starts by its clock. If the
         # clock was set back, other actors would take these starts for old ones, so Node is told the highest number.
@@ -252,34 +252,20 @@ class Supervisor(Actor):
             log.error("cannot start actor=%s error=%s", message.actor, error)
             self._node_end.tell(m.ActorExited(actor=message.actor, incarnation=message.incarnation))
             return
+        restarts = self._restarts[child.actor]
         self._node_end.tell(
-            m.ActorStarted(
-                actor=child.actor,
-                incarnation=child.incarnation,
-                pid=child.pid,
-                restarts=self._restarts.get(child.actor, 0),
-            )
+            m.ActorStarted(actor=child.actor, incarnation=child.incarnation, pid=child.pid, restarts=restarts)
         )
 
     def _listed(self, number: int = 0) -> m.ActorsListed:
         me = m.ActorEntry(
             actor=self._spec.actor, kind="supervisor", incarnation=self._spec.incarnation, pid=os.getpid()
         )
-        return m.ActorsListed(
-            number=number,
-            highest=self._highest,
-            actors=[me]
-            + [
-                m.ActorEntry(
-                    actor=c.actor,
-                    kind=c.kind,
-                    incarnation=c.incarnation,
-                    pid=c.pid,
-                    restarts=self._restarts.get(c.actor, 0),
-                )
-                for c in self._children.values()
-            ],
+        children = (
+            m.ActorEntry(actor=name, kind=c.kind, incarnation=c.incarnation, pid=c.pid, restarts=self._restarts[name])
+            for name, c in self._children.items()
         )
+        return m.ActorsListed(number=number, highest=self._highest, actors=[me, *children])
 
     # Exits
 
@@ -293,10 +279,8 @@ class Supervisor(Actor):
 
     def _exited(self, child: Child) -> None:
         del self._children[child.actor]
-        # The actor that ended last goes to the end of the dictionary, so that the first entry is the one to forget.
-        restarts = self._restarts[child.actor] = self._restarts.pop(child.actor, 0) + 1
-        if len(self._restarts) > COUNTED_MAX:
-            del self._restarts[next(iter(self._restarts))]
+        self._restarts[child.actor] += 1
+        restarts = self._restarts[child.actor]
         code = child.process.exitcode
         log.log(
             logging.INFO if self._stopping >= 0 or code == 0 else logging.WARNING,

@@ -7,7 +7,6 @@ only asked for may appear later, or never.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Protocol
 
 from ... import messages as m
 from ...deadlines import Deadlines
@@ -33,7 +32,7 @@ CROWD = 32
 IN_THE_WAY = "Node has asked for another incarnation"
 
 
-class Owner(Protocol):
+class Owner:
     """The part that decides about the actors of an ``ActorTable``: ``Replicas``, ``Companions`` or ``Workers``."""
 
     def on_greeted(self, actor: RunningActor, now: float) -> None:
@@ -110,10 +109,9 @@ class ActorTable:
         self._note(actor)
 
     @property
-    def deadlines(self) -> list[float]:
+    def deadline(self) -> float | None:
         """When something must have happened, at the earliest."""
-        earliest = self._deadlines.next
-        return [] if earliest is None else [earliest]
+        return self._deadlines.next
 
     # The Supervisor
 

@@ -11,7 +11,6 @@ request for a missing Coordinator starts it.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
 
 from ... import messages as m
 from ...deadlines import Deadlines
@@ -19,7 +18,7 @@ from ...kinds import BESIDE_LEADER, FOR_SHARE_GROUP, KINDS, ON_DEMAND, ActorId, 
 from ...messages.groups import CROWDED, IDLE, KAFKA_FORMAT, UPKEEP
 from ...metadata.features import writes_kafka_format
 from ...metadata.image import Key
-from .adoption import ActorTable
+from .adoption import ActorTable, Owner
 from .events import Start, ToGateways
 from .local import COORDINATOR, QUEUE, Failures, RunningActor
 from .outbox import Outbox
@@ -45,7 +44,7 @@ class Companion(Failures, kw_only=True):
         return self.id.group if KINDS[self.id.kind].placement is ON_DEMAND else None
 
 
-class Companions:
+class Companions(Owner):
     """The companions of a node: ``all`` has those that should run, ``actors`` those that do."""
 
     def __init__(self, state: NodeState, outbox: Outbox, workers: Workers, coordinators_max: int) -> None:
@@ -55,17 +54,11 @@ class Companions:
         self.actors: ActorTable = ActorTable(self, outbox, workers.stop, {})
         self._queue: dict[str, None] = {}
         # Thousands of Coordinators may come and go within a minute. So no start or exit looks at all companions.
-        self._retries: Deadlines[Companion] = Deadlines(lambda companion: companion.retry_at)
+        self.retries: Deadlines[Companion] = Deadlines(lambda companion: companion.retry_at)
         # How many of each kind should run. Coordinators and Queues each have the limit for themselves.
         self._counts: Counter[str] = Counter()
         # The partitions led here that may have Queues.
         self._shared: set[Key] = set()
-
-    @property
-    def deadlines(self) -> Iterable[float]:
-        """When something is due."""
-        earliest = self._retries.next
-        return [] if earliest is None else [earliest]
 
     # The companions that should run
 
@@ -207,7 +200,7 @@ class Companions:
         """The companion of this id. An actor that an earlier Node has started names its partition by ``Hello``."""
         if actor not in self.all:
             parts = ActorId.parse(actor)
-            self.all[actor] = Companion(KINDS[parts.kind].restart, actor=actor, id=parts, retries=self._retries)
+            self.all[actor] = Companion(KINDS[parts.kind].restart, actor=actor, id=parts, retries=self.retries)
             self._counts[parts.kind] += 1
         return self.all[actor]
 
@@ -302,7 +295,7 @@ class Companions:
 
     def elapsed(self, now: float) -> None:
         """Start the companions whose back-off is over, and deal with overdue companions."""
-        for companion in self._retries.due(now):
+        for companion in self.retries.due(now):
             companion.retry_at = None
             self._try(companion)
         self.actors.elapsed(now)

@@ -13,11 +13,11 @@ class Event(msgspec.Struct, frozen=True, kw_only=True):
     """The base class of the events."""
 
 
-class GrantFailed(Event, frozen=True, kw_only=True):
-    """``GrantEpochs`` was refused with ``code``, or (code 0) not answered; its outcome is unknown."""
+class AskFailed(Event, frozen=True, kw_only=True):
+    """The request of an ``Ask`` was refused with ``code``, or (code 0) not answered; its outcome is unknown."""
 
+    request: m.GrantEpochs | m.ReplicasDown
     code: int
-    reason: str
 
 
 class Greeted(Event, frozen=True, kw_only=True):
@@ -61,13 +61,6 @@ class Stray(Event, frozen=True, kw_only=True):
 
     topic_id: str
     partition: int
-
-
-class DownFailed(Event, frozen=True, kw_only=True):
-    """``ReplicasDown`` was refused with ``code``, or (code 0) not answered."""
-
-    code: int
-    reason: str
 
 
 class Stale(Event, frozen=True, kw_only=True):
@@ -158,14 +151,13 @@ AnyEvent = (
     | m.ActorsListed
     | m.ActorStarted
     | m.ActorExited
-    | GrantFailed
+    | AskFailed
     | Greeted
     | Reported
     | Bound
     | Parted
     | DirectoryRemoved
     | Stray
-    | DownFailed
     | Stale
     | BeatAnswered
     | BeatFailed
@@ -252,7 +244,7 @@ class List(Effect, frozen=True, kw_only=True):
 
 
 class Ask(Effect, frozen=True, kw_only=True):
-    """Send this to the Controller; its answer, or ``GrantFailed`` or ``DownFailed``, comes back as an event."""
+    """Send this to the Controller; its answer, or ``AskFailed``, comes back as an event."""
 
     message: m.GrantEpochs | m.ReplicasDown
 

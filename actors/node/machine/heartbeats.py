@@ -135,8 +135,7 @@ class Heartbeats:
             self._home_from = None
         self.due = max(now, self._began + self.interval_s)
         if may_stop:
-            for request in list(self._drains):
-                self._drained(request)
+            self.drained()
 
     def failed(self, attempt: int, now: float) -> None:
         """A heartbeat was refused, or could not be sent; only the newest attempt counts."""
@@ -151,7 +150,7 @@ class Heartbeats:
         self.hurry(now)
 
     def drained(self) -> None:
-        """Answer all drain requests at once: no other node could take over a partition."""
+        """Answer all drain requests now."""
         for request in list(self._drains):
             self._drained(request)
 

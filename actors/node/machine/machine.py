@@ -67,6 +67,7 @@ class NodeMachine:
         )
         self.following: Following = Following(state, self.replicas, self.gateways, on_news)
         self.readiness: Readiness = Readiness(state, self.gateways)
+        self.tables: tuple[ActorTable, ...] = (self.workers.processes, self.replicas.actors, self.companions.actors)
         self._starts = self.replicas.starts
         # The processes of this host as the Supervisor has listed them, and the incarnations of those that run.
         self.fixed: dict[str, m.ActorEntry] = {}
@@ -98,8 +99,13 @@ class NodeMachine:
                 self._starts.grants.answered(event.committed)
             case m.Recorded():
                 self._starts.downs.answered(event.committed)
-            case events.GrantFailed() | events.DownFailed() | events.BeatFailed() | events.Stale():
-                self._refused(event, now)
+            case events.AskFailed():
+                self._ask_failed(event, now)
+            case events.BeatFailed():
+                self._note_refusal(event.code)
+                self.beats.failed(event.attempt, now)
+            case events.Stale():
+                self._note_refusal(StaleBrokerEpochError.code)
             case m.ActorsListed():
                 self.workers.listed(event, now)
             case m.ActorStarted():
@@ -139,19 +145,18 @@ class NodeMachine:
                 self._elapsed(now)
             case _:
                 assert_never(event)
-        self._hear_workers(now)
         self._finish(now)
         while self.workers.news:
-            self._hear_workers(now)
             self._finish(now)
         return self.outbox.take()
 
     def _finish(self, now: float) -> None:
-        """Do the work that any event may have made due."""
+        """Do the work that any event may have made due. The starts that it orders may leave more news."""
+        self._hear_workers(now)
         for key in self._starts.settle(now):
             self.replicas.reconcile(key, now)
         if self.beats.stopping and self.state.alone:
-            self.beats.drained()
+            self.beats.drained()  # no other node could take over a partition
         if not self.gateways.leaving:
             self._starts.ask()
             if self._starts.waiting or self.companions.waiting:
@@ -161,15 +166,16 @@ class NodeMachine:
     @property
     def deadline(self) -> float | None:
         """When ``Elapsed`` should come; None for never."""
-        moments = self.beats.deadlines
-        moments += self.workers.deadlines
-        moments += self.replicas.actors.deadlines
-        if self.companions.all:
-            moments += self.companions.deadlines
-            moments += self.companions.actors.deadlines
-        moments += self.pings.deadlines
-        moments += (moment for moment in (self.state.retries.next, self._starts.downs.retry_at) if moment is not None)
-        return min(moments, default=None)
+        moments = (
+            *self.beats.deadlines,
+            *self.pings.deadlines,
+            *self.workers.deadlines,
+            *(table.deadline for table in self.tables),
+            self.state.retries.next,
+            self.companions.retries.next,
+            self._starts.downs.retry_at,
+        )
+        return min((moment for moment in moments if moment is not None), default=None)
 
     # The controller
 
@@ -198,25 +204,19 @@ class NodeMachine:
             self.replicas.updates.configure_all()
         self.replicas.updates.slices()
 
-    def _refused(
-        self, event: events.GrantFailed | events.DownFailed | events.BeatFailed | events.Stale, now: float
-    ) -> None:
-        """Handle a failed request. If the request was committed all the same, the metadata log will say so."""
-        stale = isinstance(event, events.Stale) or event.code == StaleBrokerEpochError.code
-        if stale and self.state.broker_epoch is not None:
+    def _ask_failed(self, event: events.AskFailed, now: float) -> None:
+        """If the request was committed all the same, the metadata log will say so."""
+        self._note_refusal(event.code)
+        if event.code in (0, NotControllerError.code, KafkaStorageError.code):
+            self.beats.stay_home()
+        for key in self._starts.refused(event, now):
+            self.replicas.reconcile(key, now)
+
+    def _note_refusal(self, code: int) -> None:
+        if code == StaleBrokerEpochError.code and self.state.broker_epoch is not None:
             self.state.unregister()
             self.beats.pause()
             self.outbox.emit(events.Register())
-        match event:
-            case events.GrantFailed() | events.DownFailed():
-                if event.code in (0, NotControllerError.code, KafkaStorageError.code):
-                    self.beats.stay_home()
-                for key in self._starts.refused(event, now):
-                    self.replicas.reconcile(key, now)
-            case events.BeatFailed():
-                self.beats.failed(event.attempt, now)
-            case _:
-                pass
 
     # The actors
 

@@ -11,7 +11,7 @@ from logeion.wire.errors import CorruptMessageError, KafkaStorageError
 from ... import messages as m
 from ...messages.exit_codes import EXIT_DAMAGED, EXIT_MOVED, EXIT_STORAGE
 from ...metadata.image import Key
-from .adoption import ActorTable
+from .adoption import ActorTable, Owner
 from .companions import Companions
 from .events import DirectoryRemoved, ToGateways
 from .gateways import Gateways
@@ -26,7 +26,7 @@ from .updates import Updates
 from .workers import Workers
 
 
-class Replicas:
+class Replicas(Owner):
     """The owner of the Partitions and Replicas, with the parts that only they need."""
 
     def __init__(

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
+from ...messages import ReplicasDown
 from ...metadata.image import Key
 from .adoption import ActorTable
 from .down_reports import DownReports
-from .events import Ask, DownFailed, GrantFailed, Start
+from .events import Ask, AskFailed, Start
 from .grants import Grants
 from .heartbeats import Heartbeats
 from .local import FOLLOWER, LEADER, Local, RunningActor
@@ -107,9 +108,9 @@ class Starts:
             self._grant_again(key, now, GRANT_AGAIN_S)
         return self.downs.settled(self._state.applied)
 
-    def refused(self, event: GrantFailed | DownFailed, now: float) -> list[Key]:
+    def refused(self, event: AskFailed, now: float) -> list[Key]:
         """Handle a failed request, which may have been committed anyway. Returns the partitions to look at again."""
-        if isinstance(event, DownFailed):
+        if isinstance(event.request, ReplicasDown):
             return self.downs.failed(now + REFUSED_AGAIN_S)
         for key in self.grants.failed():
             self._grant_again(key, now, REFUSED_AGAIN_S if event.code else GRANT_AGAIN_S)

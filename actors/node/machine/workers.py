@@ -15,7 +15,7 @@ import msgspec
 from ... import messages as m
 from ...kinds import IN_WORKER, KINDS, ActorId, kind_of, placed
 from ...messages.exit_codes import EXIT_MOVED
-from .adoption import ActorTable
+from .adoption import ActorTable, Owner
 from .balance import Balance
 from .events import Greeted, List, Parted, Start, StartWorker, Stop, Tell, ToWorker
 from .local import LEADER, QUEUE, RunningActor
@@ -46,7 +46,7 @@ class Worker(msgspec.Struct, kw_only=True):
     empty_since: float | None = None
 
 
-class Workers:
+class Workers(Owner):
     """``most`` is the limit of the node."""
 
     def __init__(self, node: int, most: int, outbox: Outbox, may_move: Callable[[float], bool]) -> None:
@@ -68,9 +68,8 @@ class Workers:
 
     @property
     def deadlines(self) -> list[float]:
-        """When ``elapsed`` is due."""
-        empty = [worker.empty_since + EMPTY_S for worker in self.all.values() if worker.empty_since is not None]
-        return self.processes.deadlines + empty
+        """When the empty workers end."""
+        return [worker.empty_since + EMPTY_S for worker in self.all.values() if worker.empty_since is not None]
 
     def place_of(self, actor: str) -> Worker | None:
         """The worker that has this actor."""
@@ -206,18 +205,12 @@ class Workers:
         """A worker's process is gone, and so are its actors."""
         self._empty_out(process.name, event.status)
 
-    def on_greeted(self, process: RunningActor, now: float) -> None:
-        """A worker has connected, and will list its actors next."""
-
     def on_reported(self, process: RunningActor, change: m.StateChanged, now: float) -> None:
         """A worker reports its state. A worker that is ending gets no more actors."""
         if change.state == "stopping" and process.state != "stopping":
             self.processes.ends(process, now)
             # The worker may have many logs to close. The process that has asked for the end watches the worker.
             process.deadline = None
-
-    def on_late(self, process: RunningActor, now: float) -> None:
-        """A worker has taken too long to start or to end: its process is ended by ``ActorTable``."""
 
     # What the workers say
 

@@ -274,13 +274,13 @@ class Host:
             self.step(reply)
         else:
             assert isinstance(reply, m.Refused)
-            self.step(_failed(request, reply.code))
+            self.step(events.AskFailed(request=request, code=reply.code))
 
     def lose_grant(self, *, committed: bool) -> None:
         request = self.to_controller.popleft()
         if committed:
             self.ask(request)
-        self.step(_failed(request, 0))
+        self.step(events.AskFailed(request=request, code=0))
 
     def create(self, name: str, partitions: int = 1, replicas: list[int] | None = None) -> str:
         topic = m.TopicToCreate(name=name, partitions=partitions)
@@ -383,8 +383,3 @@ class Host:
 def _directory(actor: str) -> str:
     kind, _, name = actor.partition("/")
     return name if kind in ("partition", "replica") else ""
-
-
-def _failed(request: m.GrantEpochs | m.ReplicasDown, code: int) -> events.GrantFailed | events.DownFailed:
-    kind = events.GrantFailed if isinstance(request, m.GrantEpochs) else events.DownFailed
-    return kind(code=code, reason="the lane closed")

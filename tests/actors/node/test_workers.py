@@ -230,9 +230,9 @@ def test_a_worker_that_ends_by_itself_gets_no_more_actors() -> None:
     bench.workers.processes.reported(ends, bench.now)
     bench.start(1)
     assert len(bench.forked) == 2 and len(bench.told) == 1
-    assert bench.workers.deadlines  # that of the new worker: the old one may take its time
+    assert bench.workers.processes.deadline is not None  # that of the new worker: the old one may take its time
     bench.up(bench.forked[1])
-    assert not bench.workers.deadlines
+    assert bench.workers.processes.deadline is None and not bench.workers.deadlines
 
 
 def test_a_new_lane_whose_predecessor_has_not_closed_is_asked_first_who_runs() -> None:
