@@ -19,10 +19,12 @@ from logeion.wire.mirrors import PAUSED, RUNNING, MirrorDescription, PartitionSt
 from .. import messages as m
 from ..component import Component
 from ..gateway.core.requests import Deadline, ask_applied
+from ..kinds import MIRROR_JOB
 from ..metadata.features import MIRROR_OPTIONS, all_support
 from ..metadata.mirrors import CopyProgress, MirrorChanged, MirrorStop
 from ..node.admin.connections import UserCluster
 from ..node.monitor.peers import Peers
+from ..restarts import Restarts
 from ..runtime.cluster_view import ClusterView
 from . import shares, starts
 from .copier import Copier, source_error
@@ -39,7 +41,7 @@ FOLLOW_S, STORE_S = 0.05, 0.05
 # The pause between two looks at the ends of what is not being copied.
 ENDS_S = 2.0
 HOUR_S = 3600.0
-RESTART_S = 5.0
+RECOVERED_S = 20.0
 STOPS_MAX = 1_000
 
 
@@ -143,9 +145,10 @@ class LocalMirror(Component):
 
     async def _keep(self, what: str, job: Callable[[], Awaitable[None]]) -> None:
         """Repeat the job. Whatever one source answers, the process must go on for the other mirrors."""
+        restarts = Restarts(MIRROR_JOB)
         while True:
             # A failure stays visible until the job has run for a while, so that an alert sees one that repeats.
-            recovered = self.after(4 * RESTART_S, self._failures.pop, what, "")
+            recovered = self.after(RECOVERED_S, self._failures.pop, what, "")
             try:
                 await job()
             except Exception as error:
@@ -159,7 +162,9 @@ class LocalMirror(Component):
                 continue
             finally:
                 recovered.cancel()
-            await asyncio.sleep(RESTART_S)
+            pause = restarts.exited(self.loop.time())
+            assert pause is not None, "the rule never gives up"
+            await asyncio.sleep(pause)
 
     async def _until(self, condition: Callable[[], bool]) -> None:
         """The condition is checked after each change of the metadata."""

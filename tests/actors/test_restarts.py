@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import doctest
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
+
+import pytest
 
 from logeion.actors import restarts
-from logeion.actors.kinds import BY_NODE
+from logeion.actors.kinds import BY_NODE, MIRROR_JOB
+from logeion.actors.mirror.local import LocalMirror
 from logeion.actors.restarts import Restarts, Rule
 from logeion.actors.tree.supervisor import Supervisor
+from tests.harness import waiting_clock
 
 
 def test_the_doctest_holds() -> None:
@@ -49,3 +54,20 @@ def test_failed_starts_count_in_a_row_however_long_they_take() -> None:
     pauses = [child.exited(100.0 * n, served=False) for n in range(8)]
     assert pauses == [0.0, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, None]
     assert (child.exited(900.0), child.exited(900.1, served=False)) == (0.0, 0.0)
+
+
+def test_a_failed_job_of_a_mirror_starts_again_after_the_pause_of_its_rule() -> None:
+    async def starts() -> list[float]:
+        loop, found = asyncio.get_running_loop(), []
+
+        async def job() -> None:
+            found.append(loop.time())
+            raise OSError("no route") if len(found) < 3 else asyncio.CancelledError
+
+        with pytest.raises(asyncio.CancelledError):
+            await LocalMirror._keep(Mock(loop=loop, _failures={}), "copy records", job)
+        return found
+
+    with patch.object(MIRROR_JOB, "first_s", 0.02):
+        first, second, third = waiting_clock.run(starts())
+    assert (second - first, third - second) == pytest.approx((0.02, 0.04), abs=0.008)

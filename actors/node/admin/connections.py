@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+from functools import cached_property
 
 import msgspec
 
@@ -34,7 +35,6 @@ class UserCluster(Cluster):
         super().__init__("node:1", client_id=client_id, request_timeout_s=within_s, deadline_s=within_s)
         self._peers, self._node = peers, peers.node
         self._greeting = msgspec.msgpack.encode(client)
-        self._relays = Component(peers.system.loop)
         self.bootstrap: list[Address] = [Address("node", self._node)]
 
     async def _refresh(self, names: frozenset[str] | None, auto_create: bool) -> None:
@@ -66,6 +66,11 @@ class UserCluster(Cluster):
             raise LaneError("it is not in the cluster")
         host, port, loop = broker.cluster_host, broker.cluster_port, asyncio.get_running_loop()
         return await connect_host(loop, host, port, m.CONSOLE, secret=system.secret(), tls=system.tls())
+
+    @cached_property
+    def _relays(self) -> Component:
+        """Holds the tasks that copy bytes. They run on the client's loop, which in Node is not the actor's."""
+        return Component(asyncio.get_running_loop())
 
     def _relayed(self, gateway: NewConnection) -> socket.socket:
         ours, theirs = socket.socketpair()
