@@ -27,10 +27,10 @@ TOGETHER, BETWEEN_S = 32, 0.002
 # The most first attempts of one transaction that are unanswered. With more, slow leaders would get to each marker only
 # after its time-out, and the repeats would keep them slow.
 WINDOW = 256
-# The first and the longest pause before another attempt.
-PAUSE_S, PAUSE_MAX_S = 0.01, 0.5
+# The pauses between the attempts grow slowly, so that they are still short when a fail-over ends.
+PAUSE_S, PAUSE_MAX_S, GROWTH = 0.01, 0.5, 1.08
 # The failed attempts between two warnings about one marker.
-WARN_EVERY = 50
+WARN_EVERY = 64
 
 
 class Markers(Component):
@@ -107,7 +107,7 @@ class Markers(Component):
         failures += 1
         if not failures % WARN_EVERY:
             log.warning("%s-%d still lacks the marker of %r: %s", *partition, mark.transactional_id, cause)
-        self.after(pause_s(failures, PAUSE_S, PAUSE_MAX_S), self._send, mark, partition, failures)
+        self.after(pause_s(failures, PAUSE_S, PAUSE_MAX_S, GROWTH), self._send, mark, partition, failures)
 
     def _count(self, mark: Mark) -> None:
         name = mark.transactional_id
