@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -18,6 +19,7 @@ from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.messages import AnyMessage, Hello, Ping, Pong
 from logeion.actors.runtime.supervisor_lane import LIFE, Life
 from logeion.actors.tree.hangs import Hangs, Line, NodeLine, look
+from logeion.actors.tree.supervisor import Supervisor
 
 
 def heard(line: Line, poll: select.poll, turn: Life | None = None) -> bool | None:
@@ -120,3 +122,11 @@ def test_who_is_not_there_is_not_killed(tmp_path: Path, hung_s: float) -> None:
         now += min(hangs.wait_ms(now), 10_000) / 1000
         assert not hangs.turn(set(), now)
     hangs.close()
+
+
+def test_the_kill_of_a_process_that_does_not_end_logs_its_reason(caplog: pytest.LogCaptureFixture) -> None:
+    farewell = Mock(**{"looked.return_value": "it sleeps"})
+    child = Mock(pid=os.getpid())
+    Supervisor._hurry(Mock(_farewells={"gateway/1": farewell}, _children={"gateway/1": child}))
+    child.signal.assert_called_once_with(signal.SIGKILL)
+    assert caplog.messages == ["actor does not end and is killed actor=gateway/1 cause=it sleeps"]
