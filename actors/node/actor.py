@@ -107,7 +107,7 @@ class NodeShell(Shell):
         self._lanes: dict[str, Lane] = {}
         # The AwaitReady requests: lane, request number, and how many nodes must be in the cluster.
         self._awaiting: list[tuple[Lane, int, int]] = []
-        self._alarm = Alarm(self.loop, self._elapsed)
+        self._alarm = Alarm(self.loop, lambda: self._step(events.Elapsed()))
         self._ready = self._swept = False
         self._draining: dict[int, tuple[Lane, int]] = {}
         self._drains = count(1)
@@ -252,10 +252,6 @@ class NodeShell(Shell):
         if needed != self._needed:
             self._needed = needed
             self.tell_supervisor(m.KeepActors(kinds=needed))
-
-    def _elapsed(self) -> None:
-        self._pinger.catch_up()
-        self._step(events.Elapsed())
 
     def _do(self, effect: events.AnyEffect) -> None:
         match effect:

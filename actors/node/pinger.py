@@ -27,11 +27,11 @@ class Pinger(Component):
         self._step = step
         # What the processes did at the last look, by their pids.
         self._activities: dict[int, tuple[str, int]] = {}
-        # For each ping without an answer: the pid, and when and by which timer that process is looked at next.
-        self._looks: dict[SendPing, tuple[int, float, asyncio.TimerHandle]] = {}
+        # For each ping without an answer: the timer of the next look at its process.
+        self._looks: dict[SendPing, asyncio.TimerHandle] = {}
 
     def ping(self, lane: Lane | None, effect: SendPing) -> None:
-        """Ping an actor, unless its lane has just closed: such an actor ends, or dials again by itself."""
+        """Ping an actor. One whose lane closes counts as alive: it ends, or dials again by itself."""
         alive = Ponged(**msgspec.structs.asdict(effect))
         if lane is None:
             self.loop.call_soon(self._step, alive)
@@ -39,26 +39,18 @@ class Pinger(Component):
 
         def on_reply(reply: m.AnyMessage | LaneError) -> None:
             self._cancel(effect)
-            if isinstance(reply, m.Pong):
-                self._step(alive)
+            self._step(alive)
 
         self._look_later(effect, lane.peer.pid if lane.peer is not None else 0)
         lane.call(m.Ping(), on_reply=on_reply, timeout_s=PING_S)
 
-    def catch_up(self) -> None:
-        """Take the looks that are overdue, so that the machine judges no deadline by an old one."""
-        now = self.loop.time()
-        for ping, (pid, due, _) in list(self._looks.items()):
-            if due <= now:
-                self._look(ping, pid)
-
     def _cancel(self, ping: SendPing) -> None:
         if ping in self._looks:
-            self._looks.pop(ping)[2].cancel()
+            self._looks.pop(ping).cancel()
 
     def _look_later(self, ping: SendPing, pid: int) -> None:
         self._cancel(ping)
-        self._looks[ping] = pid, self.loop.time() + LOOK_S, self.after(LOOK_S, self._look, ping, pid)
+        self._looks[ping] = self.after(LOOK_S, self._look, ping, pid)
 
     def _look(self, ping: SendPing, pid: int) -> None:
         states, ticks = self.activity(pid)

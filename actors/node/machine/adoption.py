@@ -14,7 +14,7 @@ from ...run_time import RUNNABLE, RunTime
 from .events import Greeted, Reported, Stop
 from .local import RunningActor
 from .outbox import Outbox
-from .pings import AT_WORK_S, LATE_S
+from .pings import AT_WORK_S
 
 # How long an actor may take to end before it is killed, and before it is killed again.
 STOP_GRACE_S = 0.2
@@ -23,6 +23,8 @@ KILLED_S, KILL_AGAIN_S = 1.0, 5.0
 # owner is told. HELLO_S: how long an actor that a fresh Node has found may take to say hello.
 FORK_S, FORKS_MAX = 1.0, 3
 HELLO_S = 3.0
+# A timer that is later than this shows that Node itself did not run.
+LATE_S = 0.1
 # An actor that does not run after this time is reported to the owner (``on_late``): reading a log may take long.
 START_S = 5.0
 # How often a killed actor gets more time because its worker is still ending other actors.

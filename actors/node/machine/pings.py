@@ -1,9 +1,12 @@
 """Which actors of this host are asked for a sign of life, and which have not given one in time. Pure.
 
 A suspected actor is pinged at once. The actors that the owner names for a routine round are pinged now and then, spread
-evenly. Only running actors are pinged: a long recovery is no hang. An actor whose process is at work gets more time,
-until the process has had ``AT_WORK_S``; waiting for a CPU does not count. If this Node itself was late (the machine
-slept, or is overloaded), the answers may lie unread in its sockets: then every actor gets more time.
+evenly. Only running actors are pinged: a long recovery is no hang.
+
+A deadline alone proves nothing on a busy machine: the ping may still be unsent, or its answer unread. So an actor hangs
+only if Node has also found its process idle at several looks in a row. Node sends and reads between two looks, however
+late they are. An actor whose process is at work hangs once that process has had ``AT_WORK_S``; waiting for a CPU does
+not count.
 """
 
 from __future__ import annotations
@@ -23,11 +26,9 @@ TICK_S = 0.1
 # How long the answer may take: after a suspicion, and in a routine round.
 SUSPECT_S = 0.5
 ROUTINE_S = 1.0
-# A timer that is later than this shows that Node itself did not run.
-LATE_S = 0.1
 KILL_AGAIN_S = 5.0
-# How often Node looks at a process that owes an answer, and how much time that process may have had.
-LOOK_S = 0.2
+# How often Node looks at a process that owes an answer. So many looks fit into ``SUSPECT_S``.
+LOOK_S, IDLE_LOOKS = 0.15, 3
 AT_WORK_S = 5.0
 
 
@@ -39,6 +40,7 @@ class Waiting(msgspec.Struct):
     asked: float
     deadline: float | None
     had: RunTime
+    idle_looks: int = 0
     killed: bool = False
 
 
@@ -95,14 +97,11 @@ class Pings:
             self._forget(ping)
 
     def looked(self, look: Looked, now: float) -> None:
-        """Give the actor more time if its process is at work, or if this look is late."""
+        """Note whether the actor's process is at work."""
         ping = self._waiting.get(look.actor)
-        if ping is None or ping.incarnation != look.incarnation or ping.killed or ping.deadline is None:
-            return
-        late = now - ping.had.looked > LOOK_S + LATE_S
-        at_work = ping.had.look(now, look.states, look.ticks, most_s=LOOK_S + LATE_S)
-        if (at_work or late) and ping.had.seconds < AT_WORK_S:
-            self._wait(ping, max(ping.deadline, now + SUSPECT_S))
+        if ping is not None and ping.incarnation == look.incarnation:
+            at_work = ping.had.look(now, look.states, look.ticks, most_s=2 * LOOK_S)
+            ping.idle_looks = 0 if at_work else ping.idle_looks + 1
 
     def gone(self, actor: str, incarnation: int) -> None:
         """The actor has ended, or its lane has closed."""
@@ -130,9 +129,8 @@ class Pings:
         """Ping the next actors. Returns the actors that must be killed."""
         hung = []
         for ping in self._deadlines.due(now):
-            late = ping.deadline is not None and now - ping.deadline > LATE_S
-            if late and not ping.killed and ping.had.seconds < AT_WORK_S:
-                self._wait(ping, now + SUSPECT_S)
+            if not ping.killed and ping.idle_looks < IDLE_LOOKS and ping.had.seconds < AT_WORK_S:
+                self._wait(ping, now + LOOK_S)
                 continue
             self._wait(ping, now + (KILL_AGAIN_S if ping.killed else SUSPECT_S))
             reason = f"no sign of life for {now - ping.asked:.1f} s"

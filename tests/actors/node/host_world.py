@@ -21,6 +21,7 @@ from logeion.actors.controller.topics import Defaults
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import MetadataImage, MetadataRecord
 from logeion.actors.node.machine import events, machine
+from logeion.actors.node.machine.pings import LOOK_S
 from logeion.actors.node.machine.workers import Workers
 
 GATEWAY = m.Hello(actor="gateway/1", kind="gateway", node=1, pid=9)
@@ -76,6 +77,9 @@ class Host:
         # Whether heartbeats by the local Controller are lost; the actors that answer no ping.
         self.cut = False
         self.hung: set[str] = set()
+        # When Node looks next at the process of each unanswered ping, and what it then sees.
+        self.looks: dict[events.SendPing, float] = {}
+        self.activity = lambda: ("T", 0)
         self.boot_id = "b"
         self.controller.lead(self.now)
         self.boot()
@@ -154,7 +158,10 @@ class Host:
     def answer(self, effect: events.Beat | events.SendPing) -> None:
         """What is answered at once, if at all."""
         if isinstance(effect, events.SendPing):
-            if effect.actor not in self.hung:
+            if effect.actor in self.hung:
+                self.looks[effect] = self.now + LOOK_S
+            else:
+                self.looks.pop(effect, None)
                 self.step(events.Ponged(actor=effect.actor, incarnation=effect.incarnation))
         elif not self.cut:
             self.beat(effect)
@@ -170,12 +177,16 @@ class Host:
     def elapse(self, seconds: float) -> None:
         """Time passes, with the node's timer going off whenever it is set."""
         end = self.now + seconds
-        for _ in range(1000):
-            deadline = self.node.deadline
+        for _ in range(2000):
+            deadline = min((at for at in (self.node.deadline, *self.looks.values()) if at is not None), default=None)
             if deadline is None or deadline > end:
                 break
             self.now = max(self.now, deadline)
             self.tick()
+            for ping in [ping for ping, at in self.looks.items() if at <= self.now]:
+                self.looks[ping] = self.now + LOOK_S
+                states, ticks = self.activity()
+                self.step(events.Looked(actor=ping.actor, incarnation=ping.incarnation, states=states, ticks=ticks))
             self.step(events.Elapsed())
         else:
             raise AssertionError("the timer goes off again and again")

@@ -11,13 +11,11 @@ from logeion.actors.node.machine.events import (
     Beat,
     DrainAsked,
     Drained,
-    Elapsed,
-    Looked,
     SendPing,
     Stop,
 )
 from logeion.actors.node.machine.heartbeats import AGAIN_S, DETOUR_S, PATIENCE_S, Heartbeats
-from logeion.actors.node.machine.pings import AT_WORK_S, LATE_S, LOOK_S, ROUTINE_S, SUSPECT_S
+from logeion.actors.node.machine.pings import AT_WORK_S, LOOK_S, ROUTINE_S, SUSPECT_S
 
 from .host_world import GATEWAY, Host
 
@@ -265,11 +263,15 @@ def test_who_does_not_run_yet_is_not_pinged(host: Host) -> None:
     assert "partition/slow-0" not in {ping.actor for ping in host.pings} and not kills(host)
 
 
-def test_a_node_that_was_late_itself_gives_everybody_more_time(host: Host) -> None:
+@pytest.mark.parametrize("stalls_s", [[5.0], [0.25, 0.26]], ids=["once for long", "twice, and never much"])
+def test_a_node_that_did_not_run_reads_the_answer_before_it_judges(host: Host, stalls_s: list[float]) -> None:
+    """In the first stall the ping is still unsent, and in the second its answer is unread. The process sleeps."""
     host.hung.add(LEADER)
+    host.activity = lambda: ("S", 0)
     incarnation = suspect(host, LEADER)
-    host.now += SUSPECT_S + LATE_S + 5
-    host.step(Elapsed())
+    for stall_s in stalls_s:
+        host.now += stall_s
+        host.elapse(0)
     assert LEADER not in kills(host)
     host.hung.clear()
     host.answer(SendPing(actor=LEADER, incarnation=incarnation))
@@ -286,11 +288,11 @@ def test_a_silent_actor_is_killed_once_its_process_has_had_the_time(
     host: Host, states: str, share: float, seconds: float
 ) -> None:
     host.hung.add(LEADER)
-    incarnation, began = suspect(host, LEADER), host.now
+    began = host.now
+    host.activity = lambda: (states, round(100 * share * (host.now - began)))
+    suspect(host, LEADER)
     while not kills(host) and host.now < began + seconds + 2:
         host.elapse(LOOK_S)
-        ticks = round(100 * share * (host.now - began))
-        host.step(Looked(actor=LEADER, incarnation=incarnation, states=states, ticks=ticks))
     assert seconds <= host.now - began < seconds + 1
     [kill] = [message for message in host.to_supervisor if isinstance(message, Stop)]
     assert kill.reason.startswith("no sign of life for")
