@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Protocol
+from typing import Protocol
 
 from ..backoff import Backoff
 from .lane import Lane, LaneError, OnClosed, OnMessage
@@ -19,12 +19,6 @@ class Dial(Protocol):
     """Dials one peer, or several in turn. Raises ``OSError`` and ``LaneError``."""
 
     def __call__(self, *, on_message: OnMessage | None, on_closed: OnClosed | None) -> Awaitable[Lane]: ...
-
-
-def raise_errors(task: asyncio.Task[Any]) -> None:
-    """A task's done callback: raise the task's exception in the loop, which then ends the actor."""
-    if not task.cancelled():
-        task.result()
 
 
 async def reach(
