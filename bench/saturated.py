@@ -24,7 +24,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from threading import Event
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from bench.harness import report
 from logeion.host import end_with_parent
@@ -87,18 +87,17 @@ def produce(bootstrap: str, name: str, count_until: float, stop: Event, promised
 
 
 def missing(bootstrap: str, promises: list[array[int]]) -> int:
-    """How many of these records are not at their offsets. Those that retention has deleted do not count."""
+    """How many of these records are not at their offsets."""
     settings = {"bootstrap.servers": bootstrap, "group.id": "audit", "enable.partition.eof": True}
     consumer, lost = Consumer(settings | {"isolation.level": "read_uncommitted"}), 0
     for partition in range(PARTITIONS):
-        start, _ = consumer.get_watermark_offsets(TopicPartition(TOPIC, partition), timeout=REPLACE_S)
         keys = {
             offset: key
             for promised in promises
             for number, offset, key in zip(promised[::3], promised[1::3], promised[2::3], strict=True)
-            if number == partition and offset >= start
+            if number == partition
         }
-        consumer.assign([TopicPartition(TOPIC, partition, start)])
+        consumer.assign([TopicPartition(TOPIC, partition, OFFSET_BEGINNING)])
         while (message := consumer.poll(REPLACE_S)) is not None and not message.error():
             if keys.get(message.offset()) == int.from_bytes(message.key()):
                 del keys[message.offset()]
@@ -175,7 +174,7 @@ def main() -> None:
         os.sched_setaffinity(0, {min(cores)})
         cluster.start()
         os.sched_setaffinity(0, cores - {min(cores)} or cores)
-        create_topic(cluster.bootstrap, TOPIC, PARTITIONS, 3, {"retention.bytes": str(1 << 27)})
+        create_topic(cluster.bootstrap, TOPIC, PARTITIONS, 3)
         cluster.wait_healthy()
         before, until, stop = logged(cluster), time.monotonic() + options.minutes * 60, Event()
         pool = stack.enter_context(ThreadPoolExecutor(options.producers + 1))
