@@ -165,9 +165,10 @@ class ControllerMachine:
         due = self._sessions.deadline(self._watched(), now)
         return due if self._rebalance_at is None or not self.settings.rebalance_s else min(due, self._rebalance_at)
 
-    def tick(self, now: float) -> list[MetadataRecord]:
+    def tick(self, now: float, slack_s: float = 0.0) -> list[MetadataRecord]:
         """Fence the nodes whose session has ended, and move leaders back to preferred replicas when that is due."""
         records: list[MetadataRecord] = []
+        self._sessions.slack_s = slack_s
         lapsed = self._sessions.lapsed(self._watched(), now)
         if lapsed:
             records += self._fence(lapsed)

@@ -498,7 +498,7 @@ class Member:
                 assert end == machine.next_offset, "the controller's machine and its log disagree"
             self._pending.append(_Pending(end, waiting.ask.ticket, decision.reply))
         if machine.deadline(now) <= now:
-            records = machine.tick(now)
+            records = machine.tick(now, raft.slack(now))
             if records:
                 proposals.append(Proposal(len(records), self._around.pack(records)))
         if proposals:

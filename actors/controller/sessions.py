@@ -27,6 +27,8 @@ class Sessions:
 
     def __init__(self, session_s: float) -> None:
         self.session_s = session_s
+        # The slack of this controller's voter (``Voter.slack``). A heartbeat may wait for a CPU at each of two hops.
+        self.slack_s: float = 0.0
         self._heard: dict[int, float] = {}
         self._gone: set[int] = set()
         # The longest pause between two heartbeats of a node, of late.
@@ -62,7 +64,8 @@ class Sessions:
 
     def _session(self, node: int) -> float:
         """How long this node may be silent."""
-        return max(self.session_s, min(LONGEST_S, PATIENCE * self._pauses.get(node, 0.0)))
+        needed_s = max(self.session_s + 2 * self.slack_s, PATIENCE * self._pauses.get(node, 0.0))
+        return max(self.session_s, min(LONGEST_S, needed_s))
 
     def gone(self, node: int) -> None:
         """End this node's session at once: its host says that the node does not run."""

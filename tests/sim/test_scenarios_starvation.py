@@ -172,3 +172,35 @@ def test_a_stalled_transaction_coordinator_reads_a_commit_before_it_aborts(commi
     if commits:
         client.end(commit=True)
     stage.wait(lambda: not coordinator.shell.machine.has_deadlines(0), "the transaction stays open", 2.0)
+
+
+def slow_quorum() -> tuple[Stage, list[Any]]:
+    """Three voters that get the CPU only every 0.6 to 0.8 s, which is longer than the election timeout."""
+    stage = Stage(workers=1, voters=3, starves=True, **DEFAULT_TIMEOUTS)
+    stage.controller()
+    voters = [host.processes["controller"] for host in stage.hosts.values() if "controller" in host.processes][:3]
+    for voter, gap_s in zip(voters, (0.6, 0.7, 0.8), strict=True):
+        starve(voter, gap_s, 120.0)
+    stage.pause(30.0)
+    return stage, [voter.shell.member for voter in voters]
+
+
+def test_slow_voters_keep_their_leader_and_fence_nobody_but_still_replace_one_that_is_gone() -> None:
+    stage, members = slow_quorum()
+    leader, term, applied = members[0].leader, members[0].raft.term, members[0].applied
+    stage.pause(30.0)
+    assert leader > 0 and {(member.leader, member.raft.term) for member in members} == {(leader, term)}
+    assert members[0].applied == applied and not members[0].image.fenced
+    stage.isolate(leader)
+    other = next(member for member in members if member.me != leader)
+    stage.wait(lambda: leader in other.image.fenced, "the lost leader is not replaced and fenced", 40.0)
+
+
+def test_one_long_pause_of_a_voter_hardly_lengthens_its_timeouts() -> None:
+    stage = Stage(workers=1, voters=3, starves=True, **DEFAULT_TIMEOUTS)
+    stage.controller()
+    voters = [host.processes["controller"] for host in stage.hosts.values()]
+    [leader] = [voter for voter in voters if voter.shell.member.decides]
+    starve(leader, 20.0, 20.0)
+    stage.pause(21.0)
+    assert max(voter.shell.member.raft.slack(voter.loop.time()) for voter in voters) <= 0.05

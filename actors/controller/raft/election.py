@@ -18,7 +18,7 @@ def campaign(voter: Voter, now: float, out: Effects) -> None:
     if voter.wins({voter.me}, voter.own_vote()):
         stand(voter, now, out)
         return
-    voter.role = PreCandidate({voter.me}, voter.own_vote(), now + voter.retry_timeout())
+    voter.role = PreCandidate({voter.me}, voter.own_vote(), now + voter.retry_timeout() + voter.slack(now))
     _ask(voter, voter.term + 1, out, pre=True)
 
 
@@ -63,7 +63,7 @@ def stand(voter: Voter, now: float, out: Effects, *, transfer: bool = False) -> 
     """Begin a new term, in which this voter votes for itself."""
     voter.term += 1
     voter.voted_for = voter.me
-    voter.role = Candidate({voter.me}, voter.own_vote(), now + voter.vote_timeout())
+    voter.role = Candidate({voter.me}, voter.own_vote(), now + voter.vote_timeout() + voter.slack(now))
     if voter.wins({voter.me}, voter.own_vote()):
         leader.begin(voter, now, out)
     else:
@@ -108,7 +108,7 @@ def asked(voter: Voter, message: AskVote, now: float, out: Effects) -> None:
 def hears_leader(voter: Voter, now: float) -> bool:
     role = voter.role
     if isinstance(role, Follower):
-        return now < role.heard + voter.settings.election_min_s
+        return now < role.heard + voter.settings.election_min_s + voter.slack(now)
     return isinstance(role, Leader)
 
 

@@ -124,5 +124,5 @@ def _heed(voter: Voter, term: int, leader: int, now: float) -> Follower:
     assert term > voter.term or not isinstance(role, Leader), f"voters {voter.me} and {leader} both lead term {term}"
     if term > voter.term or not isinstance(role, Follower):
         return voter.follow(term, leader, now, heard=True)
-    role.leader, role.heard, role.elect_at = leader, now, now + voter.election_timeout()
+    role.leader, role.heard, role.elect_at = leader, now, now + voter.election_timeout() + voter.slack(now)
     return role

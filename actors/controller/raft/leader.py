@@ -94,7 +94,7 @@ def received(voter: Voter, leader: Leader, message: SnapshotReceived, now: float
 def beat(voter: Voter, leader: Leader, now: float, out: Effects) -> None:
     """Send heartbeats, or stop leading if no majority has answered for too long (check-quorum, thesis 6.2)."""
     settings = voter.settings
-    if now >= max(quorum_contact(voter, leader, now), leader.began) + settings.election_min_s:
+    if now >= max(quorum_contact(voter, leader, now), leader.began) + settings.election_min_s + voter.slack(now):
         voter.follow(voter.term, None, now)
         return
     if leader.joining is not None and now >= leader.join_until:

@@ -117,7 +117,10 @@ class Raft(Voter):
             self.restarted = False
             election.tell_restart(self, out)
             return
+        more_s = self.note_late(now - self.deadline, now)
         match self.role:
+            case Follower() as role if more_s:
+                role.elect_at = now + more_s
             case Follower() | PreCandidate() | Candidate():
                 election.campaign(self, now, out)
             case Leader() as role:

@@ -12,6 +12,10 @@ from .log import RaftLog, continued
 from .roles import LONG_AGO, Follower, Role
 
 VOTE_WAITS_MAX = 4
+# A timer that is later than this shows that the voter has not run.
+LATE_S = 0.05
+# The timeouts of such a voter grow by so many times its lateness, up to a limit. That time then fades.
+SLACK_FACTOR, SLACK_MAX_S, SLACK_HALF_LIFE_S = 4.0, 5.0, 20.0
 
 
 class RaftSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -84,6 +88,7 @@ class Voter:
         self.committed: int = stored.snapshot.end
         self._seed = seed
         self._draws = 0
+        self._slack_s, self._slack_at = 0.0, now
         self.role: Role = self._first_role(now)
         # Until when a pre-vote needs all voters; None before the first majority (see ``election._may_go_on``).
         self.gather_until: float | None = None if self.log.end else LONG_AGO
@@ -121,6 +126,25 @@ class Voter:
         that its empty disk began with, or those that were named in entries cut off by hand.
         """
         return {*self.log.voters, *self._told_voters} if self.blank else set(self.log.voters)
+
+    def slack(self, now: float) -> float:
+        """How much longer this voter waits for the others, because it has lately had to wait for a CPU itself.
+
+        Voters that are all slow would otherwise never keep a leader. The lease does not grow, so it stays safe.
+        """
+        return float(self._slack_s * 0.5 ** ((now - self._slack_at) / SLACK_HALF_LIFE_S))
+
+    def note_late(self, late_s: float, now: float) -> float:
+        """Count a timer's lateness. Returns by how much the slack has grown.
+
+        The slack about doubles at most, so a single long pause does not slow the next election.
+        """
+        before = self.slack(now)
+        wanted = min(SLACK_FACTOR * late_s, 2 * before + LATE_S, SLACK_MAX_S)
+        if late_s <= LATE_S or wanted < before + LATE_S or not self.peers:
+            return 0.0
+        self._slack_s, self._slack_at = wanted, now
+        return wanted - before
 
     def election_timeout(self) -> float:
         """A new random timeout at each call, so that candidates that collided once do not collide again (paper 5.2)."""
@@ -164,7 +188,7 @@ class Voter:
         """Become a follower in this term; a new term has no vote yet. ``step`` makes a change of term durable."""
         if term > self.term:
             self.term, self.voted_for = term, None
-        role = Follower(leader, now if heard else LONG_AGO, now + self.election_timeout())
+        role = Follower(leader, now if heard else LONG_AGO, now + self.election_timeout() + self.slack(now))
         if isinstance(self.role, Follower):
             role.heard = max(role.heard, self.role.heard)
             role.incoming = self.role.incoming

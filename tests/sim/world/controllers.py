@@ -105,7 +105,7 @@ class ControllerProcess(ShellProcess):
 
     def __init__(self, world: World, on: Host) -> None:
         self.configured = world.configured[on.number]
-        super().__init__(world, on, spec_of(on, "controller", "controller"), on.number)
+        super().__init__(world, on, spec_of(on, "controller", "controller"), on.number * 100_000)
 
     def make_shell(self) -> Shell:
         shell = _Controller(self.spec, SimSystem(self))

@@ -91,19 +91,21 @@ class Host:
             listener = process.listener if isinstance(process, AsyncProcess) else None
             if listener is not None and listener.path.stem == name:
                 return process
-        return None
+        controller = self.processes.get("controller")
+        return controller if controller is not None and controller.hello.pid == pid else None
 
     def reached(self, name: str) -> Process | None:
         """The same, for another host."""
         return self.listening("node" if name == m.REPAIR else name) if self.serves_hosts else None
 
-    def worker_with(self, pid: int) -> Process | None:
-        """The worker that has this pid, in its Hello or in the Supervisor's list."""
+    def process_with(self, pid: int) -> Process | None:
+        """The worker or Controller that has this pid, in its Hello or in the Supervisor's list."""
         for listed, actor in enumerate(self.incarnations, 1):
             process = self.processes.get(actor)
             if kind_of(actor) == "worker" and process is not None and pid in (listed, process.hello.pid):
                 return process
-        return None
+        controller = self.processes.get("controller")
+        return controller if controller is not None and controller.hello.pid == pid else None
 
     def judge_kill(self, actor: str, incarnation: int) -> None:
         """Where CPU is all that processes lack, Node kills only those that are stopped."""

@@ -59,7 +59,7 @@ class SimSystem(System):
 
     def activity(self, pid: int) -> tuple[str, int]:
         """Whoever runs in the simulator answers; whoever does not is stopped, or waits for a CPU or a hung disk."""
-        process = self.on.worker_with(pid) if self.process.world.settings.starves else None
+        process = self.on.process_with(pid) if self.process.world.settings.starves else None
         if process is not None and not process.frozen:
             return "R" if process.starved else "S", process.ticks
         return "D" if self.on.hang_s else "T", 0
