@@ -91,8 +91,7 @@ class Host:
             listener = process.listener if isinstance(process, AsyncProcess) else None
             if listener is not None and listener.path.stem == name:
                 return process
-        controller = self.processes.get("controller")
-        return controller if controller is not None and controller.hello.pid == pid else None
+        return None
 
     def reached(self, name: str) -> Process | None:
         """The same, for another host."""
