@@ -178,6 +178,33 @@ def test_only_the_node_state_assigns_its_fields() -> None:
     assert foreign == []
 
 
+# Who may start tasks and timers, and take a lane's messages, without ``Component``.
+BASE = ("actors/component.py", "actors/lanes/", "actors/runtime/")
+# These are on the hot path. They are compiled, or hold a compiled leader's lanes, and so cannot inherit from the base.
+WITHOUT_BASE = {
+    "actors/gateway/port/connection.py": {"create_task"},  # a handler's failure ends only its connection
+    "actors/partition/early.py": {"on_message"},
+    "actors/partition/feeder.py": {"call_later"},
+    "actors/partition/leader.py": {"call_later", "on_message"},
+    "actors/replica/follower.py": {"on_message"},
+    "actors/storage/journal_syncs.py": {"call_at"},
+    "actors/storage/upkeep.py": {"call_later"},
+}
+
+
+def test_actors_get_their_tasks_timers_and_messages_from_the_base() -> None:
+    found: dict[str, set[str]] = {}
+    for path in sources():
+        if path.parts[0] == "actors" and not str(path).startswith(BASE):
+            for node in nodes(path):
+                if isinstance(node, ast.Attribute) and (
+                    node.attr in ("create_task", "ensure_future", "call_later", "call_at")
+                    or (node.attr == "on_message" and isinstance(node.ctx, ast.Store))
+                ):
+                    found.setdefault(str(path), set()).add(node.attr)
+    assert found == WITHOUT_BASE
+
+
 def imports_of(path: Path) -> set[str]:
     """The dotted names that this file imports."""
     found = set()
@@ -223,6 +250,16 @@ def test_folders_form_no_circle_of_imports(root: str) -> None:
             importer, imported = Path(*here.parts[:depth]), Path(*there.parts[:depth])
             if (ROOT / importer).is_dir() or (ROOT / imported).is_dir():
                 order.add(importer, imported)
+    order.prepare()
+
+
+@pytest.mark.parametrize("root", ["actors", "logeion/streams"])
+def test_modules_form_no_import_cycle_not_even_for_type_checks(root: str) -> None:
+    modules = {".".join(path.with_suffix("").parts): path for path in sources() if path.is_relative_to(root)}
+    order = TopologicalSorter[str]()
+    for module, path in modules.items():
+        for name in imports_of(path):
+            order.add(module, *modules.keys() & {name, name.rpartition(".")[0]})
     order.prepare()
 
 

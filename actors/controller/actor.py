@@ -16,7 +16,7 @@ from .. import messages as m
 from ..component import handles
 from ..lanes.alarm import Alarm
 from ..lanes.errors import LaneBusy, NotReached
-from ..lanes.lane import Lane, LaneError, LaneListener, OnClosed, OnMessage, RefusedError, refuse, socket_path
+from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage, RefusedError, refuse
 from ..lanes.stream import Frame
 from ..messages.quorum import AppendEntries, Elapsed, InstallSnapshot, LeaderGone, Resign, Restarted, Told
 from ..metadata.image import MetadataImage
@@ -60,7 +60,6 @@ class ControllerShell(Shell):
     """
 
     machine_class: type[ControllerMachine] = ControllerMachine
-    listener: LaneListener | None = None
     stopping: bool = False
 
     async def start(self) -> None:
@@ -131,7 +130,7 @@ class ControllerShell(Shell):
             len(self.member.image.topics),
             list(self.voters),
         )
-        self.listener = self.system.listen(socket_path(spec.run_dir, "controller"), self.accept)
+        self.listen("controller")
 
     async def stop(self) -> None:
         """Hand over the leadership, stop serving, and close the log cleanly."""

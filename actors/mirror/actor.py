@@ -16,7 +16,7 @@ from .. import messages as m
 from ..component import handles
 from ..gateway.core.lane_errors import MIRROR, as_kafka
 from ..gateway.core.requests import Deadline, until_applied
-from ..lanes.lane import Lane, LaneError, socket_path
+from ..lanes.lane import Lane, LaneError
 from ..node.monitor.peers import Peers
 from ..runtime.cluster_view import ClusterView
 from ..runtime.shell import Shell
@@ -43,7 +43,7 @@ class MirrorShell(Shell):
         while not await cluster.confirmation.catch_up():
             log.warning("waiting for the leader of the metadata quorum, which knows the state of each mirror")
         self.mirrors.follow()
-        self.system.listen(socket_path(spec.run_dir, m.MIRROR), self.accept)
+        self.listen(m.MIRROR)
 
     def _on_applied(self, message: m.Committed) -> None:
         if self.serves:

@@ -10,7 +10,7 @@ from logeion.wire.errors import LogeionError, RequestTimedOutError
 
 from .. import messages as m
 from ..component import handles
-from ..lanes.lane import Lane, LaneError, socket_path
+from ..lanes.lane import Lane, LaneError
 from ..lanes.stream import Frame
 from ..lanes.tls import registry_context
 from ..node.http.server import HttpPort
@@ -54,7 +54,7 @@ class RegistryShell(Shell):
         self._metadata = cluster.follow(spec.run_dir, lambda _: self.registry.replica.follow())
         while not await cluster.confirmation.catch_up():
             log.warning("waiting for the leader of the metadata quorum, which knows the newest users and ACLs")
-        self.system.listen(socket_path(spec.run_dir, m.REGISTRY), self.accept)
+        self.listen(m.REGISTRY)
         await self._port.answer(rest.Rest(config, self.registry, Logins(cluster)), rest.RestConnection)
         log.info("listening on %s", ", ".join(self._port.addresses))
 

@@ -10,7 +10,7 @@ from typing import NoReturn, TypeVar
 from logeion.wire.errors import FencedLeaderEpochError, NotLeaderOrFollowerError, UnknownServerError
 
 from ..lanes.kept_lane import reach
-from ..lanes.lane import Lane, LaneClosed, LaneError, LaneListener, OnMessage, RefusedError, socket_path
+from ..lanes.lane import Lane, LaneClosed, LaneError, OnMessage, RefusedError, socket_path
 from ..lanes.suspicion import Suspicion
 from ..messages import Message, leader_socket
 from ..messages.exit_codes import EXIT_LOST
@@ -36,12 +36,7 @@ class CompanionShell(Shell):
 
     def __init__(self, spec: CompanionSpec, system: System) -> None:
         super().__init__(spec, system)
-        self.listener: LaneListener | None = None
         self.suspicion: Suspicion = Suspicion(self.loop, self.tell_node)
-
-    def listen(self, name: str) -> None:
-        """Take requests at the socket of this name."""
-        self.listener = self.system.listen(socket_path(self.spec.run_dir, name), self.accept)
 
     async def stop(self) -> None:
         """Stop listening. Everything that was answered is in the log already."""

@@ -21,7 +21,7 @@ from .. import messages as m
 from ..component import Component
 from ..kinds import KINDS
 from ..lanes.kept_lane import KeptLane
-from ..lanes.lane import Lane, socket_path
+from ..lanes.lane import Lane, LaneListener, socket_path
 from ..lanes.stream import Frame
 from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH
 from ..settings import log_levels
@@ -56,9 +56,10 @@ def _nobody(message: m.Message) -> None:
 
 
 class Shell(Component):
-    """The asyncio side of an actor: subclasses override ``start``, ``stop``, ``on_node`` and (Node) ``on_supervisor``.
+    """The asyncio side of an actor: subclasses override ``start`` and ``stop``, and add handlers.
 
     ``start`` returns when the actor serves; the actor is then reported as running. Any exception ends the actor.
+    The handlers get the messages of Node, and of all who dial the socket that ``listen`` opens.
     """
 
     tells_node = True
@@ -77,6 +78,7 @@ class Shell(Component):
         self.tell_supervisor = tell_supervisor
         self.config: Config = Config.decode(spec.config)
         self.system: System = system
+        self.listener: LaneListener | None = None
         self.node_lane: Lane | None = None
         self._kept: KeptLane | None = None
         self.serves: bool = False
@@ -120,13 +122,12 @@ class Shell(Component):
         """Handle a message of the Supervisor. Only Node gets such messages."""
         log.warning("message from the supervisor dropped message=%s", type(message).__name__)
 
-    def on_node(self, request: int, message: m.AnyMessage) -> None:
-        """Handle a message of Node; answer by ``self.node_lane.reply(request, ...)``."""
-        assert self.node_lane is not None
-        self.dispatch(self.node_lane, request, message)
-
     def on_node_lane(self) -> None:
         """Called each time the lane to Node has opened."""
+
+    def listen(self, name: str) -> None:
+        """Take messages at the socket of this name in the run directory."""
+        self.listener = self.system.listen(socket_path(self.spec.run_dir, name), self.accept)
 
     def tell_node(self, message: m.Message) -> None:
         """Send Node a message that has no answer. The message is lost while Node restarts."""
@@ -201,11 +202,8 @@ class Shell(Component):
             log_levels.put(self.config.log.level, message.levels)
         elif self.debug_requests is not None and isinstance(message, Asked):
             lane.reply(request, self.debug_requests.answer(message))
-        elif type(message) in self.handlers:
-            # Node's first messages may come before ``node_lane`` is set.
-            self.dispatch(lane, request, message)
         else:
-            self.on_node(request, message)
+            self.dispatch(lane, request, message)
 
 
 @cache

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from .. import messages as m
 from ..component import handles
-from ..lanes.lane import Lane, refuse, socket_path
+from ..lanes.lane import Lane, refuse
 from ..runtime.cluster_view import ClusterView
 from ..runtime.shell import Shell
 from .context import Context
@@ -38,7 +38,7 @@ class TieringShell(Shell):
         while not await cluster.confirmation.catch_up():
             log.warning("waiting for the leader of the metadata quorum, which knows the settings of the tiered topics")
         self._follow()
-        self.system.listen(socket_path(spec.run_dir, m.TIERING), self.accept)
+        self.listen(m.TIERING)
 
     async def stop(self) -> None:
         """Give the cache's space back."""

@@ -1,38 +1,30 @@
-"""A new kind of actor is one module and one row of the table."""
+"""A new kind of actor is one module and one row of the table: those that the architecture shows."""
 
 from __future__ import annotations
 
+import itertools
 import os
+import re
 import urllib.request
 from pathlib import Path
 
 import pytest
 
+from logeion.actors import messages as m
 from logeion.actors.kinds import KINDS, ActorId, restart_table
+from logeion.actors.lanes.blocking_lane import BlockingLane
 from logeion.actors.settings.log_levels import LOGGERS
 from tests.harness.broker import ANSWER_S, running_broker, until
 from tests.interop.settings import LOGGER, SET, Admin
 
-MODULE = """
-import logging
-
-from logeion.actors.runtime.shell import Shell
-
-
-class ClockShell(Shell):
-    async def start(self):
-        self.tick()
-
-    def tick(self):
-        logging.getLogger(__name__).debug("%s ticks", self.spec.actor)
-        self.after(0.05, self.tick)
-"""
+ARCHITECTURE = (Path(__file__).parents[2] / "docs/internals/ARCHITECTURE.md").read_text()
+MODULE, KIND = re.findall(r"```python\n(.*?)```", ARCHITECTURE, re.DOTALL)
 # Python imports ``sitecustomize`` first of all, so the node finds the row as if it stood in the table.
 ROW = """
 from logeion import builds; builds.load()
 from logeion.actors.kinds import *
 
-KINDS["clock"] = Kind("clock", "clock.actor:ClockShell", {placement})
+KINDS["clock"] = {kind}
 """
 
 
@@ -46,7 +38,7 @@ def test_a_new_kind_is_listed_logged_restarted_and_counted(
 ) -> None:
     (tmp_path / "clock").mkdir()
     (tmp_path / "clock/actor.py").write_text(MODULE)
-    (tmp_path / "sitecustomize.py").write_text(ROW.format(placement=placement))
+    (tmp_path / "sitecustomize.py").write_text(ROW.format(kind=KIND.replace("EACH_NODE, VITAL", placement)))
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
     monkeypatch.setenv("LOGEION_NODE__WORKERS", "1")
     with running_broker(tmp_path / "node") as broker:
@@ -59,6 +51,11 @@ def test_a_new_kind_is_listed_logged_restarted_and_counted(
         assert admin.create("orders") == 0
         pid = broker.process_of(actor)
         assert broker.actors()[actor]["kind"] == "clock" and title in broker.processes()[pid]
+
+        with BlockingLane(broker.data / "run/clock.sock", "test") as lane:
+            question = m.FindOffset(epoch=0, timestamp=-1)
+            until(lambda: lane.ask(question, itertools.repeat(ANSWER_S)).offset > 2, ANSWER_S, "the clock ticks")
+            assert lane.ask(m.Done(), itertools.repeat(ANSWER_S)).reason == f"{actor} does not answer Done"
 
         assert f"{actor} ticks" not in broker.log.read_text()
         assert admin.alter(LOGGER, "1", ("clock", SET, "DEBUG")) == 0
@@ -97,7 +94,7 @@ def test_the_loggers_keep_their_names_which_the_metadata_log_stores() -> None:
 
 def test_the_manual_shows_the_restart_rule_of_every_kind() -> None:
     table = restart_table()
-    assert table in (Path(__file__).parents[2] / "docs/design/supervision.md").read_text(), table
+    assert table in ARCHITECTURE, table
     assert all(f"`{kind}`" in table for kind in KINDS)
 
 
