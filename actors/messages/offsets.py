@@ -5,7 +5,6 @@ from __future__ import annotations
 import msgspec
 
 from .base import Message
-from .replication import FollowerState
 
 
 class DescribeLog(Message, frozen=True, kw_only=True):
@@ -15,7 +14,7 @@ class DescribeLog(Message, frozen=True, kw_only=True):
 class LogDescribed(Message, frozen=True, kw_only=True):
     """Partition or Replica to Gateway or Node: the log's size in bytes, its offsets and segments.
 
-    Records below ``synced_end`` survive a power cut. A leader adds its committed ISR and the state of each follower.
+    Records below ``synced_end`` survive a power cut. A leader adds its committed ISR.
     It also tells of its open transactions: ``transaction_idle_ms`` is the longest time since one of them got a batch.
 
     ``size`` and ``segments`` count the local tier. Only a tiered log has a ``local_start``.
@@ -29,7 +28,6 @@ class LogDescribed(Message, frozen=True, kw_only=True):
     synced_end: int
     producers: int
     isr: list[int] = []
-    followers: list[FollowerState] = []
     last_stable: int = -1
     transaction_idle_ms: int = 0
     local_start: int = -1

@@ -155,19 +155,6 @@ class Watermark(Message, frozen=True, kw_only=True):
 FetchPart = FetchLog | Persisted | LogFetched | Watermark | FetchStands
 
 
-class FollowerState(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """One follower as its leader knows it.
-
-    ``end`` is the end of what the follower holds durably (-1: not known yet). ``lag_ms`` is for how long the follower
-    has not been caught up (0: it is caught up; -1: it never was).
-    """
-
-    node: int
-    end: int
-    lag_ms: int
-    connected: bool
-
-
 class AlterPartition(Message, frozen=True, kw_only=True):
     """Partition to Node to Controller: the ISR that the leader proposes (KIP-497).
 

@@ -397,7 +397,6 @@ class LeaderService:
             synced_end=self.log.synced_end,
             producers=len(self.log.producers),
             isr=sorted(self.machine.isr),
-            followers=self.machine.progress.described(self._time()),
             last_stable=self.log.last_stable_offset,
             transaction_idle_ms=max([0, *idle_ms]),
             local_start=self.log.local_start if self.log.tier_id else -1,

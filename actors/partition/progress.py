@@ -33,7 +33,6 @@ from ..messages import (
     AlterPartition,
     FetchLog,
     FetchStands,
-    FollowerState,
     LogFetched,
     PartitionAltered,
     Persisted,
@@ -97,18 +96,6 @@ class Progress:
         self.deadline: float | None = None
         self._watermark_at: float | None = None
         self._assign(now)
-
-    def described(self, now: float) -> list[FollowerState]:
-        """How far each follower is."""
-        return [
-            FollowerState(
-                node=node,
-                end=follower.end,
-                lag_ms=-1 if follower.caught_up_at == NEVER else int(follower.lag_s(self._offsets.end, now) * 1000),
-                connected=follower.lane is not None,
-            )
-            for node, follower in sorted(self.followers.items())
-        ]
 
     # Fetches --------------------------------------------------------------------------------------------------------
 

@@ -352,17 +352,6 @@ def test_followers_that_are_away_for_good_cost_no_timer() -> None:
     assert machine.deadline is not None and machine.deadline >= 30.0
 
 
-def test_how_far_everybody_is_can_be_told() -> None:
-    machine = leader([1, 2])
-    follow(machine, 2)
-    append(machine, 1.0, mail("a"))
-    described = machine.progress.described(1.25)
-    assert [(follower.node, follower.end, follower.lag_ms, follower.connected) for follower in described] == [
-        (2, 0, 250, True),
-        (3, -1, -1, False),
-    ]
-
-
 def dropped_after(rounds: list[float], idle_s: float = 0.0, *, apart_s: float = 0.0, closes: bool = False) -> float:
     """The followers take so long for each batch. Then node 2 falls silent: the seconds until it is to leave the ISR."""
     machine, now = leader(), 0.0

@@ -320,10 +320,6 @@ async def test_both_tell_how_far_they_are(world: World) -> None:
     assert world.lane is not None
     described = await world.lane.request(DescribeLog(), timeout_s=25)
     assert isinstance(described, LogDescribed) and described.isr == [1, 2]
-    assert [(follower.node, follower.end, follower.lag_ms, follower.connected) for follower in described.followers] == [
-        (2, 1, 0, True),
-        (3, -1, -1, False),
-    ]
     lane = await dial(world.loop, world.root / "node2" / "r.sock")
     described = await lane.request(DescribeLog(), timeout_s=25)
     assert isinstance(described, LogDescribed)
