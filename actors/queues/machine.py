@@ -38,7 +38,6 @@ class Batch(msgspec.Struct, frozen=True, gc=False):
     first: int
     last: int
     span: FileSpan | None = None
-    is_marker: bool = False
 
 
 BatchAt = Callable[[int], Batch | None]

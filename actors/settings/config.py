@@ -15,7 +15,6 @@ import re
 import sys
 import typing
 from collections.abc import Mapping
-from functools import lru_cache
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -385,7 +384,8 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     @functools.lru_cache(maxsize=4)
     def decode(cls, data: bytes) -> Config:
         """The configuration from what ``encode`` returned; raises ``msgspec.DecodeError`` on anything else."""
-        return _decoded(data)
+        # All actors of a worker share the cached result.
+        return msgspec.msgpack.decode(data, type=cls)
 
     def topic_defaults(self) -> dict[str, str]:
         """This node's defaults of topic configs, where they differ from Kafka's."""
@@ -471,12 +471,6 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         if cluster.advertise:
             return parse_address(cluster.advertise, cluster.port)
         return self.voters().get(self.node.id, (cluster.bind, cluster.port))
-
-
-@lru_cache(maxsize=8)
-def _decoded(data: bytes) -> Config:
-    """All actors of a worker share one configuration."""
-    return msgspec.msgpack.decode(data, type=Config)
 
 
 class Loaded(msgspec.Struct, frozen=True):
@@ -610,14 +604,9 @@ def _guess(name: str, known: typing.Iterable[str]) -> str:
     return f", did you mean {close[0]}?" if close else f"; known names: {', '.join(sorted(known))}"
 
 
-_sections: dict[str, dict[str, Any]] = {}
-
-
+@functools.cache
 def _field_types(section: str) -> dict[str, Any]:
-    if not _sections:
-        for name, kind in typing.get_type_hints(Config).items():
-            _sections[name] = typing.get_type_hints(kind)
-    return _sections[section]
+    return typing.get_type_hints(type(getattr(Config(), section)))
 
 
 def _without_schemes(config: Config, origins: Mapping[str, str]) -> Config:
