@@ -18,7 +18,7 @@ from logeion.wire import errors
 from .. import messages as m
 from ..rules.consumer_protocol import subscribed_topics
 from ..settings.config import GroupsSection
-from .records import ClassicValue, GroupKey, GroupRecord, SavedMember
+from .records import ClassicValue, GroupKey, GroupRecord, SavedMember, converted
 from .step import Now, Step, Token
 
 UNKNOWN_MEMBER = errors.UnknownMemberIdError.code
@@ -50,10 +50,7 @@ class State(StrEnum):
 
 
 class ClassicMember(msgspec.Struct, kw_only=True):
-    """One member; ``joining`` and ``syncing`` hold its parked request.
-
-    It is converted from and to ``JoinGroup`` and ``SavedMember`` by the names of the fields.
-    """
+    """One member; ``joining`` and ``syncing`` hold its parked request."""
 
     member_id: str
     instance_id: str | None
@@ -73,6 +70,14 @@ class ClassicMember(msgspec.Struct, kw_only=True):
     @property
     def parked(self) -> bool:
         return self.joining is not None or self.syncing is not None
+
+    def refuse_parked(self, code: int, step: Step) -> None:
+        """Answer the requests that the member still waits for."""
+        if self.joining is not None:
+            step.reply(self.joining, m.GroupJoined(code=code, member_id=self.member_id))
+        if self.syncing is not None:
+            step.reply(self.syncing, m.GroupSynced(code=code))
+        self.joining = self.syncing = None
 
     def metadata(self, protocol: str | None) -> bytes:
         return next((p.metadata for p in self.protocols if p.name == protocol), b"")
@@ -148,9 +153,7 @@ class ClassicGroup:
             return
         member = self.members[request.member_id]
         same = member.protocols == request.protocols
-        if self.state is State.PREPARING:
-            self._rejoin(token, member, request, now, step)
-        elif same and (
+        if same and (
             self.state is State.COMPLETING or (self.state is State.STABLE and member.member_id != self.leader)
         ):
             # The member lost the answer to its join, or it reconnected. Its generation is still the current one.
@@ -167,13 +170,10 @@ class ClassicGroup:
             return
         member = self.members.pop(old_id)
         old_leader = self.leader
-        if member.joining is not None:
-            step.reply(member.joining, m.GroupJoined(code=FENCED_INSTANCE, member_id=old_id))
-        if member.syncing is not None:
-            step.reply(member.syncing, m.GroupSynced(code=FENCED_INSTANCE))
+        member.refuse_parked(FENCED_INSTANCE, step)
         brought = next((p.metadata for p in request.protocols if p.name == self.protocol), None)
         unchanged = brought is not None and self._wants_the_same(member.metadata(self.protocol), brought)
-        member.member_id, member.joining, member.syncing = fresh_id, None, None
+        member.member_id = fresh_id
         self.members[fresh_id] = member
         self.static[request.instance_id] = fresh_id
         if old_id in self.unsynced:
@@ -210,8 +210,7 @@ class ClassicGroup:
             return False
 
     def _add(self, token: Token, request: m.JoinGroup, member_id: str, now: Now, step: Step) -> None:
-        member = msgspec.convert(request, ClassicMember, from_attributes=True)
-        member.member_id = member_id
+        member = converted(request, ClassicMember, member_id=member_id)
         if not self.members:
             self.protocol_type = request.protocol_type
         self.members[member_id] = member
@@ -276,7 +275,7 @@ class ClassicGroup:
         for member in [
             member for member in self.members.values() if member.joining is None and member.instance_id is None
         ]:
-            self._forget(member)
+            self._dismiss(member, step)
         if self.members and all(member.joining is None for member in self.members.values()):
             # Only static members are left, and none has joined yet: they have their whole session to return.
             self._join_deadline = now.mono + self._rebalance_timeout()
@@ -404,14 +403,7 @@ class ClassicGroup:
         self._shrunk(now, step)
 
     def _dismiss(self, member: ClassicMember, step: Step) -> None:
-        """Remove a member, and answer the requests that it still waits for."""
-        if member.joining is not None:
-            step.reply(member.joining, m.GroupJoined(code=UNKNOWN_MEMBER, member_id=member.member_id))
-        if member.syncing is not None:
-            step.reply(member.syncing, m.GroupSynced(code=UNKNOWN_MEMBER))
-        self._forget(member)
-
-    def _forget(self, member: ClassicMember) -> None:
+        member.refuse_parked(UNKNOWN_MEMBER, step)
         del self.members[member.member_id]
         self.unsynced.discard(member.member_id)
         if member.instance_id is not None:
@@ -510,7 +502,7 @@ class ClassicGroup:
             protocol=self.protocol,
             leader=self.leader,
             assigned=self.state is State.STABLE,
-            members=msgspec.convert([*self.members.values()], list[SavedMember], from_attributes=True),
+            members=[converted(member, SavedMember) for member in self.members.values()],
         )
         step.records.append(GroupRecord(GroupKey(self.group), value))
 
@@ -518,8 +510,7 @@ class ClassicGroup:
         """Take over a generation from the log; ``loaded`` starts the clocks when the whole log is read."""
         self.generation = value.generation
         self.protocol_type, self.protocol, self.leader = value.protocol_type, value.protocol, value.leader
-        members = msgspec.convert(value.members, list[ClassicMember], from_attributes=True)
-        self.members = {member.member_id: member for member in members}
+        self.members = {member.member_id: converted(member, ClassicMember) for member in value.members}
         self.static = {
             member.instance_id: member.member_id for member in value.members if member.instance_id is not None
         }
@@ -561,11 +552,9 @@ class ClassicGroup:
             protocol_type=self.protocol_type,
             protocol=self.protocol or "" if settled else "",
             members=[
-                m.DescribedMember(
-                    member_id=member.member_id,
-                    instance_id=member.instance_id,
-                    client_id=member.client_id,
-                    client_host=member.client_host,
+                converted(
+                    member,
+                    m.DescribedMember,
                     metadata=member.metadata(self.protocol) if settled else b"",
                     assignment=member.assignment if settled else b"",
                 )

@@ -67,11 +67,7 @@ class ConsumerGroup:
         return bool(self.members) and all(member.classic for member in self.members.values())
 
     def _settled(self, member: ConsumerMember) -> bool:
-        return (
-            member.epoch == self.assignment_epoch
-            and not member.revoking
-            and member.owned == self.targets.get(member.member_id, set())
-        )
+        return member.epoch == self.assignment_epoch and not member.revoking and member.owned == self.target(member)
 
     # Heartbeat ------------------------------------------------------------------------------------------------------
 

@@ -177,13 +177,9 @@ class GroupIndex:
                     share = True
         return GroupPositions(group, members, topics, share)
 
-    def topic_ids(self, group: str) -> set[str]:
-        """The topics in which the group has positions."""
-        return self.machine(group).offsets.topic_ids
-
     def gone(self, group: str, existing: Collection[str] | Mapping[str, object]) -> list[str]:
         """The topics in which the group has positions, but which are not among the ``existing``."""
-        return sorted(self.topic_ids(group).difference(existing))
+        return sorted(self.machine(group).offsets.topic_ids.difference(existing))
 
     def due(self, group: str, existing: Collection[str] | Mapping[str, object], now: Now) -> bool:
         """Whether the group's Coordinator has something to do that no client will ask it for.

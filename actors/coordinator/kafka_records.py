@@ -29,6 +29,7 @@ from .records import (
     ShareMemberValue,
     ShareValue,
     Value,
+    converted,
 )
 
 # Kafka's states of a member.
@@ -127,18 +128,8 @@ def _split_classic(group: str, value: ClassicValue) -> Part:
     members, extras = [], []
     for member in value.members:
         chosen = next((offered.metadata for offered in member.protocols if offered.name == value.protocol), b"")
-        members.append(
-            kafka.ClassicMember(
-                member_id=member.member_id,
-                instance_id=member.instance_id,
-                client_id=member.client_id,
-                client_host=member.client_host,
-                rebalance_timeout=member.rebalance_timeout_ms,
-                session_timeout=member.session_timeout_ms,
-                subscription=chosen,
-                assignment=member.assignment,
-            )
-        )
+        timeouts = {"rebalance_timeout": member.rebalance_timeout_ms, "session_timeout": member.session_timeout_ms}
+        members.append(converted(member, kafka.ClassicMember, subscription=chosen, **timeouts))
         protocols = [(each.name, None if each.metadata == chosen else each.metadata) for each in member.protocols]
         extras.append(_MemberExtra(protocols, member.behind))
     metadata = kafka.GroupMetadata(
@@ -162,18 +153,15 @@ def _join_classic(part: Part) -> ClassicValue:
 
 
 def _saved_member(member: kafka.ClassicMember, extra: _MemberExtra) -> SavedMember:
-    return SavedMember(
-        member_id=member.member_id,
-        client_id=member.client_id,
-        client_host=member.client_host,
+    return converted(
+        member,
+        SavedMember,
         session_timeout_ms=member.session_timeout,
         rebalance_timeout_ms=member.rebalance_timeout,
         protocols=[
             GroupProtocol(name=name, metadata=member.subscription if metadata is None else metadata)
             for name, metadata in extra.protocols
         ],
-        instance_id=member.instance_id,
-        assignment=member.assignment,
         behind=extra.behind,
     )
 
@@ -208,17 +196,8 @@ def _topics(topics: list[kafka.Partitions]) -> list[TopicPartitions]:
 
 def _split_member(key: kafka.OfMember, value: MemberValue) -> list[Part]:
     protocols = [kafka.ClassicProtocol(protocol.name, protocol.metadata) for protocol in value.protocols]
-    metadata = kafka.MemberMetadata(
-        instance_id=value.instance_id,
-        rack_id=value.rack_id,
-        client_id=value.client_id,
-        client_host=value.client_host,
-        subscribed_topics=value.subscribed_topics,
-        subscribed_regex=value.subscribed_regex,
-        rebalance_timeout_ms=value.rebalance_timeout_ms,
-        assignor=value.assignor,
-        classic=kafka.ClassicMemberMetadata(1, value.session_timeout_ms, protocols) if protocols else None,
-    )
+    classic = kafka.ClassicMemberMetadata(1, value.session_timeout_ms, protocols) if protocols else None
+    metadata = converted(value, kafka.MemberMetadata, classic=classic)
     # Release 0.1.0 did not write ``since``.
     since = dict(zip(sorted(as_set(value.owned + value.revoking)), value.since, strict=False))
 
@@ -244,17 +223,11 @@ def _join_member(metadata: kafka.MemberMetadata, part: Part) -> MemberValue:
         for topic in current.assigned + current.revoking
         for number, epoch in zip(topic.partitions, topic.epochs or (), strict=False)
     }
-    return MemberValue(
+    return converted(
+        metadata,
+        MemberValue,
         member_epoch=int.from_bytes(part.extra, signed=True) if left else current.member_epoch,
         previous_epoch=current.previous_epoch,
-        client_id=metadata.client_id,
-        client_host=metadata.client_host,
-        instance_id=metadata.instance_id,
-        rack_id=metadata.rack_id,
-        rebalance_timeout_ms=metadata.rebalance_timeout_ms,
-        subscribed_topics=metadata.subscribed_topics,
-        subscribed_regex=metadata.subscribed_regex,
-        assignor=metadata.assignor,
         owned=_topics(current.assigned),
         revoking=_topics(current.revoking),
         since=[since[topic] for topic in sorted(since)],
@@ -270,12 +243,10 @@ def _join_member(metadata: kafka.MemberMetadata, part: Part) -> MemberValue:
 
 
 def _split_share_member(key: kafka.OfMember, value: ShareMemberValue) -> Part:
-    metadata = kafka.ShareMemberMetadata(value.rack_id, value.client_id, value.client_host, value.subscribed_topics)
+    metadata = converted(value, kafka.ShareMemberMetadata)
     return Part(key, metadata, msgspec.msgpack.encode((value.member_epoch, value.previous_epoch)))
 
 
 def _join_share_member(metadata: kafka.ShareMemberMetadata, extra: bytes) -> ShareMemberValue:
     member_epoch, previous_epoch = msgspec.msgpack.decode(extra, type=tuple[int, int])
-    return ShareMemberValue(
-        member_epoch=member_epoch, previous_epoch=previous_epoch, **msgspec.structs.asdict(metadata)
-    )
+    return converted(metadata, ShareMemberValue, member_epoch=member_epoch, previous_epoch=previous_epoch)

@@ -18,6 +18,7 @@ from logeion.wire import errors
 from .. import messages as m
 from ..rules.topic_patterns import Patterns
 from ..settings.config import GroupsSection
+from ..settings.group_settings import settings_for
 from . import classic_members, consumer, migration
 from .classic import INCONSISTENT, UNKNOWN_MEMBER, ClassicGroup
 from .classic import State as ClassicState
@@ -35,7 +36,7 @@ from .records import (
     ShareValue,
 )
 from .share import SHARE, ShareGroup, check_heartbeat
-from .step import Known, Now, PendingRecords, Step, Token, settings_for
+from .step import Known, Now, PendingRecords, Step, Token
 
 Request = (
     m.JoinGroup
@@ -177,13 +178,25 @@ class GroupMachine:
             self._give_back(now, step)
         if now.mono >= self._check_at:
             self._check_at = now.mono + OFFSETS_CHECK_MS / 1000
-            self._expire(now, step)
+            step.records += self.expire(now).records
         return step
 
     def expire(self, now: Now) -> Step:
         """Drop the positions that are past their retention. An empty group without positions is deleted, too."""
-        step = Step()
-        self._expire(now, step)
+        step, group = Step(), self.membership
+        if isinstance(group, ShareGroup):
+            return step  # its state is elsewhere, and stays until the group is deleted
+        idle_since: int | None = None
+        subscribed: frozenset[str] | None = frozenset()
+        if group is None:
+            idle_since = 0
+        elif self.idle:
+            idle_since = group.empty_since_ms
+        else:
+            subscribed = group.subscribed()
+        step.records += self.offsets.drop(self.offsets.expired(now, idle_since_ms=idle_since, subscribed=subscribed))
+        if group is not None and self.idle and not self.offsets:
+            self._bury(step)
         return step
 
     def topics_gone(self, topic_ids: Collection[str]) -> Step:
@@ -457,19 +470,3 @@ class GroupMachine:
             return m.GroupEntry(group=self.group, state=group.state.value, protocol_type=group.protocol_type)
         kind = SHARE if isinstance(group, ShareGroup) else "consumer"
         return m.GroupEntry(group=self.group, group_type=kind, state=group.state, protocol_type=kind)
-
-    def _expire(self, now: Now, step: Step) -> None:
-        group = self.membership
-        if isinstance(group, ShareGroup):
-            return  # its state is elsewhere, and stays until the group is deleted
-        idle_since: int | None = None
-        subscribed: frozenset[str] | None = frozenset()
-        if group is None:
-            idle_since = 0
-        elif self.idle:
-            idle_since = group.empty_since_ms
-        else:
-            subscribed = group.subscribed()
-        step.records += self.offsets.drop(self.offsets.expired(now, idle_since_ms=idle_since, subscribed=subscribed))
-        if group is not None and self.idle and not self.offsets:
-            self._bury(step)

@@ -9,7 +9,7 @@ import msgspec
 
 from ..messages import DescribedMember, GroupProtocol, TopicPartitions
 from .assignors import Partitions
-from .records import MemberValue
+from .records import MemberValue, converted
 
 DEFAULT_REBALANCE_TIMEOUT_MS = 300_000
 
@@ -64,24 +64,9 @@ class ConsumerMember(msgspec.Struct, kw_only=True):
 
     def value(self) -> MemberValue:
         """The member's record for the log."""
-        return MemberValue(
-            member_epoch=self.epoch,
-            previous_epoch=self.previous_epoch,
-            client_id=self.client_id,
-            client_host=self.client_host,
-            instance_id=self.instance_id,
-            rack_id=self.rack_id,
-            rebalance_timeout_ms=self.rebalance_timeout_ms,
-            subscribed_topics=self.subscribed_topics,
-            subscribed_regex=self.subscribed_regex,
-            assignor=self.assignor,
-            owned=as_lists(self.owned),
-            revoking=as_lists(self.revoking),
-            since=[self.since.get(partition, self.epoch) for partition in sorted(self.owned | self.revoking)],
-            protocols=self.protocols,
-            session_timeout_ms=self.session_timeout_ms,
-            left=self.left,
-        )
+        since = [self.since.get(partition, self.epoch) for partition in sorted(self.owned | self.revoking)]
+        owned, revoking = as_lists(self.owned), as_lists(self.revoking)
+        return converted(self, MemberValue, member_epoch=self.epoch, owned=owned, revoking=revoking, since=since)
 
     @classmethod
     def of(cls, member_id: str, value: MemberValue) -> ConsumerMember:
@@ -89,41 +74,17 @@ class ConsumerMember(msgspec.Struct, kw_only=True):
         owned, revoking = as_set(value.owned), as_set(value.revoking)
         held = sorted(owned | revoking)
         # Older releases did not write ``since``.
-        since = value.since if len(value.since) == len(held) else [value.member_epoch] * len(held)
-        return cls(
-            member_id=member_id,
-            client_id=value.client_id,
-            client_host=value.client_host,
-            instance_id=value.instance_id,
-            rack_id=value.rack_id,
-            rebalance_timeout_ms=value.rebalance_timeout_ms,
-            subscribed_topics=value.subscribed_topics,
-            subscribed_regex=value.subscribed_regex,
-            assignor=value.assignor,
-            epoch=value.member_epoch,
-            previous_epoch=value.previous_epoch,
-            owned=owned,
-            revoking=revoking,
-            since=dict(zip(held, since, strict=True)),
-            protocols=value.protocols,
-            session_timeout_ms=value.session_timeout_ms,
-            left=value.left,
+        epochs = value.since if len(value.since) == len(held) else [value.member_epoch] * len(held)
+        since = dict(zip(held, epochs, strict=True))
+        return converted(
+            value, cls, member_id=member_id, epoch=value.member_epoch, owned=owned, revoking=revoking, since=since
         )
 
     def described(self, target: Partitions, names: Mapping[str, str]) -> DescribedMember:
         """The member's description for administrators; ``names`` has the topics' names by their ids."""
-        return DescribedMember(
-            member_id=self.member_id,
-            instance_id=self.instance_id,
-            client_id=self.client_id,
-            client_host=self.client_host,
-            rack_id=self.rack_id,
-            member_epoch=self.epoch,
-            subscribed_topics=self.subscribed_topics,
-            subscribed_regex=self.subscribed_regex,
-            owned=as_lists(self.owned, names),
-            target=as_lists(target, names),
-            classic=self.classic,
+        owned, wanted = as_lists(self.owned, names), as_lists(target, names)
+        return converted(
+            self, DescribedMember, member_epoch=self.epoch, owned=owned, target=wanted, classic=self.classic
         )
 
 

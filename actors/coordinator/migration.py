@@ -19,7 +19,7 @@ from ..rules.consumer_protocol import (
 from .classic import ClassicGroup, ClassicMember
 from .consumer import ConsumerGroup
 from .members import ConsumerMember
-from .records import ClassicValue, GroupKey, GroupRecord, SavedMember
+from .records import ClassicValue, GroupKey, GroupRecord, SavedMember, converted
 from .step import Known, Now, Step, Token
 
 
@@ -55,19 +55,10 @@ def _upgraded_member(classic: ClassicGroup, old: ClassicMember, known: Known) ->
         raise ValueError(f"the metadata of member {old.member_id} cannot be read: {error}") from error
     if assignment.user_data:
         raise ValueError("the members' assignor adds its own data to assignments")
-    member = ConsumerMember(
-        member_id=old.member_id,
-        client_id=old.client_id,
-        client_host=old.client_host,
-        instance_id=old.instance_id,
-        rack_id=subscription.rack,
-        rebalance_timeout_ms=old.rebalance_timeout_ms,
-        subscribed_topics=sorted(set(subscription.topics)),
-        epoch=classic.generation,
-        previous_epoch=classic.generation,
-        protocols=old.protocols,
-        session_timeout_ms=old.session_timeout_ms,
+    member = converted(
+        old, ConsumerMember, rack_id=subscription.rack, subscribed_topics=sorted(set(subscription.topics))
     )
+    member.epoch = member.previous_epoch = classic.generation
     owned = by_id(assignment.partitions, known)
     # The member may just be giving up what it held when it joined and has not been assigned again.
     member.revoking = by_id(subscription.owned, known) - owned
@@ -82,22 +73,9 @@ def syncing(classic: ClassicGroup) -> list[Token]:
 
 def joining(classic: ClassicGroup) -> list[tuple[Token, JoinGroup]]:
     """The joins that waited for the classic group's next generation; the consumer group answers them at once."""
+    of_group = {"group": classic.group, "protocol_type": classic.protocol_type}
     return [
-        (
-            member.joining,
-            JoinGroup(
-                group=classic.group,
-                member_id=member.member_id,
-                instance_id=member.instance_id,
-                client_id=member.client_id,
-                client_host=member.client_host,
-                protocol_type=classic.protocol_type,
-                protocols=member.protocols,
-                session_timeout_ms=member.session_timeout_ms,
-                rebalance_timeout_ms=member.rebalance_timeout_ms,
-                require_member_id=False,
-            ),
-        )
+        (member.joining, converted(member, JoinGroup, require_member_id=False, **of_group))
         for member in classic.members.values()
         if member.joining is not None
     ]
@@ -134,14 +112,9 @@ def downgraded(group: ConsumerGroup, now: Now, step: Step) -> ClassicGroup:
         (protocol.name for protocol in members[0].protocols if protocol.name in common), members[0].protocols[0].name
     )
     saved = [
-        SavedMember(
-            member_id=member.member_id,
-            client_id=member.client_id,
-            client_host=member.client_host,
-            session_timeout_ms=member.session_timeout_ms,
-            rebalance_timeout_ms=member.rebalance_timeout_ms,
-            protocols=member.protocols,
-            instance_id=member.instance_id,
+        converted(
+            member,
+            SavedMember,
             assignment=write_assignment(
                 read_subscription(member.protocols[0].metadata).version, by_name(member.owned, group.topics)
             ),

@@ -6,9 +6,19 @@ finalised, and Kafka's format afterwards (``stored.py``). Old logs keep opening,
 
 from __future__ import annotations
 
+from typing import TypeVar
+
 import msgspec
 
 from ..messages import GroupProtocol, TopicPartitions
+
+S = TypeVar("S", bound=msgspec.Struct)
+
+
+def converted(source: msgspec.Struct, kind: type[S], /, **others: object) -> S:
+    """A ``kind`` with these fields. Each further field that ``source`` has under the same name is taken from there."""
+    same = {name: getattr(source, name) for name in kind.__struct_fields__ if name in source.__struct_fields__}
+    return kind(**same | others)
 
 
 class GroupKey(msgspec.Struct, frozen=True, tag="g", array_like=True, gc=False):
@@ -146,11 +156,6 @@ _values: msgspec.msgpack.Decoder[Value] = msgspec.msgpack.Decoder(Value)
 def encode(record: GroupRecord) -> tuple[bytes, bytes | None]:
     """The record's key and value as they are stored."""
     return _encoder.encode(record.key), None if record.value is None else _encoder.encode(record.value)
-
-
-def decode_key(key: bytes | memoryview) -> Key:
-    """A stored key, decoded. Raises ``msgspec.DecodeError`` on bytes that no coordinator wrote."""
-    return _keys.decode(key)
 
 
 def decode(key: bytes | memoryview, value: bytes | memoryview | None) -> GroupRecord:

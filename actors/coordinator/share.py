@@ -17,7 +17,7 @@ from logeion.wire import errors
 from ..messages import ConsumerHeartbeatAnswered, DescribedMember, GroupDescribed, ShareHeartbeat, TopicPartitions
 from ..settings.config import GroupsSection
 from .consumer import JOIN, LEAVE
-from .records import GroupKey, GroupRecord, MemberKey, ShareMemberValue, ShareValue
+from .records import GroupKey, GroupRecord, MemberKey, ShareMemberValue, ShareValue, converted
 from .step import Known, Now, Step
 
 SHARE, ASSIGNOR = "share", "all"
@@ -147,15 +147,7 @@ class ShareGroup:
             assignment_epoch=self.group_epoch,
             topics=self._partitions(sorted(self.topics)),
             members=[
-                DescribedMember(
-                    member_id=member_id,
-                    instance_id=None,
-                    client_id=member.client_id,
-                    client_host=member.client_host,
-                    rack_id=member.rack_id,
-                    member_epoch=member.member_epoch,
-                    subscribed_topics=member.subscribed_topics,
-                )
+                converted(member, DescribedMember, member_id=member_id, instance_id=None)
                 for member_id, member in self.members.items()
             ],
         )

@@ -7,7 +7,6 @@ from collections.abc import Mapping
 import msgspec
 
 from ..messages import InTransaction, Message
-from ..settings.config import GroupsSection
 from .records import GroupRecord
 
 Token = int
@@ -44,18 +43,3 @@ class Step(msgspec.Struct):
 
     def reply(self, token: Token, message: Message) -> None:
         self.replies.append((token, message))
-
-
-# What can be set on a single group while it runs (KIP-848), by Kafka's names.
-OF_A_GROUP = {
-    "consumer.heartbeat.interval.ms": "consumer_heartbeat_interval_ms",
-    "consumer.session.timeout.ms": "consumer_session_timeout_ms",
-    "share.heartbeat.interval.ms": "share_heartbeat_interval_ms",
-    "share.session.timeout.ms": "share_session_timeout_ms",
-}
-
-
-def settings_for(node: GroupsSection, configs: Mapping[str, str]) -> GroupsSection:
-    """The node's settings with what was set on one group put over them."""
-    own = {OF_A_GROUP[key]: int(value) for key, value in configs.items() if key in OF_A_GROUP}
-    return msgspec.structs.replace(node, **own) if own else node

@@ -17,7 +17,7 @@ from logeion.wire.records import Record
 
 from . import kafka_schemas as kafka
 from .kafka_records import Part, check, join, owner, split
-from .records import GroupRecord, Key, OffsetKey, decode, decode_key, encode
+from .records import GroupRecord, Key, OffsetKey, decode, encode
 
 # The record header for what Kafka's schemas have no field for.
 HEADER = "logeion"
@@ -58,7 +58,7 @@ def is_msgpack(key: bytes) -> bool:
 
 def key_of(key: bytes) -> Key:
     """The key of the machine's record that a stored key belongs to. Raises one of ``UNREADABLE``."""
-    return decode_key(key) if is_msgpack(key) else owner(*kafka.read_key(key))
+    return decode(key, None).key if is_msgpack(key) else owner(*kafka.read_key(key))
 
 
 def checked_key(stored: Stored) -> Key:

@@ -2,20 +2,32 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
 from .config import GroupsSection
 
 # Kafka's ranges for the time between two heartbeats, and for the session timeout.
 HEARTBEAT_MS, SESSION_MS = (5_000, 15_000), (45_000, 60_000)
+# The field of the node's settings for each key that a group may set while it runs (KIP-848).
+OF_A_GROUP = {
+    "consumer.heartbeat.interval.ms": "consumer_heartbeat_interval_ms",
+    "consumer.session.timeout.ms": "consumer_session_timeout_ms",
+    "share.heartbeat.interval.ms": "share_heartbeat_interval_ms",
+    "share.session.timeout.ms": "share_session_timeout_ms",
+}
 
 
 def group_defaults(node: GroupsSection) -> dict[str, int]:
     """The values of a group that has not set them."""
-    return {
-        "consumer.heartbeat.interval.ms": node.consumer_heartbeat_interval_ms,
-        "consumer.session.timeout.ms": node.consumer_session_timeout_ms,
-        "share.heartbeat.interval.ms": node.share_heartbeat_interval_ms,
-        "share.session.timeout.ms": node.share_session_timeout_ms,
-    }
+    return {key: getattr(node, field) for key, field in OF_A_GROUP.items()}
+
+
+def settings_for(node: GroupsSection, configs: Mapping[str, str]) -> GroupsSection:
+    """The node's settings with what was set on one group put over them."""
+    own = {OF_A_GROUP[key]: int(value) for key, value in configs.items() if key in OF_A_GROUP}
+    return replace(node, **own) if own else node
 
 
 def group_ranges(node: GroupsSection) -> dict[str, tuple[int, int]]:
