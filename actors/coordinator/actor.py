@@ -17,6 +17,7 @@ from ..messages import (
     ConsumerHeartbeat,
     GroupChanged,
     GroupRead,
+    ListGroups,
     ReadGroup,
     ShareHeartbeat,
     TopicsGone,
@@ -137,8 +138,8 @@ class CoordinatorShell(StateLogShell):
 
     # The group
 
-    @handles(*get_args(Request))
-    def _request(self, lane: Lane, request: int, message: Request) -> None:
+    @handles(*get_args(Request), ListGroups)
+    def _request(self, lane: Lane, request: int, message: Request | ListGroups) -> None:
         assert self.service is not None
         if isinstance(message, NEED_TOPICS) and not self.topics.known.is_set():
             self.topics.start()

@@ -92,7 +92,7 @@ class GroupService(Component):
 
     # Requests
 
-    def take(self, lane: Lane, request: int, message: Request) -> None:
+    def take(self, lane: Lane, request: int, message: Request | m.ListGroups) -> None:
         """Take a request from a gateway."""
         if self._deciding.jobs >= WAITING_MAX:
             reason = f"{WAITING_MAX} requests wait at this coordinator; ask again later"
@@ -100,11 +100,15 @@ class GroupService(Component):
         else:
             self._deciding.add(self._handle(lane, request, message))
 
-    def _handle(self, lane: Lane, request: int, message: Request) -> Steps[None]:
+    def _handle(self, lane: Lane, request: int, message: Request | m.ListGroups) -> Steps[None]:
         """Let the machine decide a request, and carry out the decision."""
         if self.leaving:
             reason = "this coordinator is idle and about to end; ask for the next one"
             lane.reply(request, m.Refused(code=errors.NotCoordinatorError.code, reason=reason))
+            return
+        if isinstance(message, m.ListGroups):
+            # A list is no use of the group, so it does not keep an idle Coordinator running.
+            lane.reply(request, m.GroupsListed(groups=[self.machine.entry()] if self.machine.exists else []))
             return
         if isinstance(message, m.ConsumerHeartbeat) and message.subscribed_regex:
             yield from self.machine.match_ahead(self.machine.topics, message.subscribed_regex)

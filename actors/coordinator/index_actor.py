@@ -201,6 +201,6 @@ class IndexShell(CompanionShell):
                 m.EnsureCoordinator(group=group, topic_id=spec.topic_id, partition=spec.partition, upkeep=True)
             )
 
-    @handles(m.CoordinatorRunning)
-    def _running(self, lane: Lane, request: int, message: m.CoordinatorRunning) -> None:
+    @handles(m.CoordinatorRunning, m.CoordinatorStopped)
+    def _node_answered(self, lane: Lane, request: int, message: m.Message) -> None:
         """Ignore Node's answer: the index learns that a Coordinator runs when that reads its group."""

@@ -93,7 +93,8 @@ class StateLogShell(CompanionShell):
         tail.close()
 
     def _append_failed(self, reply: AnyMessage | LaneError) -> None:
-        self.lost(f"an append to {self.spec.topic}-{self.spec.partition} failed: {reply}", reply)
+        name, seconds = f"{self.spec.topic}-{self.spec.partition}", APPEND_MS // 1000
+        self.lost(f"an append to {name} failed (its timeout is {seconds} s), so the log is read again: {reply}", reply)
 
 
 def append_of(session: OpenWriter) -> Append:

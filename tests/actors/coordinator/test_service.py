@@ -10,7 +10,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from logeion.actors import messages as m
 from logeion.actors.coordinator import group_service
+from logeion.actors.coordinator.actor import CoordinatorShell
 from logeion.actors.coordinator.machine import MANY, GroupMachine
 from logeion.actors.coordinator.stored import GroupStore
 from logeion.actors.lanes.lane import RefusedError
@@ -77,6 +79,35 @@ async def test_a_doubt_ends_without_a_fetch(monkeypatch: pytest.MonkeyPatch) -> 
         await asyncio.sleep(0.001)
     lanes.index.call.call_args.kwargs["on_reply"](OffsetsFetched(offsets=at(2)))
     assert service.machine.offsets.fetch(None, stable=True) == at(2)
+
+
+@pytest.mark.asyncio
+async def test_a_list_of_groups_gets_the_newest_entry_and_is_no_use_of_the_group() -> None:
+    """The log, and so the index, never has the state PreparingRebalance."""
+    service, lanes = await serving(PLAIN)
+    shell = object.__new__(CoordinatorShell)
+    shell.service = service
+    for number in (1, 2):
+        join = m.JoinGroup(
+            group="g",
+            member_id="",
+            instance_id=None,
+            client_id="c",
+            client_host="h",
+            protocol_type="consumer",
+            protocols=[m.GroupProtocol(name="range", metadata=b"")],
+            session_timeout_ms=60_000,
+            rebalance_timeout_ms=60_000,
+            require_member_id=False,
+        )
+        service.machine.handle(number, join, service.now(), f"member-{number}")
+    touched = service._touched
+    shell.dispatch(lanes.lister, 7, m.ListGroups())
+    while not lanes.lister.reply.called:
+        await asyncio.sleep(0)
+    entry = m.GroupEntry(group="g", state="PreparingRebalance", protocol_type="consumer")
+    lanes.lister.reply.assert_called_once_with(7, m.GroupsListed(groups=[entry]))
+    assert service._touched == touched
 
 
 def test_a_thread_assigns_many_partitions_while_later_requests_wait(monkeypatch: pytest.MonkeyPatch) -> None:
