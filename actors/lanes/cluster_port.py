@@ -31,7 +31,7 @@ from .acceptor import accept_tcp
 from .cluster_tls import MARK, ClusterTls
 from .handover import connect_inbox, send_socket
 from .handshake import HandshakeError
-from .lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage, lane_over
+from .lane import LaneError, LaneTimeout
 from .lookups import addresses_of
 from .new_connection import NewConnection
 from .tls import cause_of
@@ -385,24 +385,6 @@ class _Arrival:
 # Dialling ---------------------------------------------------------------------------------------------------------
 
 
-async def dial_host(
-    loop: asyncio.AbstractEventLoop,
-    host: str,
-    port: int,
-    target: str,
-    *,
-    secret: bytes,
-    on_message: OnMessage | None = None,
-    on_closed: OnClosed | None = None,
-) -> Lane:
-    """A lane to the actor whose lane socket is called ``target`` on the host of this cluster port.
-
-    Raises as ``connect_host`` does.
-    """
-    sock = await connect_host(loop, host, port, target, secret=secret)
-    return await lane_over(loop, sock, on_message=on_message, on_closed=on_closed)
-
-
 async def connect_host(
     loop: asyncio.AbstractEventLoop, host: str, port: int, target: str, *, secret: bytes, tls: ClusterTls | None = None
 ) -> socket.socket:
@@ -430,7 +412,7 @@ async def has_ended(
 ) -> bool:
     """Whether the process of this actor (its lane socket's name) has ended, as its own host sees it; no lane is opened.
 
-    False: the process runs, or that host cannot tell. Raises as ``dial_host`` does.
+    False: the process runs, or that host cannot tell. Raises as ``connect_host`` does.
     """
     async with _in_time(actor, host, port):
         with contextlib.closing(await _open(loop, host, port, tls)) as connection:

@@ -101,7 +101,7 @@ class System:
         on_message: OnMessage | None = None,
         on_closed: OnClosed | None = None,
     ) -> Lane:
-        """A lane to an actor of another host. Raises as ``cluster_port.dial_host`` does, and ``ConfigError``."""
+        """A lane to an actor of another host. Raises as ``cluster_port.connect_host`` does, and ``ConfigError``."""
         sock = await cluster_port.connect_host(self.loop, host, port, target, secret=self.secret(), tls=self.tls())
         if self.lane_table is None:
             return await lane_over(self.loop, sock, on_message=on_message, on_closed=on_closed)

@@ -32,36 +32,17 @@ SAFETY = "logeion.safety"
 def broker_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
     """All rows, by name. ``local`` is the address that the client connected to; by default it is the advertised one."""
     mine = cluster.image.brokers.get(cluster.node)
-    registry_url = cluster.config.registry_url(own_endpoint(cluster, local).host)
+    url = cluster.config.registry_url(own_endpoint(cluster, local).host)
+    epoch, safety = str(mine.broker_epoch if mine else -1), described(cluster.image.safety)
+    facts = [
+        (ADMIN_LISTENER, "string", mine.admin if mine else "", "where this node's admin HTTP listens, host:port"),
+        (REGISTRY_URL, "string", url, "the address of this node's schema registry; empty while the registry is off"),
+        (BROKER_EPOCH, "long", epoch, "the epoch of this node's registration, which grows with each start"),
+        (SAFETY, "string", safety, "the safety settings that all nodes use; empty until safety.version is finalised"),
+    ]
     rows = [
-        Row(
-            ADMIN_LISTENER,
-            [Layer(ADMIN_LISTENER, mine.admin if mine else "", ConfigSource.STATIC_BROKER)],
-            TYPES["string"],
-            "where this node's admin HTTP listens, host:port",
-            True,
-        ),
-        Row(
-            REGISTRY_URL,
-            [Layer(REGISTRY_URL, registry_url, ConfigSource.STATIC_BROKER)],
-            TYPES["string"],
-            "the address of this node's schema registry; empty while the registry is off",
-            True,
-        ),
-        Row(
-            BROKER_EPOCH,
-            [Layer(BROKER_EPOCH, str(mine.broker_epoch if mine else -1), ConfigSource.STATIC_BROKER)],
-            TYPES["long"],
-            "the epoch of this node's registration, which grows with each start",
-            True,
-        ),
-        Row(
-            SAFETY,
-            [Layer(SAFETY, described(cluster.image.safety), ConfigSource.STATIC_BROKER)],
-            TYPES["string"],
-            "the safety settings that all nodes use; empty until safety.version is finalised",
-            True,
-        ),
+        Row(name, [Layer(name, value, ConfigSource.STATIC_BROKER)], TYPES[kind], doc, True)
+        for name, kind, value, doc in facts
     ]
     rows += _own(cluster.config)
     rows += _kafkas(cluster, local)

@@ -7,11 +7,13 @@ import os
 from logeion.wire import apis, errors
 
 from ... import messages as m
+from ...lanes.lane import LaneError
 from ...runtime.cluster_view import ClusterView
 from ...runtime.rights import CLUSTER, NOT_ASKED
 from ..core.brokers import controller_among, endpoints
+from ..core.lane_errors import checked
 from ..core.pace import in_order, paced
-from ..core.requests import Deadline, ask_replica, each, error_text
+from ..core.requests import Deadline, each, error_text
 from ..port.connection import Exchange
 from ..records.leader_requests import ask_partition
 from ..records.partitions import Partitions
@@ -88,11 +90,13 @@ async def describe_log_dirs(
         _, topic_id, partition = which
         try:
             if cluster.leader_code(topic_id, partition):
-                return await ask_replica(cluster, topic_id, partition, m.DescribeLog(), m.LogDescribed, deadline)
+                return checked(
+                    await cluster.ask_replica(topic_id, partition, m.DescribeLog(), deadline.left), m.LogDescribed
+                )
             return await ask_partition(
                 partitions, topic_id, partition, lambda _: m.DescribeLog(), m.LogDescribed, deadline
             )
-        except errors.KafkaError:
+        except (errors.KafkaError, LaneError, OSError):
             return None
 
     figures = await each(wanted, describe)

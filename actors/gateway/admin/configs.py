@@ -10,7 +10,8 @@ read-only rows:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
+from typing import Any
 
 from logeion.wire import apis, errors
 
@@ -20,10 +21,12 @@ from ...rules.topic_names import check_name
 from ...runtime.cluster_view import ClusterView
 from ...settings import resources
 from ..core.pace import counted, paced
-from ..core.requests import Deadline, ask_applied, error_text, most_named
+from ..core.requests import Deadline, ask_applied, check_count, error_text, most_named
 from ..port.connection import Connection, Exchange
 from .broker_configs import broker_rows, brokers_rows
 from .config_rows import VALUE_MAX, Row, client_metrics_rows, group_rows, logger_rows, loss_rows, topic_rows
+
+AlterRequest = apis.AlterConfigsRequest | apis.IncrementalAlterConfigsRequest
 
 # Kafka's numbers for kinds of resources, and the controller's names for them.
 TOPIC, BROKER, LOGGER, CLIENT_METRICS, GROUP = 2, 4, 8, 16, 32
@@ -86,13 +89,6 @@ def _check_broker(cluster: ClusterView, name: str) -> None:
         raise errors.InvalidRequestError(f"ask broker {name} itself: this is broker {cluster.node}")
 
 
-def _check_count(cluster: ClusterView, named: int) -> None:
-    if named > (most := most_named(cluster.config)):
-        raise errors.PolicyViolationError(
-            f"{named} resources in one request, {most} are allowed: split it into several"
-        )
-
-
 def _result(row: Row, synonyms: bool, documentation: bool) -> apis.DescribeConfigsResourceResult:
     return apis.DescribeConfigsResourceResult(
         name=row.name,
@@ -130,7 +126,7 @@ async def describe_configs(
             error_message=None, resource_type=resource.resource_type, resource_name=resource.resource_name
         )
         try:
-            _check_count(cluster, len(request.resources))
+            check_count(cluster, len(request.resources), "resources", most_named(cluster.config))
             keys = {key async for key in paced(resource.configuration_keys or ())}
             result.configs = [
                 shared(row) for row in _rows(cluster, exchange.connection, resource) if not keys or row.name in keys
@@ -154,52 +150,41 @@ def _change(key: str, operation: int, value: str | None) -> m.ConfigChange:
     return m.ConfigChange(key=key, operation=OPERATIONS[operation], value=value)
 
 
-async def _alter(
-    cluster: ClusterView,
-    kind: int,
-    name: str,
-    changes: Iterable[tuple[str, int, str | None]],
-    *,
-    validate_only: bool,
-    replace: bool,
-    deadline: Deadline,
-) -> None:
-    """Alter one resource: all of the changes or none. Raises KafkaError."""
+async def _alter(cluster: ClusterView, request: AlterRequest, resource: Any, deadline: Deadline) -> None:
+    """Alter one resource of the request: all of the changes or none. Raises KafkaError."""
+    kind, name = resource.resource_type, resource.resource_name
     if kind not in KINDS:
         raise _unserved(kind)
     if kind == TOPIC:
         if not name:
             raise errors.InvalidRequestError("the topic's name is empty; set the defaults of all topics on the brokers")
         check_name(name)
+    replace = isinstance(request, apis.AlterConfigsRequest)
+    changes = []
+    async for config in paced(resource.configs):
+        operation = (DELETE if config.value is None else SET) if replace else config.config_operation
+        changes.append(_change(config.name, operation, config.value))
     message = m.AlterConfigs(
-        resource=KINDS[kind],
-        name=name,
-        changes=[_change(*change) async for change in paced(changes)],
-        validate_only=validate_only,
-        replace=replace,
+        resource=KINDS[kind], name=name, changes=changes, validate_only=request.validate_only, replace=replace
     )
     await ask_applied(cluster, message, m.ConfigsAltered, deadline)
 
 
-async def _alter_all(
-    cluster: ClusterView,
-    resources: Sequence[tuple[int, str, Iterable[tuple[str, int, str | None]]]],
-    *,
-    validate_only: bool,
-    replace: bool,
-) -> list[apis.AlterConfigsResourceResponse]:
-    """One response for each resource (kind, name, changes); a resource listed twice is refused, as in Kafka."""
+async def _alter_all(cluster: ClusterView, request: AlterRequest) -> list[apis.AlterConfigsResourceResponse]:
+    """One response for each resource; a resource listed twice is refused, as in Kafka."""
     deadline = Deadline(TIMEOUT_S)
-    count = await counted(resource[:2] for resource in resources)
+    count = await counted((resource.resource_type, resource.resource_name) for resource in request.resources)
+    asked: Sequence[Any] = request.resources
     responses = []
-    async for kind, name, changes in paced(resources):
+    async for resource in paced(asked):
+        kind, name = resource.resource_type, resource.resource_name
         response = apis.AlterConfigsResourceResponse(error_message=None, resource_type=kind, resource_name=name)
         responses.append(response)
         try:
-            _check_count(cluster, len(resources))
+            check_count(cluster, len(asked), "resources", most_named(cluster.config))
             if count[kind, name] > 1:
                 raise errors.InvalidRequestError("this resource is listed more than once in this request")
-            await _alter(cluster, kind, name, changes, validate_only=validate_only, replace=replace, deadline=deadline)
+            await _alter(cluster, request, resource, deadline)
         except errors.KafkaError as error:
             response.error_code, response.error_message = error.code, error_text(error)
     return responses
@@ -209,35 +194,14 @@ async def alter_configs(
     cluster: ClusterView, exchange: Exchange, request: apis.AlterConfigsRequest
 ) -> apis.AlterConfigsResponse:
     """Handler of AlterConfigs, the old form: named keys are set, all others go back to their defaults."""
-    resources = [
-        (
-            resource.resource_type,
-            resource.resource_name,
-            [
-                (config.name, DELETE if config.value is None else SET, config.value)
-                async for config in paced(resource.configs)
-            ],
-        )
-        async for resource in paced(request.resources)
-    ]
-    responses = await _alter_all(cluster, resources, validate_only=request.validate_only, replace=True)
-    return apis.AlterConfigsResponse(responses=responses)
+    return apis.AlterConfigsResponse(responses=await _alter_all(cluster, request))
 
 
 async def incremental_alter_configs(
     cluster: ClusterView, exchange: Exchange, request: apis.IncrementalAlterConfigsRequest
 ) -> apis.IncrementalAlterConfigsResponse:
     """Handler of IncrementalAlterConfigs (KIP-339): set, delete, append and subtract; other keys stay as they are."""
-    resources = [
-        (
-            resource.resource_type,
-            resource.resource_name,
-            [(config.name, config.config_operation, config.value) async for config in paced(resource.configs)],
-        )
-        async for resource in paced(request.resources)
-    ]
-    responses = await _alter_all(cluster, resources, validate_only=request.validate_only, replace=False)
-    return apis.IncrementalAlterConfigsResponse(responses=responses)
+    return apis.IncrementalAlterConfigsResponse(responses=await _alter_all(cluster, request))
 
 
 async def list_config_resources(

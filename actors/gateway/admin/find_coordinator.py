@@ -17,7 +17,7 @@ from ..core.brokers import endpoints
 from ..core.pace import paced
 from ..core.requests import Deadline, error_text
 from ..groups.routing import Groups
-from ..port.connection import Connection, Exchange
+from ..port.connection import Exchange
 from ..transactions.routing import Transactions
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -39,13 +39,30 @@ async def find_coordinator(
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse:
     """Handler of FindCoordinator."""
-    deadline = Deadline(TIMEOUT_S)
+    connection, deadline = exchange.connection, Deadline(TIMEOUT_S)
+
+    async def find(key: str) -> Coordinator:
+        try:
+            if request.key_type == GROUP:
+                node = await groups.find(key, deadline)
+            elif request.key_type == TRANSACTION:
+                transactions.check_enabled()
+                node = await transactions.find(key, deadline)
+            else:
+                raise errors.InvalidRequestError(f"{request.key_type} is not a type of coordinator key")
+            endpoint = next((end for end in endpoints(cluster, connection.local) if end.node == node), None)
+            if endpoint is None:
+                raise errors.CoordinatorNotAvailableError(f"node {node} has no listener {connection.listener.label}")
+        except errors.KafkaError as error:
+            if isinstance(error, errors.TransactionalIdAuthorizationFailedError):
+                # Logged here, because Java's client shows only the name of the error.
+                log.warning("client %r at %s: %s", connection.client_id, show_address(*connection.peer), error)
+            return Coordinator(key=key, node_id=-1, port=-1, error_code=error.code, error_message=error_text(error))
+        return Coordinator(key=key, node_id=node, host=endpoint.host, port=endpoint.port, error_message=None)
+
     several = exchange.header.api_version >= SEVERAL_SINCE
     keys = request.coordinator_keys if several else [request.key]
-    found = [
-        await _find(cluster, groups, transactions, exchange.connection, request.key_type, key, deadline)
-        async for key in paced(keys)
-    ]
+    found = [await find(key) async for key in paced(keys)]
     if several:
         return FindCoordinatorResponse(coordinators=found)
     coordinator = found[0]
@@ -56,31 +73,3 @@ async def find_coordinator(
         host=coordinator.host,
         port=coordinator.port,
     )
-
-
-async def _find(
-    cluster: ClusterView,
-    groups: Groups,
-    transactions: Transactions,
-    connection: Connection,
-    key_type: int,
-    key: str,
-    deadline: Deadline,
-) -> Coordinator:
-    try:
-        if key_type == GROUP:
-            node = await groups.find(key, deadline)
-        elif key_type == TRANSACTION:
-            transactions.check_enabled()
-            node = await transactions.find(key, deadline)
-        else:
-            raise errors.InvalidRequestError(f"{key_type} is not a type of coordinator key")
-        endpoint = next((end for end in endpoints(cluster, connection.local) if end.node == node), None)
-        if endpoint is None:
-            raise errors.CoordinatorNotAvailableError(f"node {node} has no listener {connection.listener.label}")
-    except errors.KafkaError as error:
-        if isinstance(error, errors.TransactionalIdAuthorizationFailedError):
-            # Logged here, because Java's client shows only the name of the error.
-            log.warning("client %r at %s: %s", connection.client_id, show_address(*connection.peer), error)
-        return Coordinator(key=key, node_id=-1, port=-1, error_code=error.code, error_message=error_text(error))
-    return Coordinator(key=key, node_id=node, host=endpoint.host, port=endpoint.port, error_message=None)

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from logeion.wire import apis, errors
 from logeion.wire.buffers import Buffer
 from logeion.wire.codec import encode_response_in_steps
 
 from ... import messages as m
-from ...metadata.image import Topic
+from ...metadata.image import PartitionChanged, Topic
 from ...rules.topic_names import INTERNAL_TOPICS, check_name
 from ...runtime.cluster_view import ClusterView
 from ...runtime.rights import CLUSTER, DESCRIBE, NOT_ASKED, TOPIC, Rights
@@ -45,57 +43,35 @@ def _creatable(name: str) -> bool:
     return name not in INTERNAL_TOPICS and _code_for(name) == errors.UnknownTopicOrPartitionError.code
 
 
-class PartitionLeader(NamedTuple):
-    """One partition as clients see it; while it has no leader, ``leader`` is -1 and there is an error code."""
-
-    error_code: int
-    leader: int
-    leader_epoch: int
-    replicas: list[int]
-    isr: list[int]
-    offline: list[int]
-    elr: list[int]
-    last_known: list[int]
-
-
-def leadership(cluster: ClusterView, topic: Topic, index: int) -> PartitionLeader:
-    """A partition's state from the image, corrected if this node's own leader process is offline.
+def _leadership(cluster: ClusterView, partition: PartitionChanged) -> tuple[int, int, list[int]]:
+    """A partition's error code, leader (-1 if it has none) and offline replicas, as clients see them.
 
     A leader that is restarting still counts as the leader, because the gateway holds requests for it. One that will not
     start again by itself (its log failed, say) does not.
     """
-    partition = topic.partitions[index]
-    leader, code = partition.leader, 0
+    leader = partition.leader
     offline = [node for node in partition.replicas if not alive(cluster, node)]
-    if leader == cluster.node and cluster.offline(topic.topic_id, index):
+    if leader == cluster.node and cluster.offline(partition.topic_id, partition.partition):
         offline.append(cluster.node)
     if leader < 0 or leader in offline:
-        leader, code = -1, errors.LeaderNotAvailableError.code
-    return PartitionLeader(
-        code,
-        leader,
-        partition.leader_epoch,
-        partition.replicas,
-        partition.isr,
-        offline,
-        list(partition.elr),
-        list(partition.last_known),
-    )
+        return errors.LeaderNotAvailableError.code, -1, offline
+    return 0, leader, offline
 
 
 async def _described(cluster: ClusterView, topic: Topic) -> apis.MetadataResponseTopic:
     partitions = []
     async for index in paced(sorted(topic.partitions)):
-        now = leadership(cluster, topic, index)
+        now = topic.partitions[index]
+        code, leader, offline = _leadership(cluster, now)
         partitions.append(
             apis.MetadataResponsePartition(
-                error_code=now.error_code,
+                error_code=code,
                 partition_index=index,
-                leader_id=now.leader,
+                leader_id=leader,
                 leader_epoch=now.leader_epoch,
                 replica_nodes=now.replicas,
                 isr_nodes=now.isr,
-                offline_replicas=now.offline,
+                offline_replicas=offline,
             )
         )
     return apis.MetadataResponseTopic(
@@ -314,15 +290,16 @@ async def describe_topic_partitions(
 
 
 def _paged(cluster: ClusterView, topic: Topic, index: int) -> apis.DescribeTopicPartitionsResponsePartition:
-    now = leadership(cluster, topic, index)
+    now = topic.partitions[index]
+    code, leader, offline = _leadership(cluster, now)
     return apis.DescribeTopicPartitionsResponsePartition(
-        error_code=now.error_code,
+        error_code=code,
         partition_index=index,
-        leader_id=now.leader,
+        leader_id=leader,
         leader_epoch=now.leader_epoch,
         replica_nodes=now.replicas,
         isr_nodes=now.isr,
-        eligible_leader_replicas=now.elr,
-        last_known_elr=now.last_known,
-        offline_replicas=now.offline,
+        eligible_leader_replicas=list(now.elr),
+        last_known_elr=list(now.last_known),
+        offline_replicas=offline,
     )

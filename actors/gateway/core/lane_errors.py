@@ -11,7 +11,6 @@ from logeion.wire.errors import (
     NotControllerError,
     NotCoordinatorError,
     NotLeaderOrFollowerError,
-    ReplicaNotAvailableError,
     RequestTimedOutError,
     ShareSessionNotFoundError,
     UnknownServerError,
@@ -37,7 +36,6 @@ CONTROLLER = Peer("controller", NotControllerError, RequestTimedOutError, Reques
 PARTITION = Peer("partition", NotLeaderOrFollowerError, RequestTimedOutError, RequestTimedOutError)
 QUEUE = Peer("queue", NotLeaderOrFollowerError, RequestTimedOutError, RequestTimedOutError)
 GATEWAY = Peer("gateway", ShareSessionNotFoundError, ShareSessionNotFoundError, ShareSessionNotFoundError)
-REPLICA = Peer("replica", ReplicaNotAvailableError, ReplicaNotAvailableError, ReplicaNotAvailableError)
 MIRROR = Peer("mirror process", RequestTimedOutError, RequestTimedOutError, RequestTimedOutError)
 COORDINATOR = Peer("coordinator", NotCoordinatorError, CoordinatorNotAvailableError, CoordinatorLoadInProgressError)
 

@@ -14,7 +14,7 @@ from ... import messages as m
 from ...lanes.lane import LaneError
 from ...runtime.cluster_view import ClusterView
 from ...settings.config import Config
-from .lane_errors import CONTROLLER, REPLICA, as_kafka, checked
+from .lane_errors import CONTROLLER, as_kafka, checked
 from .pace import paced
 
 Reply = TypeVar("Reply", bound=m.Message)
@@ -99,9 +99,9 @@ def most_named(config: Config) -> int:
     return max(config.limits.partitions, NAMED_MIN)
 
 
-def check_count(cluster: ClusterView, count: int, what: str) -> None:
-    """Raise PolicyViolationError for more topics or partitions in one request than the cluster could have."""
-    most = cluster.config.limits.partitions
+def check_count(cluster: ClusterView, count: int, what: str, most: int = 0) -> None:
+    """Raise PolicyViolationError for more than ``most`` items in one request; by default, than the cluster can have."""
+    most = most or cluster.config.limits.partitions
     if count > most:
         raise errors.PolicyViolationError(f"{count} {what} in one request, {most} are allowed: split it into several")
 
@@ -119,13 +119,10 @@ async def ask_through(
     while True:
         try:
             return await ask_controller(cluster, message, expected, deadline), again
-        except errors.NotControllerError:
+        except (errors.NotControllerError, errors.BrokerNotAvailableError) as error:
             if deadline.left < AGAIN_S:
                 raise
-            again = True
-        except errors.BrokerNotAvailableError:
-            if deadline.left < AGAIN_S:
-                raise
+            again |= isinstance(error, errors.NotControllerError)
         await asyncio.sleep(AGAIN_S)
 
 
@@ -161,19 +158,6 @@ async def ask_in_pieces(
         results += reply.results
         again |= repeated
     return expected(results=results, committed=reply.committed), again
-
-
-async def ask_replica(
-    cluster: ClusterView, topic_id: str, partition: int, message: m.Message, expected: type[Reply], deadline: Deadline
-) -> Reply:
-    """The answer of this host's follower of the partition; raises KafkaError."""
-    try:
-        reply = await cluster.ask_replica(topic_id, partition, message, deadline.left)
-    except LaneError as error:
-        raise as_kafka(error, REPLICA) from error
-    except OSError as error:
-        raise errors.ReplicaNotAvailableError(f"no replica of the partition runs here: {error}") from error
-    return checked(reply, expected)
 
 
 async def until_applied(cluster: ClusterView, committed: int, deadline: Deadline) -> None:

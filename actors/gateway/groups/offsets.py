@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
@@ -47,6 +46,7 @@ def _topic(cluster: ClusterView, name: str, topic_id: str, version: int) -> Topi
 
 
 Row = apis.OffsetCommitResponsePartition | apis.TxnOffsetCommitResponsePartition
+Named = apis.OffsetFetchRequestTopic | apis.OffsetFetchRequestTopics
 
 
 class ValidOffsets:
@@ -148,14 +148,6 @@ async def offset_commit(
     return response
 
 
-class _Wanted(NamedTuple):
-    """The partitions of one topic that an OffsetFetch names."""
-
-    name: str
-    topic_id: str
-    partitions: list[int]
-
-
 async def offset_fetch(
     cluster: ClusterView, groups: Groups, exchange: Exchange, request: apis.OffsetFetchRequest
 ) -> apis.OffsetFetchResponse:
@@ -168,16 +160,9 @@ async def offset_fetch(
             return await _fetch(cluster, groups, asked, version, deadline, request.require_stable)
 
         return apis.OffsetFetchResponse(groups=await each_once(request.groups, fetch))
-    topics = None
-    if request.topics is not None:
-        topics = [
-            _Wanted(topic.name, apis.ZERO_UUID, list(topic.partition_indexes)) async for topic in paced(request.topics)
-        ]
+    message = m.FetchOffsets(group=request.group_id, partitions=None, require_stable=request.require_stable)
     try:
-        message = m.FetchOffsets(
-            group=request.group_id, partitions=await _flat(topics), require_stable=request.require_stable
-        )
-        found = await _ask(cluster, groups, message, deadline)
+        found = await _ask(cluster, groups, message, request.topics, deadline)
     except errors.KafkaError as error:
         return apis.OffsetFetchResponse(
             error_code=error.code,
@@ -189,10 +174,10 @@ async def offset_fetch(
                         apis.OffsetFetchResponsePartition(
                             partition_index=number, committed_offset=-1, error_code=error.code
                         )
-                        async for number in paced(topic.partitions)
+                        async for number in paced(topic.partition_indexes)
                     ],
                 )
-                async for topic in paced(topics or [])
+                async for topic in paced(request.topics or [])
             ],
         )
     return apis.OffsetFetchResponse(
@@ -210,48 +195,33 @@ async def offset_fetch(
                     async for offset in paced(offsets)
                 ],
             )
-            async for name, offsets in paced((await _grouped(found)).items())
+            async for name, offsets in paced(found.items())
         ]
     )
 
 
-async def _flat(topics: list[_Wanted] | None) -> list[tuple[str, int]] | None:
-    if topics is None:
-        return None
-    return [
-        (topic.name, number) async for topic in paced(topics) if topic.name async for number in paced(topic.partitions)
-    ]
-
-
-async def _grouped(offsets: list[m.OffsetToCommit]) -> dict[str, list[m.OffsetToCommit]]:
-    topics: dict[str, list[m.OffsetToCommit]] = {}
-    async for offset in paced(offsets):
-        topics.setdefault(offset.topic, []).append(offset)
-    return topics
-
-
 async def _ask(
-    cluster: ClusterView, groups: Groups, message: m.FetchOffsets, deadline: Deadline
-) -> list[m.OffsetToCommit]:
-    """The group's committed offsets. Raises ``KafkaError``, also for an error code in the answer."""
-    wanted = message.partitions or []
+    cluster: ClusterView, groups: Groups, message: m.FetchOffsets, topics: Sequence[Named] | None, deadline: Deadline
+) -> dict[str, list[m.OffsetToCommit]]:
+    """The offsets of these topics, or of all. Raises ``KafkaError``, also for an error code in the answer."""
+    wanted = [
+        (topic.name, number)
+        async for topic in paced(topics or ())
+        if topic.name
+        async for number in paced(topic.partition_indexes)
+    ]
     characters = sum([len(name) async for name, _ in paced(wanted)])
     if len(wanted) > most_named(cluster.config) or characters > MOST_BYTES:
         raise errors.InvalidRequestError(f"{len(wanted)} partitions of one group are too many, or their names too long")
-    offsets = []
-    for piece in _pieces(message):
+    found: dict[str, list[m.OffsetToCommit]] = {}
+    for at in range(0, len(wanted) or 1, FETCHED_AT_ONCE):
+        piece = message if topics is None else replace(message, partitions=wanted[at : at + FETCHED_AT_ONCE])
         answer = await groups.positions(piece, deadline)
         if answer.code:
             raise errors.for_code(answer.code)(f"the offsets of {message.group}")
-        offsets += answer.offsets
-    return offsets
-
-
-def _pieces(message: m.FetchOffsets) -> Iterator[m.FetchOffsets]:
-    if not message.partitions:
-        yield message
-    for at in range(0, len(message.partitions or ()), FETCHED_AT_ONCE):
-        yield replace(message, partitions=(message.partitions or [])[at : at + FETCHED_AT_ONCE])
+        async for offset in paced(answer.offsets):
+            found.setdefault(offset.topic, []).append(offset)
+    return found
 
 
 async def _fetch(
@@ -266,17 +236,13 @@ async def _fetch(
 
     If topics are named by id, those that no longer exist are left out.
     """
-    topics: list[_Wanted] | None = None
+    topics = asked.topics
     unknown: list[apis.OffsetFetchResponseTopics] = []
-    if asked.topics is not None:
+    if asked.topics is not None and version >= IDS_SINCE:
         topics = []
         async for asked_topic in paced(asked.topics):
             try:
-                name = (
-                    _topic(cluster, asked_topic.name, asked_topic.topic_id, version).name
-                    if version >= IDS_SINCE
-                    else asked_topic.name
-                )
+                topics.append(replace(asked_topic, name=_topic(cluster, "", asked_topic.topic_id, version).name))
             except errors.UnknownTopicIdError as error:
                 unknown.append(
                     apis.OffsetFetchResponseTopics(
@@ -289,17 +255,15 @@ async def _fetch(
                         ],
                     )
                 )
-                continue
-            topics.append(_Wanted(name, asked_topic.topic_id, list(asked_topic.partition_indexes)))
     message = m.FetchOffsets(
         group=asked.group_id,
-        partitions=await _flat(topics),
+        partitions=None,
         member_id=asked.member_id,
         member_epoch=asked.member_epoch,
         require_stable=require_stable,
     )
     try:
-        found = await _grouped(await _ask(cluster, groups, message, deadline))
+        found = await _ask(cluster, groups, message, topics, deadline)
     except errors.KafkaError as error:
         return apis.OffsetFetchResponseGroup(group_id=asked.group_id, topics=[], error_code=error.code)
     ids = {name: topic.topic_id async for name in paced(found) if (topic := cluster.image.topic(name)) is not None}

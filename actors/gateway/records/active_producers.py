@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from logeion.wire import apis
-from logeion.wire.errors import KafkaError, UnknownTopicOrPartitionError, for_code
+from logeion.wire.errors import KafkaError
 
 from ...messages import ListProducers, ProducersListed
 from ...runtime.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, each_once, error_text
 from ..port.connection import Exchange
-from .leader_requests import ask_partition
+from .leader_requests import ask_partition, led_partition
 from .list_offsets import DEFAULT_MS
 from .partitions import Partitions
 
@@ -46,12 +46,7 @@ async def describe_producers(
 async def _producers(
     cluster: ClusterView, partitions: Partitions, name: str, index: int, deadline: Deadline
 ) -> list[apis.ActiveProducer]:
-    topic = cluster.image.topic(name)
-    if topic is None:
-        raise UnknownTopicOrPartitionError("there is no such topic")
-    code = cluster.leader_code(topic.topic_id, index)
-    if code:
-        raise for_code(code)(f"partition {name}-{index}")
+    topic, _ = led_partition(cluster, name, index)
     listed = await ask_partition(
         partitions, topic.topic_id, index, lambda epoch: ListProducers(epoch=epoch), ProducersListed, deadline
     )

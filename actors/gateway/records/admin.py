@@ -9,14 +9,14 @@ from logeion.log.config import LogConfig
 from logeion.wire import apis, errors
 
 from ... import messages as m
-from ...metadata.image import PartitionChanged, Topic
 from ...rules.transactions_topic import TRANSACTIONS_TOPIC
 from ...runtime.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, each
 from ..port.connection import Exchange
 from ..transactions.routing import Transactions
-from .leader_requests import ask_partition
+from .leader_requests import ask_partition, led_partition
+from .links import check_client_epoch
 from .partitions import Partitions
 
 # OffsetForLeaderEpoch and WriteTxnMarkers carry no timeout; their clients wait 30 s.
@@ -24,18 +24,6 @@ TIMEOUT_S = 10.0
 # The partitions that one DeleteRecords trims at once. Each trim syncs files in its worker's loop.
 # A trim that takes longer than ``STUCK_S`` waits for its leader or its followers, and no longer counts.
 TRIMS, STUCK_S = 4, 0.1
-
-
-def _partition(cluster: ClusterView, name: str, index: int) -> tuple[Topic, PartitionChanged]:
-    """The image's state of a partition that this node leads; raises Kafka's error if it does not lead it."""
-    topic = cluster.image.topic(name)
-    partition = topic.partitions.get(index) if topic else None
-    if topic is None or partition is None:
-        raise errors.UnknownTopicOrPartitionError(f"there is no partition {name}-{index}")
-    code = cluster.leader_code(topic.topic_id, index)
-    if code:
-        raise errors.for_code(code)(f"{name}-{index} is not led by node {cluster.node}")
-    return topic, partition
 
 
 async def delete_records(
@@ -47,7 +35,7 @@ async def delete_records(
     async def trim(which: tuple[str, int, int]) -> apis.DeleteRecordsPartitionResult:
         name, index, offset = which
         try:
-            topic, _ = _partition(cluster, name, index)
+            topic, _ = led_partition(cluster, name, index)
             if topic.internal:
                 raise errors.InvalidTopicError(f"{name} is an internal topic: clients cannot delete its records")
             config = LogConfig.from_topic(cluster.image.topic_configs(name))
@@ -103,12 +91,9 @@ async def offset_for_leader_epoch(
     async def end_of(which: tuple[str, apis.OffsetForLeaderPartition]) -> apis.OffsetForLeaderPartitionResult:
         name, asked = which
         try:
-            topic, partition = _partition(cluster, name, asked.partition)
-            if asked.current_leader_epoch >= 0:
-                if asked.current_leader_epoch < partition.leader_epoch:
-                    raise errors.FencedLeaderEpochError()
-                if asked.current_leader_epoch > partition.leader_epoch:
-                    raise errors.UnknownLeaderEpochError()
+            topic, partition = led_partition(cluster, name, asked.partition)
+            if stale := check_client_epoch(max(asked.current_leader_epoch, -1), partition.leader_epoch):
+                raise stale
             found = await ask_partition(
                 partitions,
                 topic.topic_id,
@@ -148,11 +133,32 @@ async def write_txn_markers(
     deadline = Deadline(TIMEOUT_S)
 
     async def write(which: tuple[apis.WritableTxnMarker, str, int]) -> apis.WritableTxnMarkerPartitionResult:
+        marker, name, index = which
+
+        def make(epoch: int) -> m.WriteMarker:
+            return m.WriteMarker(
+                epoch=epoch,
+                producer_id=marker.producer_id,
+                producer_epoch=marker.producer_epoch,
+                commit=marker.transaction_result,
+                coordinator_epoch=marker.coordinator_epoch,
+                timeout_ms=int(deadline.left * 1000),
+                transaction_version=marker.transaction_version,
+            )
+
         try:
-            await _write_marker(cluster, partitions, transactions, *which, deadline)
+            transactions.check_enabled()
+            topic = cluster.image.topic(name)
+            if topic is None:
+                raise errors.UnknownTopicOrPartitionError(f"there is no topic {name!r}")
+            if name == TRANSACTIONS_TOPIC:
+                raise errors.InvalidTopicError(f"{name} is part of no transaction")
+            if marker.producer_id < 0 or marker.producer_epoch < 0:
+                raise errors.InvalidRequestError("a marker needs a producer id and its epoch")
+            await ask_partition(partitions, topic.topic_id, index, make, m.Appended, deadline)
         except errors.KafkaError as error:
-            return apis.WritableTxnMarkerPartitionResult(partition_index=which[2], error_code=error.code)
-        return apis.WritableTxnMarkerPartitionResult(partition_index=which[2])
+            return apis.WritableTxnMarkerPartitionResult(partition_index=index, error_code=error.code)
+        return apis.WritableTxnMarkerPartitionResult(partition_index=index)
 
     response = apis.WriteTxnMarkersResponse(markers=[])
     async for marker in paced(request.markers):
@@ -170,35 +176,3 @@ async def write_txn_markers(
         ]
         response.markers.append(apis.WritableTxnMarkerResult(producer_id=marker.producer_id, topics=topics))
     return response
-
-
-async def _write_marker(
-    cluster: ClusterView,
-    partitions: Partitions,
-    transactions: Transactions,
-    marker: apis.WritableTxnMarker,
-    name: str,
-    index: int,
-    deadline: Deadline,
-) -> None:
-    transactions.check_enabled()
-    topic = cluster.image.topic(name)
-    if topic is None:
-        raise errors.UnknownTopicOrPartitionError(f"there is no topic {name!r}")
-    if name == TRANSACTIONS_TOPIC:
-        raise errors.InvalidTopicError(f"{name} is part of no transaction")
-    if marker.producer_id < 0 or marker.producer_epoch < 0:
-        raise errors.InvalidRequestError("a marker needs a producer id and its epoch")
-
-    def make(epoch: int) -> m.WriteMarker:
-        return m.WriteMarker(
-            epoch=epoch,
-            producer_id=marker.producer_id,
-            producer_epoch=marker.producer_epoch,
-            commit=marker.transaction_result,
-            coordinator_epoch=marker.coordinator_epoch,
-            timeout_ms=int(deadline.left * 1000),
-            transaction_version=marker.transaction_version,
-        )
-
-    await ask_partition(partitions, topic.topic_id, index, make, m.Appended, deadline)

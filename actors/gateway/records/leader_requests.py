@@ -5,12 +5,25 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from logeion.wire.buffers import Buffer
+from logeion.wire.errors import UnknownTopicOrPartitionError, for_code
 
 from ...lanes.lane import LaneError
 from ...messages import Message
+from ...metadata.image import PartitionChanged, Topic
+from ...runtime.cluster_view import ClusterView
 from ..core.lane_errors import PARTITION, Reply, as_kafka, checked
 from ..core.requests import Deadline
 from .partitions import Partitions
+
+
+def led_partition(cluster: ClusterView, name: str, index: int) -> tuple[Topic, PartitionChanged]:
+    """The image's state of a partition that this node leads; raises Kafka's error if it does not lead it."""
+    topic = cluster.image.topic(name)
+    if topic is None:
+        raise UnknownTopicOrPartitionError("there is no such topic")
+    if code := cluster.leader_code(topic.topic_id, index):
+        raise for_code(code)(f"partition {name}-{index}")
+    return topic, topic.partitions[index]
 
 
 async def ask_partition(

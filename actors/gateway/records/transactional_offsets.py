@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from logeion.wire import apis, errors
 
 from ... import messages as m
+from ...lanes.calls import setter
 from ...metadata.image import Key
 from ...rules.offsets_topic import OFFSETS_TOPIC
 from ...runtime.cluster_view import ClusterView
@@ -13,7 +16,7 @@ from ..core.requests import Deadline
 from ..groups.offsets import COMMIT_S, TIMEOUT_S, ValidOffsets
 from ..groups.routing import Groups
 from ..port.connection import Exchange
-from ..transactions.routing import Transactions
+from ..transactions.routing import Refusals, Transactions
 from .leader_requests import ask_partition
 from .partitions import Partitions
 
@@ -69,39 +72,27 @@ async def _commit(
     this one. So the TransactionCoordinator is asked again, and only its refusal reaches the producer.
     """
     deadline = Deadline(TIMEOUT_S)
+    producer_id, epoch = request.producer_id, request.producer_epoch
     for _ in range(ATTEMPTS):
+        # First make sure that the group's offsets partition will get the transaction's marker.
+        home = await groups.home(request.group_id, deadline)
+        place, enlisted_at = (OFFSETS_TOPIC, home[1]), await _high_watermark(partitions, groups, home, deadline)
+        refused: asyncio.Future[Refusals] = asyncio.get_running_loop().create_future()
+        transactions.enlist_then(request.transactional_id, producer_id, epoch, [place], add=add, done=setter(refused))
+        if (error := (await refused).get(place)) is not None:
+            raise errors.CoordinatorNotAvailableError(str(error)) if error.retriable else error
         message = m.CommitOffsets(
             group=request.group_id,
             generation=request.generation_id,
             member_id=request.member_id,
             instance_id=request.group_instance_id,
             offsets=offsets,
-            transaction=await _enlist(partitions, groups, transactions, request, deadline, add=add),
+            transaction=m.InTransaction(producer_id=producer_id, producer_epoch=epoch, enlisted_at=enlisted_at),
         )
         answer = await groups.ask(request.group_id, message, m.OffsetsCommitted, COMMIT_S)
         if answer.code != errors.InvalidTxnStateError.code:
             return answer
     raise errors.CoordinatorNotAvailableError(f"{OFFSETS_TOPIC} refuses the offsets of an open transaction")
-
-
-async def _enlist(
-    partitions: Partitions,
-    groups: Groups,
-    transactions: Transactions,
-    request: apis.TxnOffsetCommitRequest,
-    deadline: Deadline,
-    *,
-    add: bool,
-) -> m.InTransaction:
-    """Make sure that the group's offsets partition will get the transaction's marker. Raises ``KafkaError``."""
-    home = await groups.home(request.group_id, deadline)
-    producer_id, epoch, place = request.producer_id, request.producer_epoch, (OFFSETS_TOPIC, home[1])
-    enlisted_at = await _high_watermark(partitions, groups, home, deadline)
-    refused = await transactions.enlist(request.transactional_id, producer_id, epoch, [place], add=add)
-    if place in refused:
-        error = refused[place]
-        raise errors.CoordinatorNotAvailableError(str(error)) if error.retriable else error
-    return m.InTransaction(producer_id=producer_id, producer_epoch=epoch, enlisted_at=enlisted_at)
 
 
 async def _high_watermark(partitions: Partitions, groups: Groups, home: Key, deadline: Deadline) -> int:

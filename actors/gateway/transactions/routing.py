@@ -92,20 +92,6 @@ class Transactions(CoordinatorTopic):
                 raise as_kafka(reply, COORDINATOR)
             await asyncio.sleep(AGAIN_S)
 
-    async def enlist(
-        self,
-        transactional_id: str,
-        producer_id: int,
-        producer_epoch: int,
-        partitions: Sequence[m.NamedPartition],
-        *,
-        add: bool,
-    ) -> Refusals:
-        """Add these partitions to the transaction, or only verify them (KIP-890). Returns the refused partitions."""
-        answered: asyncio.Future[Refusals] = self._cluster.loop.create_future()
-        self.enlist_then(transactional_id, producer_id, producer_epoch, partitions, add=add, done=setter(answered))
-        return await answered
-
     def enlist_then(
         self,
         transactional_id: str,
@@ -117,7 +103,10 @@ class Transactions(CoordinatorTopic):
         done: Callable[[Refusals], None],
         marked_by: int | None = None,
     ) -> None:
-        """``enlist`` without a task. ``done`` is called once, never before this returns. See ``Enlist``."""
+        """Add these partitions to the transaction, or only verify them (KIP-890). See ``Enlist``.
+
+        ``done`` gets the refused partitions. It is called once, never before this returns.
+        """
         cluster = self._cluster
         try:
             self.check(transactional_id)

@@ -17,7 +17,7 @@ import pytest
 
 from logeion.actors.lanes import cluster_port, handshake
 from logeion.actors.lanes import lane as lanes
-from logeion.actors.lanes.cluster_port import HostPort, dial_host, load_secret
+from logeion.actors.lanes.cluster_port import HostPort, load_secret
 from logeion.actors.lanes.handover import WELCOME_MAX, connect_inbox
 from logeion.actors.lanes.lane import Lane, LaneClosed, LaneError, LaneListener, LaneTimeout
 from logeion.actors.lanes.stream import Frame
@@ -25,6 +25,7 @@ from logeion.actors.messages import AnyMessage, Hello, Message, Ping, Pong, Stat
 from logeion.actors.settings.config import ClusterSection, Config
 from logeion.wire.buffers import Buffer
 from logeion.wire.errors import ConfigError
+from tests.actors.lanes.hosts import dial_host
 from tests.actors.lanes.lane_table_world import run_by
 from tests.harness import async_polling, waiting_clock
 

@@ -12,9 +12,10 @@ import pytest
 
 from logeion.actors.lanes import cluster_port
 from logeion.actors.lanes import lane as lanes
-from logeion.actors.lanes.cluster_port import HostPort, dial_host
+from logeion.actors.lanes.cluster_port import HostPort
 from logeion.actors.lanes.lane import Lane, LaneError, LaneListener
 from logeion.actors.messages import Hello, Ping, Pong
+from tests.actors.lanes.hosts import dial_host
 from tests.actors.lanes.lane_table_world import run_by
 from tests.harness import waiting_clock
 

@@ -10,9 +10,10 @@ import pytest
 
 from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.bind import bind
-from logeion.actors.lanes.cluster_port import HostPort, connect_host, dial_host, has_ended
+from logeion.actors.lanes.cluster_port import HostPort, connect_host, has_ended
 from logeion.actors.lanes.handover import Inbox
 from logeion.actors.messages import Hello, Ping, Pong
+from tests.actors.lanes.hosts import dial_host
 from tests.actors.lanes.lane_table_world import SECRET, World, hello, run, said, until
 
 
