@@ -15,6 +15,7 @@ from typing import Protocol
 
 from logeion.console.steering import Fault
 
+from ..kinds import kind_of
 from ..messages import STEERING, AnyMessage, Hello
 from .stream import Frame
 
@@ -85,7 +86,7 @@ def _is_target(fault: Fault, actor: Hello, *, whole_nodes: bool = True) -> bool:
     return any(
         target.actor == actor.actor
         or (whole_nodes and not target.actor)
-        or (target.actor.startswith("worker/") and target.pid == actor.pid)
+        or (kind_of(target.actor) == "worker" and target.pid == actor.pid)
         for target in fault.targets
         if target.node == actor.node
     )

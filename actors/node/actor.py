@@ -7,7 +7,7 @@ from collections import deque
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import assert_never
+from typing import assert_never, get_args
 
 import msgspec
 
@@ -18,8 +18,10 @@ from .. import messages as m
 from ..component import handles
 from ..kinds import EACH_NODE, KINDS, OWN_PROCESS, WHILE_NEEDED, placed
 from ..lanes.alarm import Alarm
+from ..lanes.bind import bind
 from ..lanes.cluster_port import HostPort
 from ..lanes.lane import Lane, socket_path
+from ..lanes.pool import LanePool
 from ..lanes.port_file import PortFile
 from ..lanes.tls import http_context
 from ..metadata.features import OFFERED, OFFERED_WITH_STORE
@@ -31,13 +33,14 @@ from ..settings.resources import LOGGER
 from ..storage import identity
 from .chaos.injector import Injector
 from .chaos.steering import NodeSteering
-from .controller_lane import ControllerLane
+from .controller_lane import BEAT_S, ControllerLane
 from .disk import clean_shutdown
 from .disk.sweeper import Sweeper
 from .disk.watch import DiskWatch
 from .http.access import open_guard
 from .http.server import AdminPort
 from .http.view import NodeView
+from .leader_lookups import LeaderLookups
 from .machine import events
 from .machine.full_disk import hand_over
 from .machine.leaders import find_leader
@@ -48,10 +51,9 @@ from .machine.workers import WORKER_KINDS
 from .monitor.inspector import Inspector
 from .monitor.service import Monitor
 from .pinger import Pinger
-from .port import NodePort
 from .repair.service import Repairs
 from .specs import start_actor, start_worker, stop_actor
-from .voter_lanes import VoterLanes
+from .voter_lanes import voter_lanes
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -75,7 +77,8 @@ class NodeShell(Shell):
         spec = self.spec
         self.data_dir: Path = Path(spec.data_dir)
         files = self.system.files
-        self.identity: identity.Identity = identity.load(self.data_dir, spec.node, self._new_directory_id(), files)
+        new_id = self.system.new_id().replace("-", "")
+        self.identity: identity.Identity = identity.load(self.data_dir, spec.node, new_id, files)
         # The port is bound now, so that its address can be announced. HTTP is served later.
         self.admin: AdminPort = await self.open_admin_port()
         voters = self.config.voters()
@@ -124,12 +127,12 @@ class NodeShell(Shell):
         self._inspector = Inspector(self, self.machine, self._lanes)
         self._injector = Injector(self, self.machine, self._inspector, self.repairs)
         self.steering: NodeSteering = NodeSteering(self, self.machine.state, self._inspector, self._injector)
-        self._listener = self.system.listen(socket_path(spec.run_dir, "node"), self._on_lane)
+        self._listeners = [self.system.listen(socket_path(spec.run_dir, "node"), self._on_lane)]
         self._hosts: HostPort | None = None
-        self._detours: VoterLanes | None = None
+        self._detours: LanePool[int] | None = None
         if voters:
             self._hosts = self.open_cluster_port()
-            self._detours = VoterLanes(self.system, lambda: {**voters, **self.machine.image.voters})
+            self._detours = voter_lanes(self.system, lambda: {**voters, **self.machine.image.voters})
         self._controller_lane = ControllerLane(
             self.system,
             spec.run_dir,
@@ -140,9 +143,6 @@ class NodeShell(Shell):
         )
         self.tell_supervisor(m.ListActors())
         self.admin.when_asked(self.loop, self._serve_http)
-
-    def _new_directory_id(self) -> str:
-        return self.system.new_id().replace("-", "")
 
     async def open_admin_port(self) -> AdminPort:
         """Bind the port of the admin HTTP, the same one again after a restart."""
@@ -156,10 +156,11 @@ class NodeShell(Shell):
 
     def open_cluster_port(self) -> HostPort:
         """Let other hosts reach the actors of this one."""
-        self.monitor.listen()
-        self.system.listen(socket_path(self.spec.run_dir, m.REPAIR), self.repairs.accept)
-        self.system.listen(socket_path(self.spec.run_dir, m.STEERING), self.steering.accept)
-        return NodePort(self.system, self.config.cluster, self.spec.run_dir, self.machine.state)
+        system, run_dir, cluster = self.system, self.spec.run_dir, self.config.cluster
+        lookups = LeaderLookups(self.loop, self.machine.state)
+        parts = {m.MONITOR: self.monitor, m.REPAIR: self.repairs, m.STEERING: self.steering, m.LEADERS: lookups}
+        self._listeners += (system.listen(socket_path(run_dir, name), part.accept) for name, part in parts.items())
+        return HostPort(system.loop, bind([cluster.bind], cluster.port), run_dir, system.secret(), system.tls())
 
     async def stop(self) -> None:
         """Close all lanes and ports, and mark the stop as clean if all actors have ended well."""
@@ -171,7 +172,8 @@ class NodeShell(Shell):
             self._detours.close()
         if self._hosts is not None:
             self._hosts.close()
-        self._listener.close()
+        for listener in self._listeners:
+            listener.close()
         self.admin.close()
         # The next Node takes up a repair that is under way.
         self.repairs.cancel_tasks()
@@ -272,10 +274,10 @@ class NodeShell(Shell):
                 # A stop is clean only if nothing has to be killed.
                 if self.machine.gateways.leaving and effect.exit.status != 0:
                     self._killed = True
-            case events.List():
-                self.tell_supervisor(m.ListActors(number=effect.number))
-            case events.Ask():
-                self._controller_lane.ask(effect.message)
+            case m.ListActors():
+                self.tell_supervisor(effect)
+            case m.GrantEpochs() | m.ReplicasDown():
+                self._controller_lane.ask(effect)
             case events.Register():
                 self._controller_lane.register()
             case events.ToGateways():
@@ -314,7 +316,7 @@ class NodeShell(Shell):
             self._controller_lane.beat(effect)
         else:
             on_reply = partial(self._controller_lane.on_beaten, effect.attempt)
-            self._detours.call(effect.voter, effect.message, on_reply)
+            self._detours.call(effect.voter, effect.message, on_reply, BEAT_S)
 
     def _tell_worker(self, order: events.ToWorker) -> None:
         lane, what = self._lane_to(order.worker, order.incarnation), order.what
@@ -375,12 +377,13 @@ class NodeShell(Shell):
             self._inspector.greeted(peer)
             if known.pid != peer.pid if known is not None else peer.kind == WORKER:
                 self.tell_supervisor(m.ListActors())
-        self._step(events.Greeted(hello=peer))
+        self._step(peer)
 
-    @handles(m.ActorsListed, m.ActorExited, m.WorkerBusy)
-    def _from_worker(self, lane: Lane, request: int, message: m.ActorsListed | m.ActorExited | m.WorkerBusy) -> None:
+    @handles(*get_args(events.OfSender))
+    def _said(self, lane: Lane, request: int, message: events.OfSender) -> None:
+        peer = _peer(lane)
         self.steering.note(message)
-        self._step(events.FromWorker(worker=_peer(lane), message=message))
+        self._step(events.Said(actor=peer.actor, incarnation=peer.incarnation, message=message))
 
     @handles(m.StateChanged)
     def _state_changed(self, lane: Lane, request: int, message: m.StateChanged) -> None:
@@ -397,14 +400,6 @@ class NodeShell(Shell):
     @handles(m.PartitionWanted, m.LogReport, m.Suspect)
     def _for_machine(self, lane: Lane, request: int, message: m.PartitionWanted | m.LogReport | m.Suspect) -> None:
         self._step(message)
-
-    @handles(m.ListenersBound)
-    def _bound(self, lane: Lane, request: int, message: m.ListenersBound) -> None:
-        self._step(events.Bound(actor=_peer(lane).actor, addresses=message.addresses))
-
-    @handles(m.EnsureCoordinator, m.EnsureQueue)
-    def _ensure(self, lane: Lane, request: int, message: m.EnsureCoordinator | m.EnsureQueue) -> None:
-        self._step(events.Wanted(actor=_peer(lane).actor, wish=message))
 
     @handles(m.GroupChanged)
     def _group_changed(self, lane: Lane, request: int, message: m.GroupChanged) -> None:
@@ -453,7 +448,7 @@ class NodeShell(Shell):
         wish = hand_over(self.machine.image, self.spec.node, self.machine.state.broker_epoch, full)
         if wish is not None and self._detours is not None:
             for voter in self.machine.beats.voters:
-                self._detours.call(voter, wish, lambda reply: None)
+                self._detours.call(voter, wish, lambda reply: None, BEAT_S)
 
     @handles(m.AlterPartition)
     def _alter(self, lane: Lane, request: int, message: m.AlterPartition) -> None:

@@ -321,7 +321,7 @@ class Command:
         deadline = asked + READY_S
         while not self._stopped():
             try:
-                ready = _ask_ready(self.directory / "run", self._nodes, self._events_until(deadline))
+                ready = _ask_ready(self.directory / "run", self._nodes, self._waits(deadline, self._stopped))
             except _Interrupted:
                 return "" if self._stopped() else self._root.ended()
             if ready is not None:
@@ -342,11 +342,11 @@ class Command:
                 deadline = time.monotonic() + READY_S
         return ""
 
-    def _events_until(self, deadline: float) -> Iterator[float]:
-        """Yield the seconds of the next wait, until the deadline; raises ``_Interrupted`` when the command must stop or
+    def _waits(self, deadline: float, interrupted: Callable[[], bool]) -> Iterator[float]:
+        """Yield the seconds of the next wait, until the deadline; raises ``_Interrupted`` once ``interrupted`` holds or
         the tree has ended."""
         while time.monotonic() <= deadline:
-            if self._stopped() or self._root.ended():
+            if interrupted() or self._root.ended():
                 raise _Interrupted
             yield min(0.05, max(0.001, deadline - time.monotonic()))
 
@@ -436,9 +436,10 @@ class Command:
         from ..messages import Drain
 
         began = time.monotonic()
+        waits = self._waits(began + DRAIN_S + 1.0, lambda: self._stop_signals > 1)
         try:
             with BlockingLane(self.directory / "run" / "node.sock", "command") as lane:
-                lane.ask(Drain(timeout_ms=int(DRAIN_S * 1000)), self._drain_waits(began + DRAIN_S + 1.0))
+                lane.ask(Drain(timeout_ms=int(DRAIN_S * 1000)), waits)
         except (OSError, EOFError, StopIteration, _Interrupted) as error:
             log.warning(
                 "the node stops before all its leaders have moved to other nodes: %s",
@@ -446,12 +447,6 @@ class Command:
             )
         else:
             log.info("all leaders moved to other nodes in %.2f s", time.monotonic() - began)
-
-    def _drain_waits(self, deadline: float) -> Iterator[float]:
-        while time.monotonic() < deadline:
-            if self._stop_signals > 1 or self._root.ended():
-                raise _Interrupted
-            yield 0.05
 
     def _stop_tree(self) -> None:
         """Have the Supervisor stop all actors in order, which takes as long as the disk does. After a second signal, or

@@ -76,8 +76,7 @@ class HangDetector:
         """Check the process at ``due``, while it owes an answer. Returns why it must be killed, or an empty text."""
         assert self._asked is not None, "nothing is owed"
         if now - self.due > LATE_S:
-            self._asked = self._still = now
-            self._had = RunTime(now)
+            self.asked(now)
         if _may_work(self._had, now, look, LOOK_S + LATE_S):
             self._still = now
         self.due = now + LOOK_S

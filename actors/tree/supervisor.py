@@ -51,19 +51,14 @@ STOP_ORDER = [(kind,) for kind in reversed(placed(EACH_NODE, WHILE_NEEDED, POOL)
 STOP_QUIET_S, STOP_LOOK_S = 3.0, 0.5
 
 
-class Child:
+class Child(msgspec.Struct):
     """One child process. ``incarnation`` identifies one start of an actor; unlike addresses and pids, it is unique."""
 
     actor: str
     kind: str
     incarnation: int
     process: Any
-    address: Any
-
-    def __init__(self, actor: str, kind: str, incarnation: int, process: Any, address: ActorAddress) -> None:
-        self.actor, self.kind, self.incarnation = actor, kind, incarnation
-        self.process, self.address = process, address
-        self.pid: int = process.pid
+    pid: int
 
     def signal(self, number: int) -> None:
         """Send a signal, if the process lives. It cannot hit another process: the pid is not reused before ``is_alive``
@@ -115,7 +110,7 @@ class Supervisor(Actor):
         self._node_end = NodeEnd(self._spec.run_dir, hello)
         self._life = Life(self._spec.run_dir)
         self._flushing = False
-        signal.signal(signal.SIGTERM, self._on_sigterm)
+        signal.signal(signal.SIGTERM, lambda *_: host.raise_flag(self._wake))
         self._thespian_sigchld = signal.getsignal(signal.SIGCHLD)
         signal.signal(signal.SIGCHLD, self._on_sigchld)
         self._node = f"node/{self._spec.node}"
@@ -173,9 +168,6 @@ class Supervisor(Actor):
             self._hear(asked)
         self._life.answer()
 
-    def _on_sigterm(self, *_: Any) -> None:
-        host.raise_flag(self._wake)
-
     def _on_sigchld(self, number: int, frame: Any) -> None:
         """Note each SIGCHLD in a flag, which stays up until it is taken. Thespian forgets a SIGCHLD that comes while
         it handles another (seen: three partitions were deleted together, and one exit was reported)."""
@@ -191,8 +183,8 @@ class Supervisor(Actor):
         self._create(spec)
 
     def _create(self, spec: ActorSpec) -> Child:
-        process, address = create_child(self, self._class_of(spec.kind), {"spec": spec.encode()})
-        child = Child(spec.actor, spec.kind, spec.incarnation, process, address)
+        process, _ = create_child(self, self._class_of(spec.kind), {"spec": spec.encode()})
+        child = Child(spec.actor, spec.kind, spec.incarnation, process, process.pid)
         self._children[spec.actor] = child
         return child
 

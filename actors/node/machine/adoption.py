@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from ... import messages as m
 from ...deadlines import Deadlines
 from ...run_time import RUNNABLE, RunTime
-from .events import Greeted, Reported, Stop
+from .events import Reported, Stop
 from .local import RunningActor
 from .outbox import Outbox
 from .pings import AT_WORK_S
@@ -68,7 +68,7 @@ class ActorTable:
         self._ended_at = self._asked_at = float("-inf")
         self._deadlines: Deadlines[RunningActor] = Deadlines(lambda actor: actor.deadline)
         # The actors' messages that came before the Supervisor's first list.
-        self._early: dict[tuple[str, type], Greeted | Reported] = {}
+        self._early: dict[tuple[str, type], m.Hello | Reported] = {}
 
     @property
     def starting(self) -> int:
@@ -135,7 +135,7 @@ class ActorTable:
                 self.exited(m.ActorExited(actor=actor.name, incarnation=actor.incarnation), now)
         early, self._early = self._early, {}
         for event in early.values():
-            if isinstance(event, Greeted):
+            if isinstance(event, m.Hello):
                 self.greeted(event, now)
             else:
                 self.reported(event, now)
@@ -185,20 +185,16 @@ class ActorTable:
 
     def _forget_early(self, actor: str, incarnation: int) -> None:
         """Drop the early messages of an actor that may have ended. An actor that lives repeats them."""
-        greeted = self._early.get((actor, Greeted))
-        if isinstance(greeted, Greeted) and greeted.hello.incarnation == incarnation:
-            del self._early[actor, Greeted]
-        reported = self._early.get((actor, Reported))
-        if isinstance(reported, Reported) and reported.incarnation == incarnation:
-            del self._early[actor, Reported]
+        for key in ((actor, m.Hello), (actor, Reported)):
+            if key in self._early and self._early[key].incarnation == incarnation:
+                del self._early[key]
 
     # The actors' messages
 
-    def greeted(self, event: Greeted, now: float) -> None:
+    def greeted(self, hello: m.Hello, now: float) -> None:
         """An actor has connected (again)."""
-        hello = event.hello
         if not self.listed:
-            self._early[hello.actor, Greeted] = event
+            self._early[hello.actor, m.Hello] = hello
             return
         actor = self.all.get(hello.actor)
         if actor is None:

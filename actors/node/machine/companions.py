@@ -151,11 +151,6 @@ class Companions(Owner):
             return False
         return self._state.settled and self._state.serving_epoch(companion.key) is not None
 
-    @property
-    def waiting(self) -> bool:
-        """Whether anything is to be started."""
-        return bool(self._queue)
-
     def pump(self, room: int, now: float) -> None:
         """Start at most ``room`` of the waiting companions."""
         while self._queue and room > 0:
@@ -213,8 +208,7 @@ class Companions(Owner):
         """A companion is gone."""
         companion = self._of(actor.name)
         if actor.state != "stopping":
-            actor.restarts = max(actor.restarts, event.restarts)
-            companion.note_exit(actor, now)
+            companion.note_exit(actor, event, now)
         self._tell_stopped(companion, actor.incarnation)
         if companion.wanted and companion.key is not None:
             self._try(companion)

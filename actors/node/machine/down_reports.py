@@ -6,22 +6,19 @@ from collections.abc import Callable
 
 from ... import messages as m
 from ...metadata.image import Key
-from .grants import TOGETHER_MAX
+from .grants import TOGETHER_MAX, Requests
 
 # What is reported of a replica. The gravest report counts.
 DOWN, DAMAGED, LOST = range(3)
 
 
-class DownReports:
+class DownReports(Requests):
     """The reports. ``wish`` is idempotent; ``waits`` says whether a start must wait for the controller's decision."""
 
     def __init__(self) -> None:
-        self._wishes: dict[Key, int] = {}
-        self._out: dict[Key, int] = {}
+        super().__init__()
         # The replicas repeat these reports themselves, if a request fails.
         self._logs: dict[Key, m.LogReport] = {}
-        self._asked = False
-        self._committed: int | None = None
         # The earliest time of the next request after a failure.
         self.retry_at: float | None = None
 
@@ -35,50 +32,32 @@ class DownReports:
         """Send a follower's report of its log in the next request."""
         self._logs[report.topic_id, report.partition] = report
 
-    def forget(self, key: Key) -> None:
-        """Drop the waiting report of this replica."""
-        self._wishes.pop(key, None)
-
     def waits(self, key: Key) -> bool:
         """Whether the controller has not yet said what becomes of this replica."""
         return key in self._wishes or key in self._out
 
     def request(self, node: int, broker_epoch: int, epoch_of: Callable[[Key], int | None]) -> m.ReplicasDown | None:
-        """The next request, if one is due; ``epoch_of`` is the leader epoch known, None to leave the key out."""
+        """The next request, if one is due."""
         if self._asked or not (self._wishes or self._logs) or self.retry_at is not None:
             return None
-        replicas: list[m.DownReplica] = []
-        for key in list(self._wishes):
-            if len(replicas) == TOGETHER_MAX:
-                break
-            how = self._wishes.pop(key)
-            epoch = epoch_of(key)
-            if epoch is not None:
-                self._out[key] = how
-                replicas.append(
-                    m.DownReplica(
-                        topic_id=key[0], partition=key[1], leader_epoch=epoch, lost=how == LOST, damaged=how == DAMAGED
-                    )
-                )
+        replicas = [
+            m.DownReplica(
+                topic_id=key[0],
+                partition=key[1],
+                leader_epoch=epoch,
+                lost=self._out[key] == LOST,
+                damaged=self._out[key] == DAMAGED,
+            )
+            for key, epoch in self._take(epoch_of)
+        ]
         logs = [self._logs.pop(key) for key in list(self._logs)[:TOGETHER_MAX]]
         self._asked = bool(replicas or logs)
         request = m.ReplicasDown(node=node, broker_epoch=broker_epoch, replicas=replicas, logs=logs)
         return request if self._asked else None
 
-    def answered(self, committed: int) -> None:
-        """The controller's decision is in the metadata log below ``committed``."""
-        self._committed = committed
-
-    def settled(self, applied: int) -> list[Key]:
-        """End the request and return its keys, if the metadata log is applied up to the controller's decision."""
-        if self._committed is None or applied < self._committed:
-            return []
-        keys, self._out, self._committed, self._asked = list(self._out), {}, None, False
-        return keys
-
     def failed(self, retry_at: float) -> list[Key]:
         """The request has failed. Lost and damaged logs are reported again; the other keys are returned."""
-        out, self._out, self._committed, self._asked = self._out, {}, None, False
+        out = self.end()
         for key, how in out.items():
             if how != DOWN:
                 self._wishes[key] = max(self._wishes.get(key, DOWN), how)

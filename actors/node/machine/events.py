@@ -1,4 +1,4 @@
-"""The events of a node's machine, apart from plain messages, and the machine's effects."""
+"""The events and effects of a node's machine, apart from plain messages."""
 
 from __future__ import annotations
 
@@ -8,22 +8,19 @@ import msgspec
 
 from ... import messages as m
 
+Request = m.GrantEpochs | m.ReplicasDown
+OfSender = m.ListenersBound | m.EnsureCoordinator | m.EnsureQueue | m.ActorsListed | m.ActorExited | m.WorkerBusy
+
 
 class Event(msgspec.Struct, frozen=True, kw_only=True):
     """The base class of the events."""
 
 
 class AskFailed(Event, frozen=True, kw_only=True):
-    """The request of an ``Ask`` was refused with ``code``, or (code 0) not answered; its outcome is unknown."""
+    """A request to the Controller was refused with ``code``, or (code 0) not answered; its outcome is unknown."""
 
-    request: m.GrantEpochs | m.ReplicasDown
+    request: Request
     code: int
-
-
-class Greeted(Event, frozen=True, kw_only=True):
-    """An actor of this host has connected (again)."""
-
-    hello: m.Hello
 
 
 class Reported(Event, frozen=True, kw_only=True):
@@ -34,11 +31,12 @@ class Reported(Event, frozen=True, kw_only=True):
     change: m.StateChanged
 
 
-class Bound(Event, frozen=True, kw_only=True):
-    """A gateway listens there, as ``host:port``."""
+class Said(Event, frozen=True, kw_only=True):
+    """A message of a gateway, a group index or a worker, for which the machine must know the sender."""
 
     actor: str
-    addresses: list[str]
+    incarnation: int
+    message: OfSender
 
 
 class Parted(Event, frozen=True, kw_only=True):
@@ -104,20 +102,6 @@ class DrainAsked(Event, frozen=True, kw_only=True):
     timeout_s: float
 
 
-class Wanted(Event, frozen=True, kw_only=True):
-    """A gateway or a group index wants a group's Coordinator, or a gateway wants a Queue."""
-
-    actor: str
-    wish: m.EnsureCoordinator | m.EnsureQueue
-
-
-class FromWorker(Event, frozen=True, kw_only=True):
-    """A worker reports its actors, the end of an actor, or its load."""
-
-    worker: m.Hello
-    message: m.ActorsListed | m.ActorExited | m.WorkerBusy
-
-
 class Damaged(Event, frozen=True, kw_only=True):
     """The scrubber has found damage in this partition's log."""
 
@@ -148,13 +132,13 @@ AnyEvent = (
     | m.PartitionWanted
     | m.LogReport
     | m.Suspect
+    | m.Hello
     | m.ActorsListed
     | m.ActorStarted
     | m.ActorExited
     | AskFailed
-    | Greeted
     | Reported
-    | Bound
+    | Said
     | Parted
     | DirectoryRemoved
     | Stray
@@ -164,8 +148,6 @@ AnyEvent = (
     | Ponged
     | Looked
     | DrainAsked
-    | Wanted
-    | FromWorker
     | Damaged
     | Mended
     | Elapsed
@@ -237,18 +219,6 @@ class Ended(Effect, frozen=True, kw_only=True):
     wanted: bool
 
 
-class List(Effect, frozen=True, kw_only=True):
-    """Ask the Supervisor for its list, which will carry this ``number``."""
-
-    number: int
-
-
-class Ask(Effect, frozen=True, kw_only=True):
-    """Send this to the Controller; its answer, or ``AskFailed``, comes back as an event."""
-
-    message: m.GrantEpochs | m.ReplicasDown
-
-
 class Register(Effect, frozen=True, kw_only=True):
     """Register (again) with the Controller."""
 
@@ -317,14 +287,15 @@ class Mend(Effect, frozen=True, kw_only=True):
     hopeless: bool = False
 
 
+# ``ListActors`` is for the Supervisor. The Controller's answer to a ``Request``, or ``AskFailed``, is an event.
 AnyEffect = (
-    StartWorker
+    m.ListActors
+    | Request
+    | StartWorker
     | ToWorker
     | Stop
     | Hung
     | Ended
-    | List
-    | Ask
     | Register
     | ToGateways
     | Tell

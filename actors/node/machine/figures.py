@@ -9,23 +9,22 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
+import msgspec
+
 from logeion.console.metrics import labelled, of_partition, single
 from logeion.console.view import ClusterRow, Metric, NodeRow, PartitionRow
 
 from ...metadata.image import MetadataImage, MetadataRecord, PartitionChanged
 
 
-class Figures:
+class Figures(msgspec.Struct):
     """Counts of ISR changes and elections since this process started. The image alone does not show them."""
 
-    isr_shrinks: int
-    isr_expands: int
-    elections: int
-    unclean_elections: int
-
-    def __init__(self, node: int) -> None:
-        self.node = node
-        self.isr_shrinks = self.isr_expands = self.elections = self.unclean_elections = 0
+    node: int
+    isr_shrinks: int = 0
+    isr_expands: int = 0
+    elections: int = 0
+    unclean_elections: int = 0
 
     def note(self, image: MetadataImage, record: MetadataRecord) -> None:
         """This record is about to be applied to the image. Each partition counts at the node that leads it."""

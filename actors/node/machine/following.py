@@ -52,7 +52,7 @@ class Following:
         """A snapshot: none of its epochs is known to be fresh."""
         state = self._state
         state.restore(event)
-        self._updates.note_everything()
+        self._updates.dirty.everything = True
         for topic in state.image.topics.values():
             for number, partition in topic.partitions.items():
                 if state.role(partition) is not None:
@@ -67,7 +67,7 @@ class Following:
             self._on_news(image, record)
         defaults = image.defaults
         image.apply(record)
-        self._updates.note(record)
+        self._updates.dirty.note(record)
         match record:
             case PartitionChanged():
                 key = (record.topic_id, record.partition)

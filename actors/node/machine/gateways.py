@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ... import messages as m
-from .events import Bound, Register, ToGateways
+from .events import Register, ToGateways
 from .local import LEADER, Local
 from .outbox import Outbox
 from .state import NodeState
@@ -23,9 +23,9 @@ class Gateways:
         """Where the gateways listen, as ``host:port``."""
         return list(dict.fromkeys(address for bound in self.all.values() for address in bound))
 
-    def bound(self, event: Bound) -> None:
-        """A gateway listens: register again, so that the cluster knows the address."""
-        self.all[event.actor] = event.addresses
+    def bound(self, gateway: str, addresses: list[str]) -> None:
+        """A gateway listens at these ``host:port``: register again, so that the cluster knows the address."""
+        self.all[gateway] = addresses
         self._outbox.emit(Register())
 
     def gone(self, gateway: str) -> None:

@@ -7,6 +7,7 @@ Controller is tried again now and then.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Sequence
 
 from ... import messages as m
@@ -84,16 +85,12 @@ class Heartbeats:
 
     @property
     def deadlines(self) -> list[float]:
-        """When something is due; the list is the caller's own."""
-        moments = list(self._drains.values())
-        if self.due is not None:
-            moments.append(self.due)
-        return moments
+        """When something is due."""
+        return [moment for moment in (self.due, *self._drains.values()) if moment is not None]
 
     def elapsed(self, now: float, broker_epoch: int | None, applied: int) -> None:
         """Send what is due."""
-        for request in [request for request, deadline in self._drains.items() if deadline <= now]:
-            self._drained(request)
+        self.drained(due_by=now)
         if self.due is None or self.due > now or broker_epoch is None:
             return
         if self._waiting:
@@ -149,11 +146,8 @@ class Heartbeats:
         self._drains[request] = now + timeout_s
         self.hurry(now)
 
-    def drained(self) -> None:
-        """Answer all drain requests now."""
-        for request in list(self._drains):
-            self._drained(request)
-
-    def _drained(self, request: int) -> None:
-        del self._drains[request]
-        self._emit(Drained(request=request))
+    def drained(self, *, due_by: float = math.inf) -> None:
+        """Answer the drain requests now: all, or those whose time is over by then."""
+        for request in [request for request, deadline in self._drains.items() if deadline <= due_by]:
+            del self._drains[request]
+            self._emit(Drained(request=request))

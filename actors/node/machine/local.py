@@ -76,11 +76,6 @@ class RunningActor(msgspec.Struct, kw_only=True):
             slice=start.slice,
         )
 
-    @property
-    def answers(self) -> bool:
-        """Whether the actor runs, and can be asked for a sign of life."""
-        return self.state == "running" and self.connected
-
     def part(self, incarnation: int, now: float) -> None:
         """The actor's lane has closed: most likely the actor has ended."""
         if self.incarnation == incarnation and self.connected:
@@ -125,12 +120,9 @@ class Failures(Restarts, kw_only=True):
         if self.retries is not None:
             self.retries.note(self)
 
-    def note_exit(self, actor: RunningActor, now: float) -> None:
-        """The actor has ended by itself: set the time of its next start.
-
-        ``actor.restarts`` already includes this exit.
-        """
-        self.restarts = max(self.restarts + 1, actor.restarts)
+    def note_exit(self, actor: RunningActor, event: m.ActorExited, now: float) -> None:
+        """The actor has ended by itself: set the time of its next start. ``event.restarts`` includes this exit."""
+        self.restarts = max(self.restarts + 1, actor.restarts, event.restarts)
         pause = self.exited(now, served=actor.ran)
         if pause is None:
             self.go_offline(now)
@@ -185,10 +177,6 @@ class Local(Failures, kw_only=True):
     def __post_init__(self) -> None:
         self.key = (self.topic_id, self.partition)
         self.directory = f"{self.topic}-{self.partition}"
-
-    @property
-    def wanted(self) -> bool:
-        return self.role is not None
 
     @property
     def actor(self) -> str:

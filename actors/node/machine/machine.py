@@ -58,7 +58,8 @@ class NodeMachine:
         self.outbox: Outbox = Outbox(first_incarnation)
         state, outbox = self.state, self.outbox
         self.beats: Heartbeats = Heartbeats(node, heartbeat_s, voters, outbox.emit, of_file(state.image.own_defaults))
-        self.pings: Pings = Pings(self._routine, self._answering, outbox.emit)
+        # The routine pings are for the processes. An actor in a worker is pinged only when suspected.
+        self.pings: Pings = Pings(lambda: list(self._running), self._answering, outbox.emit)
         self.gateways: Gateways = Gateways(state, outbox)
         self.workers: Workers = Workers(node, workers_max, outbox, self.beats.in_touch)
         self.companions: Companions = Companions(state, outbox, self.workers, coordinators_max)
@@ -113,14 +114,17 @@ class NodeMachine:
                 self.table_of(event.actor).started(event, now)
             case m.ActorExited():
                 self._exited(event, now)
-            case events.FromWorker():
-                self.workers.heard(event.worker, event.message, now)
-            case events.Greeted():
+            case events.Said(message=m.ListenersBound() as bound):
+                self.gateways.bound(event.actor, bound.addresses)
+            case events.Said(message=m.EnsureCoordinator() | m.EnsureQueue() as wish):
+                self.companions.want(event.actor, wish, now)
+            case events.Said(message=message):
+                assert isinstance(message, m.ActorsListed | m.ActorExited | m.WorkerBusy)
+                self.workers.heard(event.actor, event.incarnation, message, now)
+            case m.Hello():
                 self._greeted(event, now)
             case events.Reported():
                 self._reported(event, now)
-            case events.Bound():
-                self.gateways.bound(event)
             case events.Parted():
                 self._parted(event, now)
             case events.DirectoryRemoved():
@@ -130,8 +134,6 @@ class NodeMachine:
                     self.replicas.reconcile(event.key, now)
             case events.Stray():
                 self.replicas.found_stray((event.topic_id, event.partition), now)
-            case events.Wanted():
-                self.companions.want(event.actor, event.wish, now)
             case m.Suspect():
                 self.pings.suspect(event.actor, event.incarnation, now)
                 if (worker := self.workers.place_of(event.actor)) is not None:
@@ -159,9 +161,8 @@ class NodeMachine:
             self.beats.drained()  # no other node could take over a partition
         if not self.gateways.leaving:
             self._starts.ask()
-            if self._starts.waiting or self.companions.waiting:
-                room = self._starts.pump(now)
-                self.companions.pump(room - self.companions.actors.starting, now)
+            room = self._starts.pump(now)
+            self.companions.pump(room - self.companions.actors.starting, now)
 
     @property
     def deadline(self) -> float | None:
@@ -188,7 +189,7 @@ class NodeMachine:
     def _registered(self, event: m.NodeRegistered, now: float) -> None:
         changed = event.broker_epoch != self.state.broker_epoch
         if changed:
-            self.replicas.updates.note_everything()
+            self.replicas.updates.dirty.everything = True
         self.state.register(event)
         # A node is let in, and then leads, only once clients can reach it.
         if self.gateways.addresses and (changed or self.beats.due is None):
@@ -269,26 +270,21 @@ class NodeMachine:
         if self._running.get(actor) == incarnation:
             del self._running[actor]
 
-    def _routine(self) -> list[str]:
-        """The actors of the routine pings: the processes. An actor in a worker is pinged only when suspected."""
-        return list(self._running)
-
     def _answering(self, name: str) -> int | None:
         """The incarnation of an actor that runs and can be asked for a sign of life."""
         if kind_of(name) not in WORKER_KINDS:
             return self._running.get(name)
         actor = self.table_of(name).all.get(name)
-        return actor.incarnation if actor is not None and actor.answers else None
+        return actor.incarnation if actor is not None and actor.state == "running" and actor.connected else None
 
-    def _greeted(self, event: events.Greeted, now: float) -> None:
-        hello = event.hello
+    def _greeted(self, hello: m.Hello, now: float) -> None:
         if hello.kind == "gateway":
             self.gateways.greeted(hello.actor)
             self.companions.greeted_gateway(hello.actor)
         elif hello.kind == WORKER:
-            self.workers.greeted(event, now)
+            self.workers.greeted(hello, now)
         elif hello.kind in WORKER_KINDS:
-            self.table_of(hello.actor).greeted(event, now)
+            self.table_of(hello.actor).greeted(hello, now)
 
     def _parted(self, event: events.Parted, now: float) -> None:
         self._gone(event.actor, event.incarnation)

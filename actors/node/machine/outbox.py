@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from .events import AnyEffect, List
+from ...messages import ListActors
+from .events import AnyEffect
 
 
 class Outbox:
@@ -29,9 +30,9 @@ class Outbox:
     def ask_list(self) -> None:
         """Ask the Supervisor for its list."""
         # One list is enough for all actors that are overdue at the same moment.
-        if not self._effects or self._effects[-1] != List(number=self.listing):
+        if not self._effects or self._effects[-1] != ListActors(number=self.listing):
             self.listing += 1
-            self.emit(List(number=self.listing))
+            self.emit(ListActors(number=self.listing))
 
     def new_incarnation(self) -> int:
         """An incarnation that no actor of this host has ever had."""

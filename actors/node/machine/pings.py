@@ -69,11 +69,7 @@ class Pings:
     @property
     def deadlines(self) -> Iterable[float]:
         """When something is due."""
-        if self._next_at is not None:
-            yield self._next_at
-        earliest = self._deadlines.next
-        if earliest is not None:
-            yield earliest
+        return [moment for moment in (self._next_at, self._deadlines.next) if moment is not None]
 
     def begin(self, now: float) -> None:
         """Begin the routine rounds."""

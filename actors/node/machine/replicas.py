@@ -182,8 +182,7 @@ class Replicas(Owner):
 
     def _failed(self, local: Local, actor: RunningActor, event: m.ActorExited, now: float) -> None:
         """The actor has ended by itself: decide on its back-off, its log, and a report to the controller."""
-        actor.restarts = max(actor.restarts, event.restarts)
-        local.note_exit(actor, now)
+        local.note_exit(actor, event, now)
         if event.status == EXIT_DAMAGED:
             self.quarantine.admit(local, "its actor has met damage")
         elif event.status == EXIT_STORAGE:
@@ -193,7 +192,6 @@ class Replicas(Owner):
 
     def _lose(self, local: Local, code: int, now: float) -> None:
         """Take the partition offline: a restart would not help. A failed log with other replicas counts as lost."""
-        local.code = local.code or code
         local.go_offline(now, code)
         partition = self._state.image.partition(*local.key)
         local.lost = code == KafkaStorageError.code and partition is not None and len(partition.replicas) > 1

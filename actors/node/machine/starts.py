@@ -12,7 +12,7 @@ from ...messages import ReplicasDown
 from ...metadata.image import Key
 from .adoption import ActorTable
 from .down_reports import DownReports
-from .events import Ask, AskFailed, Start
+from .events import AskFailed, Start
 from .grants import Grants
 from .heartbeats import Heartbeats
 from .local import FOLLOWER, LEADER, Local, RunningActor
@@ -112,7 +112,7 @@ class Starts:
         """Handle a failed request, which may have been committed anyway. Returns the partitions to look at again."""
         if isinstance(event.request, ReplicasDown):
             return self.downs.failed(now + REFUSED_AGAIN_S)
-        for key in self.grants.failed():
+        for key in self.grants.end():
             self._grant_again(key, now, REFUSED_AGAIN_S if event.code else GRANT_AGAIN_S)
         return []
 
@@ -133,16 +133,10 @@ class Starts:
         state = self._state
         if state.broker_epoch is not None:
             down = self.downs.request(state.node, state.broker_epoch, self._epoch)
-            if down is not None:
-                self._outbox.emit(Ask(message=down))
-            request = self.grants.request(state.node, state.broker_epoch, self._seen_epoch)
-            if request is not None:
-                self._outbox.emit(Ask(message=request))
-
-    @property
-    def waiting(self) -> bool:
-        """Whether anything is to be started."""
-        return any(self._queues.values())
+            grant = self.grants.request(state.node, state.broker_epoch, self._seen_epoch)
+            for request in (down, grant):
+                if request is not None:
+                    self._outbox.emit(request)
 
     def pump(self, now: float) -> int:
         """Start waiting actors, up to the limit of concurrent starts. Returns how many more may start."""

@@ -8,7 +8,7 @@ has adopted may have heard of more.
 from __future__ import annotations
 
 from ... import messages as m
-from ...metadata.image import Key, MetadataImage, MetadataRecord
+from ...metadata.image import Key, MetadataImage
 from .events import Tell
 from .local import Local, RunningActor
 from .outbox import Outbox
@@ -22,20 +22,12 @@ class Updates:
 
     def __init__(self, state: NodeState, outbox: Outbox) -> None:
         self._state, self._outbox = state, outbox
-        self._dirty = Dirty()
+        self.dirty: Dirty = Dirty()
         self._peers = SlicePeers(state.node)
         # The shares of throttled brokers' rates, the image that they were counted for, and the shares last sent.
         self._shares: Shares = NOBODY
         self._shares_of: tuple[MetadataImage, int] | None = None
         self._shared: Shares = NOBODY
-
-    def note(self, record: MetadataRecord) -> None:
-        """This record has been applied."""
-        self._dirty.note(record)
-
-    def note_everything(self) -> None:
-        """Anything may have changed."""
-        self._dirty.everything = True
 
     def configure(self, local: Local | None) -> None:
         """Send the actor its topic's configuration, if the actor may have an older configuration and is connected."""
@@ -58,9 +50,9 @@ class Updates:
         if self._state.caught_up and self._state.broker_epoch is not None:
             among = self._among()
             # One replica more or less, and each of the others has another part of the rate.
-            self._dirty.everything = self._dirty.everything or among != self._shared
+            self.dirty.everything = self.dirty.everything or among != self._shared
             self._shared = among
-            for key in self._dirty.take(self._state.locals, self._state.image):
+            for key in self.dirty.take(self._state.locals, self._state.image):
                 local = self._state.locals.get(key)
                 if local is not None:
                     self.slice(local)

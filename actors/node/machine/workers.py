@@ -17,7 +17,7 @@ from ...kinds import IN_WORKER, KINDS, ActorId, kind_of, placed
 from ...messages.exit_codes import EXIT_MOVED
 from .adoption import ActorTable, Owner
 from .balance import Balance
-from .events import Greeted, List, Parted, Start, StartWorker, Stop, Tell, ToWorker
+from .events import Parted, Start, StartWorker, Stop, Tell, ToWorker
 from .local import LEADER, QUEUE, RunningActor
 from .outbox import Outbox
 
@@ -164,7 +164,7 @@ class Workers(Owner):
         """A worker's process has ended."""
         self.processes.exited(message, now)
         self._pass_list_on()
-        self._outbox.emit(List(number=0))
+        self._outbox.emit(m.ListActors())
 
     def _pass_list_on(self) -> None:
         """Give the machine the list of all actors, once each worker has listed its own."""
@@ -214,13 +214,13 @@ class Workers(Owner):
 
     # What the workers say
 
-    def greeted(self, event: Greeted, now: float) -> None:
+    def greeted(self, hello: m.Hello, now: float) -> None:
         """A worker has connected (again)."""
-        worker = self.all.get(event.hello.actor)
-        if worker is not None and worker.incarnation == event.hello.incarnation and worker.ready:
+        worker = self.all.get(hello.actor)
+        if worker is not None and worker.incarnation == hello.incarnation and worker.ready:
             # The end of the worker's former lane was not seen yet, and the last messages there may be lost.
             worker.ready = worker.fresh = False
-        self.processes.greeted(event, now)
+        self.processes.greeted(hello, now)
 
     def parted(self, event: Parted, now: float) -> None:
         """The lane of a worker has closed: what was said to it last may be lost."""
@@ -233,12 +233,14 @@ class Workers(Owner):
             # The report of the worker's exit has overtaken the worker's last messages.
             self._empty_out(event.actor, 0)
 
-    def heard(self, hello: m.Hello, message: m.ActorsListed | m.ActorExited | m.WorkerBusy, now: float) -> None:
-        """A worker reports its actors, the end of an actor, or its load."""
-        known = self.all.get(hello.actor)
-        if known is not None and known.incarnation > hello.incarnation:
+    def heard(
+        self, name: str, started: int, message: m.ActorsListed | m.ActorExited | m.WorkerBusy, now: float
+    ) -> None:
+        """A worker, in the incarnation ``started``, reports its actors, the end of an actor, or its load."""
+        known = self.all.get(name)
+        if known is not None and known.incarnation > started:
             return
-        worker = self._worker(hello.actor, hello.incarnation)
+        worker = self._worker(name, started)
         if isinstance(message, m.WorkerBusy):
             self._relieve(worker, message, now)
             return

@@ -14,15 +14,12 @@ from ..machine.companions import Companion
 from ..machine.local import FOLLOWER, Failures, Local, RunningActor
 from ..machine.machine import NodeMachine
 
-# The state that is shown for an actor whose start was only asked for.
-_SHOWN = {"asked": "starting"}
-
 
 def actor_rows(machine: NodeMachine, states: Mapping[str, str], pids: Mapping[str, int]) -> list[ActorRow]:
     """One row an actor, the supervisor first; ``states`` and ``pids`` are what the fixed actors said last."""
     rows = [_fixed(machine, entry, states, pids) for entry in machine.fixed.values()]
     for local in sorted(machine.state.locals.values(), key=lambda local: (local.topic, local.partition)):
-        if local.wanted and (machine.state.due(local) or local.actor in machine.state.actors):
+        if local.role is not None and (machine.state.due(local) or local.actor in machine.state.actors):
             rows.append(_partition(machine, local))
     known = {row.id for row in rows}
     for actor in machine.state.actors.values():
@@ -81,7 +78,7 @@ def _housed(
 ) -> ActorRow:
     """An actor in a worker, with its ``past`` failures. ``number`` is its partition."""
     if actor is not None:
-        state = _SHOWN.get(actor.state, actor.state)
+        state = "starting" if actor.state == "asked" else actor.state
     else:
         state = "failed" if past.offline else "starting"
     return ActorRow(

@@ -14,7 +14,7 @@ from logeion.wire.errors import InvalidRequestError, LogeionError
 
 from ... import messages as m
 from ...component import Component, handles
-from ...lanes.lane import Lane, LaneError, LaneListener, socket_path
+from ...lanes.lane import Lane, LaneError
 from ...runtime.shell import Shell
 from ...storage.remote_view import RemoteReads
 from ..machine.state import NodeState
@@ -45,17 +45,9 @@ class Monitor(Component):
         self._system = system
         self._remote = RemoteReads(system, spec.run_dir)
         self._searches = 0
-        self._path = socket_path(spec.run_dir, m.MONITOR)
-        self._listener: LaneListener | None = None
-
-    def listen(self) -> None:
-        """Answer the Nodes of other hosts."""
-        self._listener = self._system.listen(self._path, self.accept)
 
     def close(self) -> None:
         """Close all lanes."""
-        if self._listener is not None:
-            self._listener.close()
         self.peers.close()
         self._remote.close()
         self._log.close()

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from logeion.actors.kinds import BESIDE_LEADER, FOR_SHARE_GROUP, KINDS, ON_DEMAND, OWN_PROCESS, WITH_REPLICA, placed
+from logeion.actors.kinds import KINDS, ON_DEMAND, OWN_PROCESS, ActorId, placed
 from logeion.actors.rules.offsets_topic import partition_of
 from logeion.cli.kit.common import NOT_FOUND, UNHEALTHY, USAGE, CliError
 from logeion.cli.kit.hints import again
@@ -89,22 +89,19 @@ def moved(seen: Survey, actor: str, node: int) -> Plan:
     """This actor runs on ``node``."""
     move = actor_move(seen, actor, node)
     state = seen.partitions[move.where]
-    elected = state.leader == node or actor.startswith("replica/")
+    elected = state.leader == node or ActorId.parse(actor).kind == "replica"
     return Plan([] if state.replicas == move.after and elected else _checked(seen, [move], ()))
 
 
 def _home(seen: Survey, actor: str) -> tuple[TopicPartition, int | None]:
     """The partition that the actor belongs to; and a follower's node, or None for an actor at the leader."""
-    kind, _, name = actor.partition("/")
+    kind, directory, group, _ = ActorId.parse(actor)
     if kind in placed(*OWN_PROCESS):
         hint = "`logeion cluster drain NODE` moves all work off a node; `logeion cluster voters` moves votes"
         raise CliError(f"{actor} cannot move: each node has its own", hint, USAGE)
     if kind in placed(ON_DEMAND) and (partitions := sum(where.topic == KINDS[kind].topic for where in seen.partitions)):
-        return TopicPartition(KINDS[kind].topic, partition_of(name, partitions)), None
-    if kind in placed(FOR_SHARE_GROUP):
-        name = name.partition("/")[0]
-    named_by_partition = kind in placed(WITH_REPLICA, BESIDE_LEADER, FOR_SHARE_GROUP)
-    found = re.fullmatch(r"(.+)-([0-9]{1,10})(?:@([0-9]{1,10}))?", name) if named_by_partition else None
+        return TopicPartition(KINDS[kind].topic, partition_of(group or "", partitions)), None
+    found = re.fullmatch(r"(.+)-([0-9]{1,10})(?:@([0-9]{1,10}))?", directory)
     if not found or (where := TopicPartition(found[1], int(found[2]))) not in seen.partitions:
         raise CliError(f"there is no actor {actor}", f"`{again('tree')}` lists the actors", NOT_FOUND)
     if kind == "replica" and not found[3]:

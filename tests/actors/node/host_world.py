@@ -111,8 +111,10 @@ class Host:
         self.catch_up()
         self.register()
         self.list_actors()
-        self.step(events.Greeted(hello=GATEWAY))
-        self.step(events.Bound(actor=GATEWAY.actor, addresses=["127.0.0.1:9092"]))
+        self.step(GATEWAY)
+        self.step(
+            events.Said(actor=GATEWAY.actor, incarnation=0, message=m.ListenersBound(addresses=["127.0.0.1:9092"]))
+        )
         self.register()
         self.elapse(0)
         for actor in [] if silent else list(self.processes):
@@ -132,10 +134,10 @@ class Host:
                     held = effect.kind in ("partition", "replica") and directory in map(_directory, known)
                     self.collisions += [effect] * held
                     self.to_supervisor.append(effect)
-                case events.Stop() | events.List() | events.StartWorker() | events.ToWorker():
+                case events.Stop() | m.ListActors() | events.StartWorker() | events.ToWorker():
                     self.to_supervisor.append(effect)
-                case events.Ask():
-                    self.to_controller.append(effect.message)
+                case m.GrantEpochs() | m.ReplicasDown():
+                    self.to_controller.append(effect)
                 case events.ToGateways():
                     self.told.append(effect.message)
                 case events.RemoveDirectory():
@@ -321,7 +323,7 @@ class Host:
             process = self.processes.get(effect.actor)
             if process is not None and process.incarnation == effect.incarnation:
                 self.kill(effect.actor)
-        elif isinstance(effect, events.List):
+        elif isinstance(effect, m.ListActors):
             self.list_actors(effect.number)
 
     def list_actors(self, number: int = 0) -> None:
@@ -338,17 +340,15 @@ class Host:
     def greet(self, actor: str) -> None:
         process = self.processes[actor]
         self.step(
-            events.Greeted(
-                hello=m.Hello(
-                    actor=actor,
-                    kind=process.kind,
-                    node=1,
-                    pid=1,
-                    incarnation=process.incarnation,
-                    topic_id=process.topic_id,
-                    partition=process.partition,
-                    epoch=process.epoch,
-                )
+            m.Hello(
+                actor=actor,
+                kind=process.kind,
+                node=1,
+                pid=1,
+                incarnation=process.incarnation,
+                topic_id=process.topic_id,
+                partition=process.partition,
+                epoch=process.epoch,
             )
         )
 

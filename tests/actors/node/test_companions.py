@@ -9,7 +9,7 @@ from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from logeion.actors import messages as m
-from logeion.actors.node.machine.events import Stop, Wanted
+from logeion.actors.node.machine.events import Said, Stop
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC, coordinator_socket, partition_of
 
 from .host_world import GATEWAY, Host
@@ -21,7 +21,7 @@ def want(host: Host, group: str, *, upkeep: bool = False) -> None:
     topic = host.controller.image.topic(OFFSETS_TOPIC)
     assert topic is not None
     wish = m.EnsureCoordinator(group=group, topic_id=topic.topic_id, partition=0, upkeep=upkeep)
-    host.step(Wanted(actor=GATEWAY.actor, wish=wish))
+    host.step(Said(actor=GATEWAY.actor, incarnation=0, message=wish))
 
 
 def create_offsets(host: Host) -> None:
@@ -281,7 +281,11 @@ def test_a_group_lies_where_kafka_puts_it() -> None:
 def want_queue(host: Host, group: str, topic: str = "jobs") -> None:
     found = host.controller.image.topic(topic)
     assert found is not None
-    host.step(Wanted(actor=GATEWAY.actor, wish=m.EnsureQueue(group=group, topic_id=found.topic_id, partition=0)))
+    host.step(
+        Said(
+            actor=GATEWAY.actor, incarnation=0, message=m.EnsureQueue(group=group, topic_id=found.topic_id, partition=0)
+        )
+    )
     host.settle()
 
 

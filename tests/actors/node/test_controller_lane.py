@@ -15,7 +15,7 @@ from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node.controller_lane import ControllerLane
 from logeion.actors.node.machine.events import AnyEvent, Beat
-from logeion.actors.node.voter_lanes import VoterLanes
+from logeion.actors.node.voter_lanes import voter_lanes
 from logeion.actors.runtime.system import System
 from logeion.wire.errors import NotControllerError
 from tests.harness import waiting_clock
@@ -26,7 +26,7 @@ REGISTRATION = m.RegisterNode(node=1, incarnation="a", directory_id="d", host="l
 @pytest.mark.anyio
 async def test_a_heartbeat_to_a_voter_without_an_address_fails() -> None:
     replies = asyncio.Queue[object]()
-    VoterLanes(System(asyncio.get_running_loop()), dict).call(2, m.Ping(), replies.put_nowait)
+    voter_lanes(System(asyncio.get_running_loop()), dict).call(2, m.Ping(), replies.put_nowait, 2.0)
     assert "no lane to the controller of node 2" in str(await replies.get())
 
 

@@ -9,7 +9,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.node.machine import down_reports, grants
 from logeion.actors.node.machine.adoption import FORK_S
-from logeion.actors.node.machine.events import AnyEvent, Elapsed, List
+from logeion.actors.node.machine.events import AnyEvent, Elapsed
 from tests.harness.operations import operations
 
 from .host_world import Host
@@ -80,7 +80,7 @@ def test_the_epochs_of_many_leaders_are_one_request(monkeypatch: pytest.MonkeyPa
 
 
 def test_replicas_that_are_down_are_told_in_requests_of_limited_size(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(down_reports, "TOGETHER_MAX", 2)
+    monkeypatch.setattr(grants, "TOGETHER_MAX", 2)
     told = down_reports.DownReports()
     for partition in range(5):
         told.wish(("t", partition), lost=False)
@@ -102,7 +102,7 @@ def test_one_list_is_asked_for_however_many_processes_are_overdue() -> None:
     assert len(host.to_supervisor) == 20
     host.to_supervisor.clear()
     host.elapse(FORK_S)
-    assert [type(effect) for effect in host.to_supervisor] == [List]
+    assert [type(effect) for effect in host.to_supervisor] == [m.ListActors]
 
 
 def test_a_list_that_tells_nothing_new_costs_little(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.kinds import BY_NODE
 from logeion.actors.metadata.image import ClusterCreated
-from logeion.actors.node.machine.events import Greeted, Looked, Parted, Reported, Start, Stop, Tell
+from logeion.actors.node.machine.events import Looked, Parted, Reported, Start, Stop, Tell
 
 from .host_world import GATEWAY, Host
 
@@ -425,7 +425,7 @@ def test_a_gateway_that_comes_back_is_told_who_runs(host: Host) -> None:
     host.told.clear()
     host.step(Parted(actor=GATEWAY.actor, incarnation=0))
     assert "no gateway listens" in host.node.readiness.reasons()
-    host.step(Greeted(hello=GATEWAY))
+    host.step(GATEWAY)
     assert sorted(running(host)) == [(0, 0), (1, 0)]
 
 
@@ -436,7 +436,7 @@ def test_gateways_are_told_of_a_leader_that_was_there_before_the_metadata_log(ho
     host.list_actors()
     host.greet("partition/orders-0")
     host.run("partition/orders-0")
-    host.step(Greeted(hello=GATEWAY))
+    host.step(GATEWAY)
     assert not running(host)
     host.catch_up()
     assert running(host) == [(0, 0)]
@@ -449,7 +449,7 @@ def test_nothing_is_started_while_the_host_stops(host: Host) -> None:
     host.kill("partition/orders-0")
     host.elapse(60)
     assert not host.to_controller
-    host.step(Greeted(hello=GATEWAY))
+    host.step(GATEWAY)
     assert host.to_controller
 
 

@@ -11,10 +11,9 @@ from logeion.actors import messages as m
 from logeion.actors.messages.exit_codes import EXIT_MOVED
 from logeion.actors.node.machine.balance import FRESH_S
 from logeion.actors.node.machine.events import (
-    FromWorker,
-    Greeted,
     Parted,
     Reported,
+    Said,
     Start,
     StartWorker,
     Stop,
@@ -76,8 +75,8 @@ class Bench:
         """The worker's process connects, and says who runs in it."""
         started = m.ActorStarted(actor=worker.actor, incarnation=worker.incarnation, pid=7)
         self.workers.processes.started(started, self.now)
-        self.workers.greeted(Greeted(hello=hello(worker)), self.now)
-        self.workers.heard(hello(worker), m.ActorsListed(actors=list(running)), self.now)
+        self.workers.greeted(hello(worker), self.now)
+        self.workers.heard(worker.actor, worker.incarnation, m.ActorsListed(actors=list(running)), self.now)
         change = m.StateChanged(state="running")
         reported = Reported(actor=worker.actor, incarnation=worker.incarnation, change=change)
         self.workers.processes.reported(reported, self.now)
@@ -154,15 +153,15 @@ def test_a_new_node_hears_of_all_actors_at_once_whatever_comes_first() -> None:
         )
         said = m.ActorsListed(actors=[entry(0), entry(1)], highest=99)
         if early:
-            bench.workers.greeted(Greeted(hello=hello(worker)), 0.0)
-            bench.workers.heard(hello(worker), said, 0.0)
+            bench.workers.greeted(hello(worker), 0.0)
+            bench.workers.heard(worker.actor, worker.incarnation, said, 0.0)
             bench.workers.listed(listed, 0.0)
         else:
             bench.workers.listed(listed, 0.0)
             bench.take()
             assert bench.heard == []  # who runs in the worker is not known yet
-            bench.workers.greeted(Greeted(hello=hello(worker)), 0.0)
-            bench.workers.heard(hello(worker), said, 0.0)
+            bench.workers.greeted(hello(worker), 0.0)
+            bench.workers.heard(worker.actor, worker.incarnation, said, 0.0)
         bench.take()
         (found,) = bench.heard
         assert [actor.actor for actor in found.actors] == [
@@ -212,7 +211,7 @@ def test_an_empty_worker_ends_after_a_while() -> None:
     (worker,) = bench.forked
     bench.up(worker)
     gone = m.ActorExited(actor="partition/orders-0", incarnation=1, status=0)
-    bench.workers.heard(hello(worker), gone, bench.now)
+    bench.workers.heard(worker.actor, worker.incarnation, gone, bench.now)
     assert bench.workers.deadlines == [EMPTY_S]
     bench.workers.elapsed(EMPTY_S)
     bench.take()
@@ -241,9 +240,11 @@ def test_a_new_lane_whose_predecessor_has_not_closed_is_asked_first_who_runs() -
     (worker,) = bench.forked
     bench.up(worker)
     bench.heard.clear()
-    bench.workers.greeted(Greeted(hello=hello(worker)), bench.now)
+    bench.workers.greeted(hello(worker), bench.now)
     bench.start(1)
-    bench.workers.heard(hello(worker), m.ActorsListed(actors=[entry(0)]), bench.now)  # said before it could know of 1
+    bench.workers.heard(
+        worker.actor, worker.incarnation, m.ActorsListed(actors=[entry(0)]), bench.now
+    )  # said before it could know of 1
     bench.take()
     assert bench.exits() == []
     assert [order.what.actor for order in bench.told] == ["partition/orders-0", "partition/orders-1"]
@@ -255,10 +256,12 @@ def test_the_last_words_of_a_dead_worker_do_not_hide_where_an_actor_is() -> None
     for worker in bench.forked:
         bench.up(worker)
     dead, other = bench.forked
-    bench.workers.heard(hello(other), m.ActorExited(actor="partition/orders-1", incarnation=1), bench.now)
+    bench.workers.heard(
+        other.actor, other.incarnation, m.ActorExited(actor="partition/orders-1", incarnation=1), bench.now
+    )
     bench.workers.exited(m.ActorExited(actor=dead.actor, incarnation=dead.incarnation, status=-9), bench.now)
     bench.workers.start(start(0, incarnation=2), bench.now)
-    bench.workers.heard(hello(dead), m.ActorsListed(actors=[entry(0)]), bench.now)
+    bench.workers.heard(dead.actor, dead.incarnation, m.ActorsListed(actors=[entry(0)]), bench.now)
     bench.workers.parted(Parted(actor=dead.actor, incarnation=dead.incarnation), bench.now)
     bench.take()
     place = bench.workers.place_of("partition/orders-0")
@@ -278,7 +281,7 @@ def moved_after(bench, worker, load, leaders):
     """The partitions that are asked to move after this report."""
     bench.moves.clear()
     report = m.WorkerBusy(load=load, leaders={start(number).actor: share for number, share in leaders.items()})
-    bench.workers.heard(hello(bench.forked[worker]), report, bench.now)
+    bench.workers.heard(bench.forked[worker].actor, bench.forked[worker].incarnation, report, bench.now)
     bench.take()
     assert all(move.actor == bench.forked[worker].actor for move in bench.moves)
     return [move.message.actor for move in bench.moves]
@@ -312,7 +315,7 @@ def test_a_busy_worker_gives_up_the_leader_that_evens_the_loads_best():
     assert moved_after(bench, 0, 0.9, {0: 0.55, 2: 0.35}) == [], "one move at a time"
     bench.now += FRESH_S
     exited = m.ActorExited(actor="partition/orders-2", incarnation=1, status=EXIT_MOVED)
-    bench.workers.heard(hello(bench.forked[0]), exited, bench.now)
+    bench.workers.heard(bench.forked[0].actor, bench.forked[0].incarnation, exited, bench.now)
     bench.start(2)
     assert bench.told[-1].worker == "worker/1.2" and bench.told[-1].what.moved
 
@@ -334,8 +337,8 @@ def test_the_machine_asks_for_an_epoch_in_the_step_in_which_a_leaders_worker_has
     host.catch_up()
     worker = host.to_supervisor.popleft()
     host.step(m.ActorStarted(actor=worker.actor, incarnation=worker.incarnation, pid=7))
-    host.step(Greeted(hello=hello(worker)))
-    host.step(FromWorker(worker=hello(worker), message=m.ActorsListed(actors=[])))
+    host.step(hello(worker))
+    host.step(Said(actor=worker.actor, incarnation=worker.incarnation, message=m.ActorsListed(actors=[])))
     first = host.to_supervisor.popleft().what
     host.step(Reported(actor=first.actor, incarnation=first.incarnation, change=m.StateChanged(state="running")))
     assert host.node.readiness.ready and not host.to_controller

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
 from logeion.actors.node.actor import NodeShell
-from logeion.actors.node.machine.events import AnyEffect, AnyEvent, Bound, Greeted, Hung
+from logeion.actors.node.machine.events import AnyEffect, AnyEvent, Hung, Said
 from logeion.actors.node.machine.machine import NodeMachine
 from tests.sim.world.shells import ShellProcess, spec_of
 from tests.sim.world.system import SimSystem
@@ -82,8 +82,8 @@ class NodeProcess(ShellProcess):
     def _gateway(self) -> None:
         """A gateway is there and listens; clients here know without one who leads."""
         hello = m.Hello(actor="gateway", kind="gateway", node=self.host, pid=self.host)
-        self.step(Greeted(hello=hello))
-        self.step(Bound(actor="gateway", addresses=[f"host-{self.host}:9092"]))
+        self.step(hello)
+        self.step(Said(actor="gateway", incarnation=0, message=m.ListenersBound(addresses=[f"host-{self.host}:9092"])))
 
     def step(self, event: AnyEvent) -> None:
         """What this event makes Node do."""

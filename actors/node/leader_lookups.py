@@ -1,31 +1,13 @@
-"""A node's cluster port, at which Node also tells the workers of other hosts where their followers' leaders run."""
+"""Node tells the workers of other hosts where their followers' leaders run."""
 
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
 
 from ..component import Component, handles
-from ..lanes.bind import bind
-from ..lanes.cluster_port import HostPort
-from ..lanes.lane import Lane, socket_path
-from ..messages import LEADERS, FindLeaders, LeadersFound, WantedLeader
-from ..runtime.system import System
-from ..settings.config import ClusterSection
+from ..lanes.lane import Lane
+from ..messages import FindLeaders, LeadersFound, WantedLeader
 from .machine.state import NodeState
-
-
-class NodePort(HostPort):
-    """Raises ``ConfigError``."""
-
-    def __init__(self, system: System, settings: ClusterSection, run_dir: Path, node_state: NodeState) -> None:
-        super().__init__(system.loop, bind([settings.bind], settings.port), run_dir, system.secret(), system.tls())
-        self._listener = system.listen(socket_path(run_dir, LEADERS), LeaderLookups(system.loop, node_state).accept)
-
-    def close(self) -> None:
-        """Stop listening."""
-        super().close()
-        self._listener.close()
 
 
 class LeaderLookups(Component):
