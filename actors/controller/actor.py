@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import get_args
@@ -16,7 +17,7 @@ from .. import messages as m
 from ..component import handles
 from ..lanes.alarm import Alarm
 from ..lanes.errors import LaneBusy, NotReached
-from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage, RefusedError, refuse
+from ..lanes.lane import Lane, LaneError, RefusedError, refuse
 from ..lanes.stream import Frame
 from ..messages.quorum import AppendEntries, Elapsed, InstallSnapshot, LeaderGone, Resign, Restarted, Told
 from ..metadata.image import MetadataImage
@@ -96,12 +97,13 @@ class ControllerShell(Shell):
         # Lanes on which other nodes' Controllers send messages as voters. One that only subscribes takes no such
         # messages.
         self._callers: dict[int, Lane] = {}
+        dial = partial(self.system.dial_host, target="controller")
         self.peers: PeerLanes = PeerLanes(
-            self.loop, self._dial, self._addresses, self._callers.get, self._on_told, self._broken
+            self.loop, dial, self._addresses, self._callers.get, self._on_told, self._broken
         )
         self.probe: Probe = Probe(
             self.loop,
-            self._has_ended,
+            partial(self.system.has_ended, target="controller"),
             self._addresses,
             led_by=lambda node: self.member.led_by(node),
             on_ended=lambda node, term: self._post(Restarted(term=term, voter=node)),
@@ -110,7 +112,7 @@ class ControllerShell(Shell):
         self._rounds = count()
         self.observer: Observer = Observer(
             self.loop,
-            self._dial,
+            dial,
             self._voter_addresses,
             lambda: self.member.image,
             lambda: self.member.applied,
@@ -192,14 +194,6 @@ class ControllerShell(Shell):
 
     def _new_id(self) -> str:
         return self.system.new_id().replace("-", "")
-
-    async def _dial(
-        self, host: str, port: int, *, on_message: OnMessage | None = None, on_closed: OnClosed | None = None
-    ) -> Lane:
-        return await self.system.dial_host(host, port, "controller", on_message=on_message, on_closed=on_closed)
-
-    async def _has_ended(self, host: str, port: int) -> bool:
-        return await self.system.has_ended(host, port, "controller")
 
     def _addresses(self, node: int) -> list[tuple[str, int]]:
         """Possible addresses of this node's cluster port: from ``cluster.voters``, the saved voters and its

@@ -46,12 +46,10 @@ class Observer(Component):
         # Each dial that takes too long doubles the timeout, so that slow voters are reached in the end.
         self._slow_dials = 0
         self._subscribed = False
-        self._origin = origin
         self._dial = dial
         self._addresses = addresses
-        self._image = image
-        self._applied = applied
         self._on_committed = on_committed
+        self._follow = partial(MetadataLane, loop, self._dial_next, image=image, applied=applied, origin=origin)
         self._lane: MetadataLane | None = None
         # The voters that this round of attempts has left.
         self._left: list[tuple[str, int]] = []
@@ -62,13 +60,8 @@ class Observer(Component):
         """Begin to follow a voter, or stop."""
         if wanted and self._lane is None:
             self._left = []
-            self._lane = MetadataLane(
-                self.loop,
-                self._dial_next,
-                image=self._image,
-                applied=self._applied,
+            self._lane = self._follow(
                 take=self._take,
-                origin=self._origin,
                 on_open=self._opened,
                 first_s=FIRST_RETRY_S,
                 longest_s=LAST_RETRY_S,

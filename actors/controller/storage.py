@@ -278,19 +278,18 @@ class VoterStorage:
 
     def _cut(self, write: SaveSnapshot) -> None:
         """Delete the entries and the older snapshots that this snapshot replaces."""
-        log = self.log
         if write.reset:
-            log.reset(write.snapshot.end)
+            self.log.reset(write.snapshot.end)
         else:
             try:
-                log.roll()
-                log.advance_high_watermark(write.start)
-                log.delete_before(write.start)
+                self.log.roll()
+                self.log.advance_high_watermark(write.start)
+                self.log.delete_before(write.start)
             except StorageError as error:
-                if not is_full(error) or log.failed is not None:
+                if not is_full(error) or self.log.failed is not None:
                     raise
-                _log_full(error)
-        log.apply_retention(self._now_ms())
+                log.warning("the metadata log stays longer than it should: %s", error)
+        self.log.apply_retention(self._now_ms())
         for end, term, path in self._snapshots():
             if (end, term) != (write.snapshot.end, write.snapshot.term):
                 self._files.unlink(str(path))
@@ -343,7 +342,3 @@ class VoterStorage:
             return self._files.read_file(str(path), BYTES_MAX)
         except OSError as error:
             raise StorageError(f"{path}: cannot be read: {error.strerror}", path) from error
-
-
-def _log_full(error: StorageError) -> None:
-    log.warning("the metadata log stays longer than it should: %s", error)

@@ -6,8 +6,6 @@ import logging
 from collections import deque
 from collections.abc import Callable
 
-import msgspec
-
 from ..lanes.lane import Lane
 from ..lanes.metadata_lane import pack_records
 from ..messages import Committed
@@ -74,17 +72,15 @@ class Subscribers:
         if self._early:
             self._answer_early()
 
-    def _message(self, commit: Commit) -> Committed:
+    def _message(self, commit: Commit, known_end: int = -1) -> Committed:
         return Committed(
             offset=commit.offset,
             next_offset=commit.next_offset,
             records=commit.records,
             snapshot=commit.snapshot,
             leader=self._leader,
+            known_end=known_end,
         )
-
-    def _answer_to(self, commit: Commit) -> Committed:
-        return msgspec.structs.replace(self._message(commit), known_end=self._end)
 
     def _tell(self, message: Committed) -> None:
         for lane in list(self._lanes):
@@ -156,7 +152,7 @@ class Subscribers:
         self._lanes[lane] = None
         recent = oldest <= from_offset <= self._end
         first, *more = self._since(from_offset) if recent else [Commit(0, self._image(), self._end, snapshot=True)]
-        lane.reply(request, self._fitted(lane, self._answer_to(first)))
+        lane.reply(request, self._fitted(lane, self._message(first, known_end=self._end)))
         for commit in more:
             lane.tell(self._fitted(lane, self._message(commit)))
 

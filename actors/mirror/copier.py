@@ -67,6 +67,7 @@ class Copier:
         self.bytes_per_s: float | None = None
         self._source, self._target = source, target
         self._mirror, self._node, self._created_ms, self._now_ms = mirror, node, created_ms, now_ms
+        self._own_purpose = f"mirror {mirror}"
         self._job = Job(asyncio.get_running_loop())
         self._now = self._job.loop.time
         # The partition that has waited longest for records comes first, because a broker fills its answer in order.
@@ -167,10 +168,6 @@ class Copier:
                     copy.found_tail(_records(data))
             except errors.KafkaError as error:
                 copy.target_failed(str(error), self._now())
-
-    @property
-    def _own_purpose(self) -> str:
-        return f"mirror {self._mirror}"
 
     async def _copy_records(self, copies: list[apis.PartitionCopy], purpose: str) -> list[apis.PartitionCopied]:
         return await copy_records(self._target, self._node, self._mirror, copies, timeout_s=APPEND_S, purpose=purpose)

@@ -71,7 +71,6 @@ from .inspections import Inspections
 from .machine import ACKS_ALL, Machine
 from .publisher import Publisher
 from .queries import Queries
-from .remote_search import RemoteSearches
 from .verification import Mailbox, Verification
 from .writer import Batch, Writer, as_kafka, checked
 
@@ -377,7 +376,8 @@ class LeaderService:
                 self.log,
                 self.machine,
                 self.upkeep,
-                RemoteSearches(self._system, self._run_dir, self._key, self.log),
+                self._run_dir,
+                self._key,
                 self.records_end,
                 obstacle=self.obstacle,
                 trimmed=self._trimmed,

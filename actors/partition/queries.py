@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 
 from logeion.log.log import Log
 from logeion.log.reading.lookup import search
@@ -12,15 +13,25 @@ from logeion.log.steps import Steps
 from logeion.wire import errors
 
 from ..component import Component, handles
-from ..lanes.lane import Lane
-from ..messages import PADDED_TO, EpochEndFound, FindEpochEnd, FindOffset, LogTrimmed, OffsetFound, TrimLog
+from ..lanes.lane import Lane, LaneError
+from ..messages import (
+    PADDED_TO,
+    EpochEndFound,
+    FindEpochEnd,
+    FindOffset,
+    LogTrimmed,
+    Message,
+    OffsetFound,
+    SearchRemote,
+    TrimLog,
+)
 from ..runtime.pacer import Line
 from ..runtime.system import System
+from ..storage.remote_view import RemoteReads, unanswered
 from ..storage.upkeep import Upkeep
 from .copies import padded_to
 from .effects import Ticket
 from .machine import Machine
-from .remote_search import RemoteSearches
 
 LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING = -1, -2, -3, -4, -5, -6
 # The most searches by time and trims that wait.
@@ -39,7 +50,8 @@ class Queries(Component):
         log: Log,
         machine: Machine,
         upkeep: Upkeep,
-        remote_searches: RemoteSearches,
+        run_dir: Path,
+        key: tuple[str, int],
         records_end: RecordsEnd,
         *,
         obstacle: Callable[[], str],
@@ -47,10 +59,14 @@ class Queries(Component):
         fail: Callable[[Ticket, errors.KafkaError | errors.StorageError], None],
     ) -> None:
         super().__init__(system.loop)
-        self._log, self._machine, self._upkeep, self._remote_searches = log, machine, upkeep, remote_searches
+        self._log, self._machine, self._upkeep = log, machine, upkeep
+        self._system, self._run_dir, self._key = system, run_dir, key
         self._obstacle, self._trimmed, self._fail = obstacle, trimmed, fail
         self._slow = Line(system.pacer, self.loop)
         self._records_end = records_end
+        # The searches that wait for Tiering. They share a lane, which closes after the last answer.
+        self._remote_searches = 0
+        self._reads: RemoteReads | None = None
 
     def close(self) -> None:
         """Give up the searches and trims that wait."""
@@ -114,7 +130,7 @@ class Queries(Component):
     def _slow_line(self, epoch: int) -> Line:
         """The line for searches and trims, if it has room. One request may ask every leader of the process for one."""
         self._check(epoch)
-        if self._slow.jobs + self._remote_searches.waiting >= SLOW_JOBS_MAX:
+        if self._slow.jobs + self._remote_searches >= SLOW_JOBS_MAX:
             raise errors.RequestTimedOutError(
                 f"{SLOW_JOBS_MAX} searches and trims wait at this partition; ask again later"
             )
@@ -144,9 +160,41 @@ class Queries(Component):
         offset, timestamp, epoch = found or (-1, -1, -1)
         local = OffsetFound(offset=offset, timestamp=timestamp, leader_epoch=epoch)
         if self._log.start_offset < self._log.local_start:
-            self._remote_searches.add(message, local, partial(self._searched, lane, request, message, whole))
+            self._search_remote(message, local, partial(self._searched, lane, request, message, whole))
         else:
             self._searched(lane, request, message, whole, local)
+
+    def _search_remote(
+        self, wish: FindOffset, local: OffsetFound, done: Callable[[OffsetFound | errors.KafkaError], None]
+    ) -> None:
+        """Give ``done`` the result for both tiers.
+
+        The ``local`` search has just ended, so the segments that left the disk during it are searched here.
+        """
+        reads = self._reads = self._reads or RemoteReads(self._system, self._run_dir)
+
+        def on_reply(reply: Message | LaneError) -> None:
+            self._remote_searches -= 1
+            if not self._remote_searches:
+                self._reads = None
+                reads.close()
+            if isinstance(reply, OffsetFound):
+                done(reply if reply.offset >= 0 else local)
+            else:
+                done(unanswered(reply))
+
+        newest = wish.timestamp == NEWEST
+        question = SearchRemote(
+            topic_id=self._key[0],
+            partition=self._key[1],
+            epoch=wish.epoch,
+            start=self._log.start_offset,
+            end=self._log.local_start,
+            timestamp=max(local.timestamp, 0) if newest else wish.timestamp,
+            newest=newest,
+        )
+        self._remote_searches += 1
+        reads.call(question, on_reply)
 
     def _searched(
         self, lane: Lane, request: int, message: FindOffset, whole: bool, found: OffsetFound | errors.KafkaError

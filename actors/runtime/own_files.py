@@ -22,11 +22,6 @@ class OwnFiles(LargeFiles):
         self._open: dict[int, None] = {}
         self._released = False
 
-    @property
-    def open_now(self) -> int:
-        """How many descriptors are open."""
-        return len(self._open)
-
     def open(self, path: str, flags: int, mode: int = 0o644) -> int:
         self._check()
         fd = super().open(path, flags, mode)

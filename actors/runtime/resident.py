@@ -155,14 +155,10 @@ class Resident:
                 self.loop.process.call_soon(self._detach)
                 self._on_end(self, status)
 
-            self.system.take_away(self._shell.abandon if self._shell is not None else _at_once, gone)
+            self.system.take_away(self._shell.abandon if self._shell is not None else lambda done: done(), gone)
 
     def _detach(self) -> None:
         self.loop.scope.detach()
         if (shell := self._shell) is not None:
             self._shell = None
             shell.detach()
-
-
-def _at_once(done: Callable[[], None]) -> None:
-    done()

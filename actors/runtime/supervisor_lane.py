@@ -22,7 +22,7 @@ from logeion.host import same_user
 from ..lanes.handover import bind_path
 from ..lanes.kept_lane import KeptLane
 from ..lanes.lane import Lane, dial, measure, pack, socket_path, unpack
-from ..lanes.stream import Frame, FrameError
+from ..lanes.stream import FrameError
 from ..messages import AnyMessage, Hello, ListActors, Message
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -76,12 +76,12 @@ class Listener:
             connection.close()
 
 
-class NodeEnd:
+class NodeEnd(Listener):
     """The Supervisor's end. ``descriptors`` are to be watched; ``receive`` whenever one is readable, or might be."""
 
     def __init__(self, run_dir: Path, hello: Hello) -> None:
+        super().__init__(socket_path(run_dir, NAME))
         self._hello = hello
-        self._listener = Listener(socket_path(run_dir, NAME))
         self._lane: socket.socket | None = None
         self._greeted = False
         self._in = b""
@@ -90,12 +90,7 @@ class NodeEnd:
     @property
     def descriptors(self) -> list[int]:
         """The descriptors of the listener and of the lane, if a lane is open."""
-        return self._listener.descriptors + ([] if self._lane is None else [self._lane.fileno()])
-
-    @property
-    def stuck(self) -> bool:
-        """Whether ``receive`` is to be tried again in a moment."""
-        return self._listener.stuck
+        return super().descriptors + ([] if self._lane is None else [self._lane.fileno()])
 
     @property
     def unsent(self) -> bool:
@@ -134,7 +129,7 @@ class NodeEnd:
             self._out += part
 
     def _accept(self) -> bool:
-        lane = self._listener.accept()
+        lane = self.accept()
         if lane is None:
             return False
         # There is only one Node, so an earlier lane belongs to a Node that is gone.
@@ -193,7 +188,7 @@ class NodeEnd:
         self._out.clear()
 
 
-class Life:
+class Life(Listener):
     """Where the Supervisor gives the command a sign of life: every byte that comes is sent back.
 
     This socket is separate from Node's lane, so that a hung Node does not make the Supervisor look hung. A connection
@@ -201,22 +196,17 @@ class Life:
     """
 
     def __init__(self, run_dir: Path) -> None:
-        self._listener = Listener(socket_path(run_dir, LIFE))
+        super().__init__(socket_path(run_dir, LIFE))
         self._asking: list[socket.socket] = []
 
     @property
     def descriptors(self) -> list[int]:
         """The descriptors of the listener and of the connections."""
-        return self._listener.descriptors + [asker.fileno() for asker in self._asking]
-
-    @property
-    def stuck(self) -> bool:
-        """Whether ``answer`` is to be tried again in a moment."""
-        return self._listener.stuck
+        return super().descriptors + [asker.fileno() for asker in self._asking]
 
     def answer(self) -> None:
         """Echo the bytes that have come. There is one command, so only the newest connections are kept."""
-        if (new := self._listener.accept()) is not None:
+        if (new := self.accept()) is not None:
             self._asking.append(new)
         for asking in list(self._asking):
             try:
@@ -261,8 +251,8 @@ class SupervisorEnd:
                 self._loop,
                 partial(dial, self._loop, self._path),
                 on_open=self._on_open,
-                on_message=self._on_message,
-                on_closed=self._on_closed,
+                on_message=lambda lane, request, message, frame: self._heard(message),
+                on_closed=lambda lane, reason: log.warning("the lane to the supervisor is closed: %s", reason),
             )
 
     def _on_open(self, lane: Lane) -> None:
@@ -271,9 +261,3 @@ class SupervisorEnd:
         self._met = True
         while self._unsaid:
             lane.tell(self._unsaid.popleft())
-
-    def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
-        self._heard(message)
-
-    def _on_closed(self, lane: Lane, reason: str) -> None:
-        log.warning("the lane to the supervisor is closed: %s", reason)

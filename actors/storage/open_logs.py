@@ -28,12 +28,6 @@ class OpenLogs:
         self.closing_many: bool = False
         self._open: OrderedDict[Idle, None] = OrderedDict()
 
-    def __len__(self) -> int:
-        return len(self._open)
-
-    def __contains__(self, log: Idle) -> bool:
-        return log in self._open
-
     def opened(self, log: Idle) -> None:
         """This log has opened its files, for the first time or again."""
         self._open[log] = None

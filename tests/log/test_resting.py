@@ -30,14 +30,14 @@ def test_a_log_rests_once_it_is_idle_and_wakes_by_itself(tmp_path: Path) -> None
     assert not log.rest()  # a record waits for a sync
     log.sync()
     assert not log.rest()
-    assert log.rest() and not files.open_now
+    assert log.rest() and not files._open
     assert records_of(log) == {0: b"a"}  # readers need no lock
     woken: list[str] = []
     log.lock.on_wake = lambda: woken.append("orders-0")
     append(log, b"b")
     assert woken == ["orders-0"] and records_of(log) == {0: b"a", 1: b"b"}
     log.close()
-    assert not files.open_now
+    assert not files._open
 
 
 def test_a_log_that_another_process_has_led_meanwhile_is_not_written_to(tmp_path: Path) -> None:
@@ -77,13 +77,13 @@ def test_only_so_many_logs_are_open_and_those_in_use_stay(tmp_path: Path) -> Non
         log.lock.on_wake = partial(open_logs.opened, log)
         log.lock.on_wake()
         append(logs[0], b"busy")
-    assert len(open_logs) <= 4 and not logs[0].resting
-    assert [log for log in logs if not log.resting and log not in open_logs] == []
+    assert len(open_logs._open) <= 4 and not logs[0].resting
+    assert [log for log in logs if not log.resting and log not in open_logs._open] == []
     for log in logs:
         log.lock.on_wake = None
         open_logs.closed(log)
         log.close()
-    assert not files.open_now and not len(open_logs)
+    assert not files._open and not open_logs._open
 
 
 def test_a_log_that_cannot_wake_to_be_cut_is_not_given_up(tmp_path: Path) -> None:
@@ -112,7 +112,7 @@ def test_what_is_left_of_an_ended_actor_touches_no_file_of_another_one(tmp_path:
     log.roll()
     walk = log.segments[0].walk(0)  # a compaction that is under way
     next(walk)
-    before = ended.open_now
+    before = len(ended._open)
     ended.release()
     theirs = [neighbour.open(str(tmp_path / "theirs"), os.O_RDWR | os.O_CREAT) for _ in range(before)]
     walk.close()  # as Python does when it throws the generator away
@@ -143,7 +143,7 @@ def test_a_search_that_stops_within_a_sealed_segment_leaves_no_file_open(tmp_pat
         append(log, value)
     log.roll()
     log.sync()
-    before = files.open_now
+    before = len(files._open)
     assert log.position_of(1)[0] == 0
-    assert files.open_now == before
+    assert len(files._open) == before
     log.close()
