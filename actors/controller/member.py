@@ -375,6 +375,10 @@ class Member:
                 quorum = described(raft, self.image.brokers, self._machine.followed, now)
                 acts.answers += [Answer(read.ask.ticket, quorum) for read in self._reads]
                 self._reads.clear()
+            # A slow leader may lead on without a lease, and its reads must not pile up.
+            while self._reads and now >= self._reads[0].until:
+                refusal = m.Refused(code=NotControllerError.code, reason="most voters answer their leader too slowly")
+                acts.answers.append(Answer(self._reads.pop(0).ask.ticket, refusal))
             return
         if not self._relayed and not self._waiting:
             return

@@ -325,6 +325,16 @@ def test_who_leads_is_told_only_under_a_lease(net: Net) -> None:
         assert refused(net.answers[late]) == 41
 
 
+def test_a_leader_whose_round_trips_outlast_the_lease_refuses_its_reads_in_the_end(net: Net) -> None:
+    leader = net.lead()
+    net.members[leader].raft.settings = RaftSettings(lease_s=0.0)
+    [read] = net.ask(leader, m.DescribeQuorum())
+    net.pass_time(4.0)
+    assert read not in net.answers
+    net.pass_time(2.0)
+    assert net.members[leader].decides and refused(net.answers[read]) == 41
+
+
 def test_an_observer_learns_in_order_and_never_goes_back(net: Net) -> None:
     observer = net.members[9] = net.member(9)
     topic_ids = [m.Committed(offset=at, next_offset=at + 1, records=[record(at)], leader=2) for at in range(4)]
