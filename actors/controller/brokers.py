@@ -8,6 +8,7 @@ that leaves is taken out of the ISRs *before* the record that says it is gone, a
 from __future__ import annotations
 
 from collections.abc import Collection
+from functools import cache
 from typing import Literal
 
 from logeion.wire.errors import BrokerIdNotRegisteredError
@@ -15,7 +16,6 @@ from logeion.wire.errors import BrokerIdNotRegisteredError
 from ..messages import RegisterNode, ReplicasDown
 from ..metadata.image import BrokerChanged, BrokerRegistered, MetadataImage, MetadataRecord, PartitionChanged
 from . import elections
-from .elections import RulesByTopic
 
 # What a new incarnation finds of its predecessor's logs: all of them, all but what was not synced, nothing.
 Found = Literal["whole", "unsynced", "empty"]
@@ -37,22 +37,21 @@ def found_by(known: BrokerRegistered | None, request: RegisterNode) -> Found:
 
 def left(image: MetadataImage, nodes: Collection[int], found: Found | None = None) -> list[PartitionChanged]:
     """Take these nodes out of all ISRs and leaderships. With ``found``, the nodes have started again."""
-    rules = RulesByTopic(image)
+    rules = elections.rules_by_topic(image)
     changed: dict[tuple[str, int], PartitionChanged | None] = {}
-    synced: dict[str, bool] = {}
+    # Whether a topic's records are acknowledged only after they are synced.
+    synced = cache(lambda topic_id: image.topic_config(image.topics[topic_id].name, "logeion.flush") == "ack")
     for node in nodes:
         for state in image.partitions_of(node):
             key = (state.topic_id, state.partition)
             if key in changed:
                 continue
-            lost = found == "empty"
-            if found == "unsynced":
-                lost = not _always_synced(image, state.topic_id, synced)
+            lost = found == "empty" or (found == "unsynced" and not synced(state.topic_id))
             if lost or node in state.isr or node == state.leader or (found and state.elr):
                 changed[key] = elections.change(
                     image,
                     state,
-                    rules.of(state),
+                    rules(state.topic_id),
                     isr=[member for member in state.isr if member not in nodes],
                     barred=nodes,
                     lost=nodes if lost else (),
@@ -60,13 +59,6 @@ def left(image: MetadataImage, nodes: Collection[int], found: Found | None = Non
                     restarted=nodes if found else (),
                 )
     return [after for after in changed.values() if after is not None]
-
-
-def _always_synced(image: MetadataImage, topic_id: str, known: dict[str, bool]) -> bool:
-    """Whether this topic's records are acknowledged only after they are synced."""
-    if topic_id not in known:
-        known[topic_id] = image.topic_config(image.topics[topic_id].name, "logeion.flush") == "ack"
-    return known[topic_id]
 
 
 def fenced(image: MetadataImage, nodes: Collection[int]) -> list[MetadataRecord]:
@@ -101,9 +93,9 @@ def unregistered(image: MetadataImage, node: int) -> list[MetadataRecord]:
 
 def returned(image: MetadataImage, node: int) -> list[PartitionChanged]:
     """Elect leaders for this node's partitions that have none. The image already says that the node may lead again."""
-    rules = RulesByTopic(image)
+    rules = elections.rules_by_topic(image)
     changes = (
-        elections.change(image, state, rules.of(state))
+        elections.change(image, state, rules(state.topic_id))
         for state in image.partitions_of(node)
         if state.leader == elections.NOBODY
     )
@@ -115,7 +107,7 @@ def handed_over(image: MetadataImage, nodes: Collection[int]) -> list[PartitionC
 
     The image already says that the nodes are shutting down. Where several of them are a whole ISR, it becomes the ELR.
     """
-    rules = RulesByTopic(image)
+    rules = elections.rules_by_topic(image)
     states = {
         (state.topic_id, state.partition): state
         for node in nodes
@@ -125,7 +117,7 @@ def handed_over(image: MetadataImage, nodes: Collection[int]) -> list[PartitionC
     changes = []
     for state in states.values():
         whole = len(state.isr) > 1 and all(member in nodes for member in state.isr)
-        changes.append(elections.change(image, state, rules.of(state), isr=[] if whole else None))
+        changes.append(elections.change(image, state, rules(state.topic_id), isr=[] if whole else None))
     return [after for after in changes if after is not None]
 
 
@@ -169,12 +161,12 @@ def down(image: MetadataImage, request: ReplicasDown) -> list[PartitionChanged]:
 
 def reported(image: MetadataImage, request: ReplicasDown) -> list[PartitionChanged]:
     """Note how far these logs reach, and elect where that decides. A log does not change while no replica leads."""
-    rules = RulesByTopic(image)
+    rules = elections.rules_by_topic(image)
     changes = []
     for report in request.logs:
         state = image.partition(report.topic_id, report.partition)
         if state is None or (report.leader_epoch, report.broker_epoch) != (state.leader_epoch, request.broker_epoch):
             continue
         if state.compares and not state.has_reported(request.node):
-            changes.append(elections.change(image, state, rules.of(state), reported=[report.log]))
+            changes.append(elections.change(image, state, rules(state.topic_id), reported=[report.log]))
     return [after for after in changes if after is not None]

@@ -9,7 +9,8 @@ other replica is left, and only if it is alive. A member whose node has started 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import cache
 from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
@@ -36,19 +37,9 @@ def rules_of(image: MetadataImage, topic_id: str) -> Rules:
     return Rules(image.min_isr(name), image.unclean_election(name))
 
 
-class RulesByTopic:
+def rules_by_topic(image: MetadataImage) -> Callable[[str], Rules]:
     """``rules_of`` for many partitions in a row: each topic is looked up once."""
-
-    def __init__(self, image: MetadataImage) -> None:
-        self._image = image
-        self._found: dict[str, Rules] = {}
-
-    def of(self, state: PartitionChanged) -> Rules:
-        """The rules of this partition."""
-        rules = self._found.get(state.topic_id)
-        if rules is None:
-            rules = self._found[state.topic_id] = rules_of(self._image, state.topic_id)
-        return rules
+    return cache(lambda topic_id: rules_of(image, topic_id))
 
 
 class Assignment(NamedTuple):

@@ -1,8 +1,7 @@
 """What the controller decides: a state machine without I/O, clock or randomness.
 
 ``handle(request)`` returns records and an answer; the records are applied to ``image`` at once, so that the next
-request sees them, and the answer may go out only once they are committed. ``replay`` applies what is committed
-already: at a start, or at a voter that follows.
+request sees them, and the answer may go out only once they are committed.
 """
 
 from __future__ import annotations
@@ -128,11 +127,6 @@ class ControllerMachine:
         self.followed: dict[int, tuple[int, float]] = {}
         # Until when new topics wait for nodes that have never registered.
         self._early_until: float | None = None
-
-    def replay(self, offset: int, record: MetadataRecord) -> None:
-        """Apply one committed record; the records come in log order."""
-        self.image.apply(record)
-        self.next_offset = offset + 1
 
     def found(self, cluster_id: str) -> list[MetadataRecord]:
         """A new leader's first records: those of a new cluster, or else the next part of the log's history."""

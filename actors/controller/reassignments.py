@@ -22,7 +22,7 @@ from logeion.wire.errors import (
 from ..messages import PartitionToReassign
 from ..metadata.image import MetadataImage, PartitionChanged
 from . import elections
-from .elections import Assignment, Rules, RulesByTopic
+from .elections import Assignment, Rules
 from .topics import check_not_cordoned
 
 
@@ -125,10 +125,10 @@ def elect(image: MetadataImage, state: PartitionChanged, *, unclean: bool) -> Pa
 
 def imbalanced(image: MetadataImage) -> Iterator[PartitionChanged]:
     """The partitions whose preferred replica could lead but does not, changed so that it leads."""
-    rules = RulesByTopic(image)
+    rules = elections.rules_by_topic(image)
     for state in image.partitions():
         preferred = state.replicas[0]
         if state.leader != preferred and preferred in state.isr and image.eligible(preferred):
-            after = elections.change(image, state, rules.of(state), preferred=True)
+            after = elections.change(image, state, rules(state.topic_id), preferred=True)
             if after is not None:
                 yield after

@@ -402,8 +402,7 @@ def test_a_single_node_s_log_of_before_goes_on() -> None:
         partition_record("1" * 32, 0, [1], leader_epoch=4, partition_epoch=4),
     ]
     machine = ControllerMachine(Defaults(), lambda: "f" * 32, MetadataImage())
-    for offset, record in enumerate(old):
-        machine.replay(offset, record)
+    machine.reset(machine.image.restored(old), len(old))
     assert machine.found("other") == [] and machine.image.metadata_version == 1
     machine.lead(0.0)
     request = m.RegisterNode(

@@ -381,8 +381,7 @@ def test_a_replayed_machine_goes_on_where_the_other_ended(cluster: Cluster) -> N
     cluster.change(m.DeleteTopics(names=["gone"]))
     cluster.ask(m.AllocateProducerIds(node=1))
     replayed = ControllerMachine(Defaults(), lambda: "9" * 32, MetadataImage())
-    for offset, record in enumerate(cluster.log):
-        replayed.replay(offset, record)
+    replayed.reset(replayed.image.restored(cluster.log), len(cluster.log))
     assert replayed.image.records() == cluster.image.records()
     assert replayed.next_offset == cluster.machine.next_offset
     assert replayed.found("other") == []
