@@ -9,12 +9,12 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.controller import elections
 from logeion.actors.controller.entries import pack_records, unpack_records
-from logeion.actors.coordinator.step import settings_for
 from logeion.actors.gateway.admin.config_rows import client_metrics_rows, group_rows, logger_rows, topic_rows
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node.machine import throttles
 from logeion.actors.settings import log_levels
 from logeion.actors.settings.config import GroupsSection
+from logeion.actors.settings.group_settings import settings_for
 from logeion.actors.settings.resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, TABLES, TOPIC
 from logeion.log.config import LogConfig
 from tests.actors.controller.controller_world import World
