@@ -91,7 +91,7 @@ class Upkeep:
     def rest(self) -> bool:
         """Close the log's files and stop its timers. Returns False if the log is in use; see ``Log.rest``."""
         if self.compaction.busy or self._retaining is not None or not self._log.rest():
-            if self._log.links.spent:
+            if self._log.links.spent or (self._log.unsynced and self._log.failed is None):
                 self._syncer.background()
             return False
         self._stop_timers()

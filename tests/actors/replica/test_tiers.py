@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest import mock
 
 import pytest
 
@@ -11,6 +12,7 @@ from logeion.actors.lanes.lane import Lane, socket_path
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.partition.leader import LeaderService
 from logeion.actors.storage import leader_state, upkeep
+from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.restart.tier import snapshot_at
 from tests.actors.replica.replica_world import World, batch, running
 from tests.harness.async_polling import until
@@ -115,6 +117,16 @@ async def test_a_quiet_segment_is_closed_for_its_upload_and_the_log_can_rest(wor
     assert await offsets(world) == [0, 10, 9, -1]
     await world.lane.request(m.TrimLog(epoch=1, offset=10), timeout_s=20)
     assert await offsets(world) == [10, 10, -1, -1] and published(world) == (10, -1)
+
+
+@running
+async def test_a_log_can_rest_though_it_has_rolled_during_another_sync(world: World) -> None:
+    world.configs |= {"logeion.remote.copy.max.lag.ms": "50"}
+    with mock.patch.object(LogSyncer, "background"):  # it does nothing while a sync runs
+        leader, tiering = await filled(world)
+        await world.append(batch(VALUE))
+        await until(lambda: tiering.local.segments[-1].end == 11)
+    await asyncio.wait_for(until(leader.rest), 20)
 
 
 @running
