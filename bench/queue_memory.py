@@ -25,11 +25,13 @@ MORE_MIB = 10
 ROWS, THREADS = 10, 4
 
 
-def use_queue(client: logeion.Client, producer: logeion.Producer, name: str, *, safe: bool) -> None:
+def use_queue(client: logeion.Client, producer: logeion.Producer, name: str, *, safe: bool, delete: bool) -> None:
     client.admin.create_topic(name, partitions=1)
     producer.send(name, b"job").result()
     with client.queue(name, group=name, safe=safe) as queue:
         queue.run(lambda job: queue.stop())
+    if delete:
+        client.admin.delete_queue(name)
     client.admin.delete_topic(name)
 
 
@@ -43,6 +45,7 @@ def main() -> None:
     parser.add_argument("--queues", type=int, default=2_000)
     parser.add_argument("--idle-ms", type=int, default=5_000, help="groups.idle_exit_ms; much shorter than the run")
     parser.add_argument("--safe", action="store_true", help="each queue also leaves its topic for dead letters")
+    parser.add_argument("--delete", action="store_true", help="delete each queue too, and not only its topic")
     options = parser.parse_args()
     os.environ["LOGEION_GROUPS__IDLE_EXIT_MS"] = str(options.idle_ms)
     totals = []
@@ -52,7 +55,8 @@ def main() -> None:
         logeion.connect(peer.bootstrap) as client,
         ThreadPoolExecutor(THREADS) as threads,
     ):
-        use, began = partial(use_queue, client, client.producer(), safe=options.safe), time.monotonic()
+        use = partial(use_queue, client, client.producer(), safe=options.safe, delete=options.delete)
+        began = time.monotonic()
         for row in range(ROWS):
             first, end = (options.queues * part // ROWS for part in (row, row + 1))
             list(threads.map(use, (f"queue-{number}" for number in range(first, end))))
