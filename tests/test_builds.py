@@ -17,8 +17,8 @@ from click.testing import CliRunner
 
 from logeion import builds
 from logeion.builds import cache, compiler, tools
+from logeion.cli.main import cli
 from logeion.cli.node import doctor
-from logeion.cli.node.compile import compile as compile_command
 from logeion.launcher import Launcher
 from tests.harness import type_errors
 from tests.harness.broker import running_broker
@@ -174,22 +174,22 @@ class TestTheCommand:
 
     def test_names_a_missing_compiler(self, monkeypatch):
         monkeypatch.setenv("CC", "no-such-cc")
-        result = CliRunner().invoke(compile_command)
+        result = CliRunner().invoke(cli, ["compile"])
         assert result.exit_code == 1 and "cannot compile: there is no " in result.output
 
     def test_names_a_folder_that_it_cannot_write_before_it_begins(self, monkeypatch):
         monkeypatch.setattr(compiler, "obstacle", str)
         monkeypatch.setattr(os, "access", lambda path, mode: False)
-        assert f"{builds.PACKAGE} cannot be written" in CliRunner().invoke(compile_command).output
+        assert f"{builds.PACKAGE} cannot be written" in CliRunner().invoke(cli, ["compile"]).output
 
     @pytest.mark.second_tier
     def test_compiles_once_whatever_the_variable_says(self, tmp_path, monkeypatch):
         require_tool("cc", "apt-get install gcc")
         monkeypatch.setenv(builds.VARIABLE, "plain")
-        said = CliRunner().invoke(compile_command).output
+        said = CliRunner().invoke(cli, ["compile"]).output
         assert "restart running nodes" in said and "while LOGEION_BUILD=plain is set" in said
         assert loaded(tmp_path) == COMPILED
-        assert "compiled already" in CliRunner().invoke(compile_command).output
+        assert "compiled already" in CliRunner().invoke(cli, ["compile"]).output
 
 
 class TestTheCache:
