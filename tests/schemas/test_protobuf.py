@@ -99,7 +99,7 @@ def test_the_package_must_stay_and_imported_messages_are_compared_too() -> None:
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(1), pytest.param(range(1, 36), marks=pytest.mark.second_tier)], ids=["seeds", "seeds-more"]
+    "seeds", [range(1), pytest.param(range(1, 36), marks=pytest.mark.release)], ids=["seeds", "seeds-more"]
 )
 def test_the_printed_text_compiles_to_the_same_descriptor(seeds: range) -> None:
     for seed in seeds:

@@ -12,7 +12,7 @@ from tests.sim.cluster_world import MOVING, Report, chunks, run_chunk, run_seed,
 SEEDS = 128
 # One class has all faults of voters, and a few of its seeds may draw one of these only once.
 MORE_OF_VOTERS = 32
-# Some faults come in bursts, from few seeds. Further seeds run until each fault has come often enough.
+# Some faults come in bursts, from few seeds. The release check runs further seeds until each has come often enough.
 FURTHER_MAX = 512
 # What it takes more than a fault to come to.
 RARE = ("cut_accepted", "stranded_leader", "betrayed_leader")
@@ -21,11 +21,12 @@ FAULTS = 71
 
 @pytest.mark.second_tier
 @pytest.mark.timeout(600)
-def test_no_seed_breaks_an_invariant() -> None:
+@pytest.mark.parametrize("further", [0, pytest.param(FURTHER_MAX, marks=pytest.mark.release)])
+def test_no_seed_breaks_an_invariant(further: int) -> None:
     total = Report(0, 0)
     usual = [*chunks(0, SEEDS), *chunks(SEEDS + 3, MORE_OF_VOTERS, MOVING)]
     with multiprocessing.get_context("fork").Pool(2) as pool:
-        for done, part in enumerate(pool.imap(run_chunk, usual + chunks(SEEDS, FURTHER_MAX)), 1):
+        for done, part in enumerate(pool.imap(run_chunk, usual + chunks(SEEDS, further)), 1):
             assert part.failed == []
             total.acks += part.acks
             total.group_acks += part.group_acks
@@ -36,7 +37,8 @@ def test_no_seed_breaks_an_invariant() -> None:
                 break
     # Seeds in which nothing happens prove nothing.
     assert total.acks > 20 * SEEDS and total.elections > SEEDS and total.group_acks > SEEDS // 4
-    assert len(often) == FAULTS and min(often.values()) > 2, often
+    if further:
+        assert len(often) == FAULTS and min(often.values()) > 2, often
 
 
 def test_one_seed_is_one_history() -> None:
