@@ -15,9 +15,9 @@ class Backoff:
     __slots__ = ("failures", "first_s", "growth", "longest_s")
 
     def __init__(self, first_s: float, longest_s: float, growth: float = 2.0) -> None:
-        self.first_s = first_s
-        self.longest_s = longest_s
-        self.growth = growth
+        self.first_s: float = first_s
+        self.longest_s: float = longest_s
+        self.growth: float = growth
         self.failures: int = 0
 
     def next(self) -> float:

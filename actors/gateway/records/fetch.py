@@ -114,7 +114,7 @@ class FetchCall(WaitingFetch):
         self.visit: Visit = visit
         self.began: float = began
         wait_ms = request.max_wait_ms if request.max_wait_ms > 0 else 0
-        self.deadline_ms = int(self.began * 1000) + (wait_ms if wait_ms < LONGEST_MS else LONGEST_MS)
+        self.deadline_ms: int = int(self.began * 1000) + (wait_ms if wait_ms < LONGEST_MS else LONGEST_MS)
         self.by_id: bool = exchange.header.api_version >= IDS_SINCE
         # The client's rack, if followers may serve it.
         self.rack: str = request.rack_id if partitions.follower_reads.on else ""
