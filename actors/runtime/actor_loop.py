@@ -184,7 +184,13 @@ class ActorLoop(asyncio.AbstractEventLoop):
             if not done.done():
                 done.set_result(None)
 
-        task.add_done_callback(lambda _: self.enter(wake))
+        def finished(task: asyncio.Task[Any]) -> None:
+            # The actor may give up or end before it reads the error. asyncio would end the whole process for that.
+            if not task.cancelled():
+                task.exception()
+            self.enter(wake)
+
+        task.add_done_callback(finished)
         try:
             await done
         finally:

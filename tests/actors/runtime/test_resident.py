@@ -122,6 +122,46 @@ async def test_what_an_actor_raises_ends_it_alone(house: House) -> None:
 
 
 @pytest.mark.anyio
+@pytest.mark.parametrize("how", ["cancels", "crashes", "crashes while paused"])
+async def test_a_refused_connection_that_its_actor_has_given_up_does_not_end_the_worker(house: House, how: str) -> None:
+    # A worker ends at anything that reaches this handler.
+    reported: list[dict[str, Any]] = []
+    house.loop.set_exception_handler(lambda loop, context: reported.append(context))
+    refused: list[OSError] = []
+
+    async def connect(resident: Resident, address: tuple[str, int]) -> None:
+        with socket.socket() as sock:
+            sock.setblocking(False)
+            try:
+                await resident.loop.sock_connect(sock, address)
+            except ConnectionRefusedError as error:
+                refused.append(error)
+
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        closed_at = closed.getsockname()
+    # The actor gives up in each turn of the loop, from the call until after the refusal.
+    for turns in range(1, 16):
+        resident = house.start(f"dialling{turns}", Quiet)
+        await house.until(lambda resident=resident: resident.serves)
+        task = resident.shell.spawn(connect(resident, closed_at))
+        await asyncio.sleep(0)
+        if how == "crashes while paused":
+            resident.loop.pause()
+        for _ in range(turns - 1):
+            await asyncio.sleep(0)
+        if how == "cancels":
+            task.cancel()
+            await house.until(task.done)
+        resident.crash()
+    await house.until(lambda: len(house.ended) == 15)
+    del resident, task
+    gc.collect()
+    assert reported == [] and {status for _, status in house.ended} == {KILLED}
+    assert bool(refused) == (how != "crashes while paused")
+
+
+@pytest.mark.anyio
 async def test_files_stay_open_until_the_last_thread_has_returned(
     house: House, monkeypatch: pytest.MonkeyPatch
 ) -> None:
