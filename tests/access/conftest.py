@@ -16,4 +16,4 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
     (folder / "node.toml").write_text("[acls]\nenabled = true\nallow_if_no_acl = true\n")
     with running_broker(folder, "--config", str(folder / "node.toml")) as broker:
         yield broker
-        assert "Traceback" not in broker.log.read_text(), broker.tail()
+        broker.must_have_no_traceback()

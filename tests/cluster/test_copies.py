@@ -34,7 +34,7 @@ FAR = 50_000_000_000
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
     with running_broker(tmp_path_factory.mktemp("copies")) as running:
         yield running
-        assert "Traceback" not in running.log.read_text(), running.tail()
+        running.must_have_no_traceback()
 
 
 @pytest.fixture

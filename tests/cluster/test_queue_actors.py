@@ -46,7 +46,7 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         with first.member("a") as member:
             member.take()
         yield cluster
-        assert "Traceback" not in cluster.log.read_text()
+        cluster.must_have_no_traceback()
 
 
 @pytest.fixture
@@ -298,6 +298,8 @@ def test_offsets_that_an_unclean_election_uses_again_are_delivered(cluster: Clus
         # The answer to the replica's last fetch has the records. A resumed replica could still append them.
         cluster.kill(replica)
         until(lambda: (seen := cluster.partition(topic.key, new)) and seen.leader == new, READY_S, "a new leader")
+        # The gateway may know this before Node does. Until then the next replica would fetch from the old leader.
+        cluster.actor("partition", node=new, name=topic.key)
     finally:
         cluster.resume_all()
     cluster.wait_healthy()

@@ -37,7 +37,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
     (folder / "node.toml").write_text("[acls]\nenabled = true\nallow_if_no_acl = true\n")
     with running_broker(folder, "--config", str(folder / "node.toml")) as running:
         yield running
-        assert "Traceback" not in running.log.read_text(), running.tail()
+        running.must_have_no_traceback()
 
 
 @pytest.fixture

@@ -51,6 +51,16 @@ class Command(Launcher):
         assert self.process.poll() is None, f"the command ended with {self.process.returncode}:\n{self.tail()}"
         assert ready, f"not ready within {seconds} s:\n{self.tail()}"
 
+    def must_have_no_traceback(self) -> None:
+        """Fails if the log has a traceback. The message begins with the exception, and has the lines before it."""
+        before, found, after = self.log.read_text(errors="replace").partition("Traceback")
+        if found:
+            lines = (found + after).splitlines()
+            end = next((at for at, line in enumerate(lines) if at and not line.startswith(" ")), len(lines) - 1)
+            shown = [line[-300:] for line in (*before.splitlines()[-20:], *lines[: end + 40])]
+            where = next((line.strip() for line in reversed(lines[:end]) if line.startswith("  File ")), "")
+            raise AssertionError("\n".join([f"{lines[end]} ({where}) is in {self.log}:", *shown]))
+
     @property
     def pid(self) -> int:
         """The command's."""

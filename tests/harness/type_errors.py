@@ -42,7 +42,9 @@ class Logs:
 
     def check(self) -> None:
         found = self.news()
-        assert not found, f"{len(found)} TypeErrors or the like in the logs of nodes, the first in {found[0]}"
+        if found:
+            first = found[0].splitlines()[-1]
+            raise AssertionError(f"{len(found)} TypeErrors or the like in the logs of nodes: {first}\nin {found[0]}")
 
 
 @contextlib.contextmanager

@@ -47,7 +47,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> secured.Secrets:
 def broker(files: secured.Secrets) -> Iterator[Broker]:
     with secured.secured_broker(files, '[acls]\nenabled = true\nsuper_users = ["User:ANONYMOUS"]\n') as broker:
         yield broker
-        assert "Traceback" not in broker.log.read_text(), broker.tail()
+        broker.must_have_no_traceback()
 
 
 @pytest.fixture(scope="module")
