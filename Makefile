@@ -268,7 +268,7 @@ figures: install ## write the tables and the plot of the documents from bench/re
 	$(PY) -m bench.figures
 
 .PHONY: bench
-bench: tools compile ## measure the published tables beside Kafka (40 minutes, needs Go; STEPS="start failover" for some)
+bench: tools compile ## measure the published tables beside Kafka (about an hour, needs Go; STEPS="start failover" for some)
 	$(PY) -m bench $(STEPS)
 
 .PHONY: bench-limits

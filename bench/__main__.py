@@ -5,12 +5,13 @@ Each step saves its own result, and a failure does not keep the later steps from
 
 from __future__ import annotations
 
+import signal
 import subprocess
 import sys
 import time
 from collections.abc import Sequence
 
-from bench.harness import report, results
+from bench.harness import report, results, sigterm
 from logeion import builds
 from tests.harness.tools import ROOT
 
@@ -32,11 +33,17 @@ def main(names: Sequence[str]) -> int:
     if reason := obstacle(names):
         print(reason, file=sys.stderr)
         return 2
+    # A step cleans up after itself, and this process must not kill it meanwhile.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(sigterm.STATUS))
     rows = []
     for command in [*(results.STEPS[name] for name in names or results.STEPS), "python -m bench.figures"]:
         print(command, flush=True)
         began = time.monotonic()
-        code = subprocess.call([sys.executable, *command.split()[1:]], cwd=ROOT)
+        with subprocess.Popen([sys.executable, *command.split()[1:]], cwd=ROOT) as step:
+            try:
+                code = step.wait()
+            finally:
+                step.terminate()
         rows.append([command, "FAILED" if code else "done", round(time.monotonic() - began)])
     print(report.table(["step", "result", "seconds"], rows))
     return int(any("FAILED" in row for row in rows))

@@ -2,7 +2,13 @@
 
 16 producers send keyed records of 1 KB to 48 partitions, and two groups of four consumers read them at the tail. A load
 is named by its records a second. In `waiting`, 64 producers of 200 bytes each wait for their acknowledgement. Variants
-follow a plus: `2000+librdkafka`, `2000+tls`, `2000+480` (partitions). bench/loads/ordinary_load.py has the details.
+follow a plus: `waiting+librdkafka`, `waiting+tls+acls`, `2000+480` (partitions). bench/loads/ordinary_load.py has the
+details. With `acls` the nodes authorize each request, and ACLs allow the anonymous clients their topic and groups. That
+holds for a whole run, so all its loads must have the variant. It is not offered for Kafka.
+
+`highest` searches for the highest rate with a p99 under 100 ms. Five rounds bisect rates that are 15 % apart: from
+1,000 to 64,000 records a second, with three nodes from 250 to 16,000. There are as many searches as `--rounds`. The row
+has the figures at the rate that was found, so only its records/s compare like with like.
 
 Each system starts once, and they carry the load in turn. An idle Kafka would take much of a core from the others, so it
 is suspended between its turns, and its nodes wait an hour for each other. Its groups form without the initial delay.
@@ -31,11 +37,12 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from bench.harness import report, results
+from bench.harness import highest_rate, report, results
 from bench.harness.clusters import Trio, kafka_trio, logeion_trio
 from bench.harness.processes import Meter, cpu_seconds, machine_seconds
 from bench.harness.systems import SYNC_EACH, kill_tree
@@ -53,16 +60,18 @@ Round = dict[str, Any]
 # By load and system.
 Rounds = dict[str, dict[str, list[Round]]]
 # By the number of nodes: the published loads and systems, and the seconds in which Kafka's JVMs compile what they run.
-LOADS = {1: "2000,10000,waiting", 3: "500,2000"}
+LOADS = {1: "2000,10000,waiting,highest", 3: "500,2000,highest"}
 PUBLISHED = {1: "logeion-ack,logeion-os,kafka,kafka-sync,plain-ack", 3: "logeion-ack,logeion-os,kafka"}
 WARM_S = {1: 80.0, 3: 220.0}
 # The wait for the last answers counts against a round's rate, and three nodes answer later.
 ROUND_S = {1: 4.0, 3: 6.0}
+# Where the search for the highest rate ends.
+LOWEST_RATE = {1: 1000, 3: 250}
 # Kafka is warm for a load once its JIT compiler takes less than this share, as the median of three rounds in a row.
 WARM_JIT_PERCENT, WARM_ROUNDS_MAX = 5.0, 40
 WARMING = load_named("2000")
 COMPARED = ("p50 ms", "p99 ms", "records/s", "CPU µs a record")
-FIGURES = (*COMPARED, "MiB", "JIT %", "others' cores")
+FIGURES = (*COMPARED, "MiB", "JIT %", "clients' cores", "others' cores")
 RIVALS = {
     "logeion-os": ("kafka", "earlier-os"),
     "logeion-ack": ("kafka", "kafka-sync", "earlier-ack"),
@@ -101,6 +110,7 @@ def one_round(cluster: Trio, load: Load, seconds: float, authority: Path) -> Rou
     return result | {
         "records/s": result["acked"] / result["seconds"],
         "CPU µs a record": broker / max(1, result["acked"]) * 1e6,
+        "clients' cores": client / elapsed,
         "others' cores": max(0.0, (machine - broker - client) / elapsed),
         "flaw": flaw(load, result),
     }
@@ -159,13 +169,24 @@ class Rivals:
                     break
 
 
+def search(rivals: Rivals, load: Load, seconds: float, number: int) -> dict[str, Round]:
+    """One search for the highest rate of each system. The systems alternate."""
+    searches = {key: highest_rate.Search(LOWEST_RATE[rivals.nodes]) for key in rivals.clusters}
+    for _ in range(highest_rate.ROUNDS):
+        for key, each in searches.items():
+            each.note(rivals.run(key, replace(load, rate=each.rate), seconds, f"search {number} at {each.rate}/s"))
+    return {key: each.result() for key, each in searches.items()}
+
+
 def measure(rivals: Rivals, loads: list[Load], options: argparse.Namespace) -> Rounds:
     """All rounds of all loads."""
     warm_s = WARM_S[rivals.nodes] if options.warm_seconds is None else options.warm_seconds
     rivals.warm(WARMING, warm_s)
     rounds: Rounds = {}
-    # A large topic costs something while it is idle, so it comes last.
-    for load in sorted(loads, key=lambda load: load.partitions):
+    # A large topic costs something while it is idle, so it comes last. A search overloads, so it follows the others.
+    for load in sorted(loads, key=lambda load: (load.partitions, load.searched)):
+        if load.searched:
+            load = replace(load, rate=highest_rate.Search(LOWEST_RATE[rivals.nodes]).rate)
         if not load.name.isdigit():
             # Another kind of load runs other code of a JVM.
             rivals.warm(load, warm_s / 5)
@@ -173,8 +194,12 @@ def measure(rivals: Rivals, loads: list[Load], options: argparse.Namespace) -> R
             rivals.warm_by_rounds(load, options.seconds)
         rounds[load.name] = {key: [] for key in rivals.clusters}
         for number in range(1, options.rounds + 1):
-            for key, found in rounds[load.name].items():
-                found.append(rivals.run(key, load, options.seconds, f"round {number}"))
+            if load.searched:
+                turns = search(rivals, load, options.seconds, number)
+            else:
+                turns = {key: rivals.run(key, load, options.seconds, f"round {number}") for key in rivals.clusters}
+            for key, figures in turns.items():
+                rounds[load.name][key].append(figures)
     return rounds
 
 
@@ -206,6 +231,11 @@ def tables(rounds: Rounds) -> str:
         ]
     parts = [report.table(["medians", "load", *FIGURES, "rounds"], rows)]
     parts += [report.table(["ours / theirs", "load", *COMPARED], ratios)] if ratios else []
+    if any(load_named(load).searched for load in rounds):
+        parts.append(
+            f"highest: the highest offered rate with a p99 under {highest_rate.P99_MS} ms, "
+            f"in steps of {100 * (highest_rate.FACTOR - 1):.0f} %."
+        )
     return "\n\n".join(filter(None, [*parts, "\n".join(flaws)])) + "\n"
 
 
@@ -214,7 +244,8 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, choices=LOADS, default=1)
     parser.add_argument(
         "--systems",
-        help=f"of {', '.join(SYSTEMS)}; also plain (the plain build), gateways and earlier, each with -os or -ack. "
+        help=f"of {', '.join(SYSTEMS)}; also plain (the plain build), gateways, earlier, and workers1 to workers4 "
+        "(node.workers), each with -os or -ack. "
         "Default: those of the published table; with --earlier or --trees, these and logeion-ack",
     )
     parser.add_argument("--gateways", type=int, default=2, help="of gateways-os and gateways-ack (default 2)")
@@ -229,7 +260,7 @@ def main() -> None:
         "--warm-seconds",
         type=float,
         help="of unmeasured load for each Kafka (default 80, with three nodes 220), and a fifth of that before "
-        "`waiting` and each variant; Logeion gets at most 2. Unless it is 0, unmeasured rounds follow",
+        "`waiting`, `highest` and each variant; Logeion gets at most 2. Unless it is 0, unmeasured rounds follow",
     )
     parser.add_argument("--folder", type=Path, default=None, help="where the nodes keep their data (default: TMPDIR)")
     options, origin = parser.parse_args(), results.begin()
@@ -239,6 +270,9 @@ def main() -> None:
         loads = list(map(load_named, (options.loads or LOADS[nodes]).split(",")))
     except ValueError as error:
         parser.error(f"--loads: {error}")
+    acls = loads[0].acls
+    if any(load.acls != acls for load in loads):
+        parser.error("--loads: ACLs are on for a whole run, so measure the loads with +acls in a run of their own")
     go_program()
     with tempfile.TemporaryDirectory(dir=options.folder, prefix="logeion-bench-") as scratch:
         known = dict(SYSTEMS)
@@ -255,13 +289,16 @@ def main() -> None:
             ours = SYSTEMS[f"logeion-{flush}"]
             known[f"plain-{flush}"] = partial(ours, LOGEION_BUILD="plain")
             known[f"gateways-{flush}"] = partial(ours, LOGEION_NODE__GATEWAYS=str(options.gateways))
+            known |= {f"workers{count}-{flush}": partial(ours, LOGEION_NODE__WORKERS=count) for count in "1234"}
         if not set(keys) <= known.keys():
             parser.error(f"--systems: there are {', '.join(known)}; the earlier ones need --earlier")
-        systems = {key: known[key] for key in keys}
+        if acls and any(key.startswith("kafka") for key in keys):
+            parser.error("--loads: +acls is not offered for Kafka; name only systems of Logeion with --systems")
+        systems = {key: partial(known[key], allowed="ordinary-") if acls else known[key] for key in keys}
         parameters = {name: value for name, value in vars(options).items() if name != "folder"}
         parameters |= {"systems": keys, "trees": list(trees), "kafka": kafka_version(), "kafka_jvm": KAFKA_JVM}
         with contextlib.ExitStack() as stack:
-            rivals = Rivals(stack, Path(scratch) / str(nodes), systems, nodes, any(load.tls for load in loads))
+            rivals = Rivals(stack, Path(scratch) / str(nodes), systems, nodes, acls or any(load.tls for load in loads))
             rounds = measure(rivals, loads, options)
             results.save_step(f"ordinary-{nodes}", origin, parameters, rounds)
             print(report.heading(f"An ordinary load, {nodes} node(s)"))

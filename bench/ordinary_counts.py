@@ -154,8 +154,8 @@ def main() -> None:
         parser.error(f"--load: {error}")
     if not load and options.nodes > 1:
         parser.error("--nodes: the steps need one node")
-    if load and (load.tls or load.librdkafka):
-        parser.error("--load: of the variants, only 480 can be counted")
+    if load and (load.tls or load.librdkafka or load.acls or load.searched):
+        parser.error("--load: only a rate or `waiting` can be counted, and of the variants only 480")
     with tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch:
         code = check_out(options.earlier, Path(scratch) / "earlier") if options.earlier else ROOT
         python, system = (

@@ -72,6 +72,17 @@ def test_a_table_has_its_origin_and_the_median_and_hides_no_bad_round(flaws, cel
     assert page.startswith("above\n") and page.endswith("\nbelow") and "stale" not in page
 
 
+def test_the_highest_rate_is_shown_if_the_result_has_it():
+    origin = Origin("", "abc1234", "compiled", "", MACHINE)
+    found = {"ordinary-3": Result(origin, {"rounds": 1}, {})}
+    assert "highest" not in pages.block("ordinary-3", found)
+    found["ordinary-3"].figures["highest"] = {
+        "logeion-ack": [{"records/s": 1149.0, "acked": 1, "flaw": None}],
+        "kafka": [{"records/s": 250.0, "acked": 1, "flaw": "slow"}],
+    }
+    assert "p99 under 100 ms: records/s | 1,150 | overloaded |" in pages.block("ordinary-3", found)
+
+
 @pytest.mark.second_tier
 def test_a_plot_is_stamped_with_its_data(tmp_path):
     drawn, other = three_nodes(None, None, None), three_nodes("slow", None, None)

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from bench.figures.text import Results, caption, distinct, number, table
+from bench.harness.highest_rate import P99_MS
 from bench.harness.results import Result
 
 SYSTEMS = {
@@ -85,10 +86,16 @@ def at_rates(step: str, *rates: int) -> list[Figure]:
     ]
 
 
+def highest(step: str) -> Figure:
+    return Figure(step, "records/s", f"highest rate with a p99 under {P99_MS} ms: records/s", "highest")
+
+
 FIGURES = [
     *at_rates("ordinary-1", 2000, 10000),
     *(Figure("ordinary-1", name, f"waiting: {name}", "waiting") for name in ("records/s", "CPU µs a record")),
+    highest("ordinary-1"),
     *at_rates("ordinary-3", 500, 2000),
+    highest("ordinary-3"),
     *(Figure("batches", f"{what} {unit}") for what in ("produce", "consume") for unit in ("MB/s", "CPU-s/GB")),
     *(figure for figure in HEADLINE if figure.step in ("start", "failover")),
     Figure("partitions", "created s", "creation of {partitions:,} partitions, s"),
@@ -155,6 +162,7 @@ def of_step(step: str, found: Results) -> list[str]:
     if step not in found:
         return []
     figures, result = [figure for figure in FIGURES if figure.step == step], found[step]
+    figures = [figure for figure in figures if not figure.load or figure.load in result.figures]
     return [medians(figures, CASES, found), caption([result], method(result), *disturbances(figures, found))]
 
 

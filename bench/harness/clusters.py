@@ -9,15 +9,20 @@ import socket
 import subprocess
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from bench.harness.processes import pss_bytes
-from tests.harness.cluster import running_cluster
+from logeion.wire import apis
+from tests.harness.cluster import METADATA, METADATA_VERSION, Cluster, running_cluster
+from tests.harness.command import READY_S
 from tests.harness.peers import KAFKA_JVM, Peer, java, kafka_properties, kafka_version, running, wait_ready
+from tests.harness.polling import until
 from tests.harness.raw_client import RawClient
-from tests.harness.secured import Secrets
+from tests.harness.secured import Secrets, SecuredClient
 from tests.harness.secured_kafka import keystore
 from tests.harness.tools import ROOT
+from tests.harness.wire_client import ask
 
 NODES = 3
 IN_SYNC = {"min.insync.replicas": "2"}
@@ -25,6 +30,10 @@ KAFKA_TLS = {
     "ssl.keystore.type": "PEM",
     "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL",
 }
+TLS_LISTENER = '[[listeners.more]]\nport = 0\nbind = ["127.0.0.1"]\nprotocol = "SSL"\n'
+# Kafka's numbers.
+CREATE_ACLS, TOPIC_AUTHORIZATION_FAILED = 30, 29
+TOPIC, GROUP, PREFIXED, ALLOW, READ, WRITE, CREATE, DESCRIBE = 2, 3, 4, 3, 3, 4, 5, 8
 
 
 @dataclass(frozen=True)
@@ -48,19 +57,58 @@ class Trio:
             client.create_topic(topic, partitions, IN_SYNC if len(nodes) > 1 else {}, factor=len(nodes))
 
 
+def allow_anonymous(cluster: Cluster, tls: Secrets, prefix: str) -> None:
+    """The super user allows the topics and groups with this prefix. Fails unless each node refuses other topics."""
+    rights = [(TOPIC, prefix, READ), (TOPIC, prefix, WRITE), (TOPIC, prefix, CREATE), (GROUP, prefix, READ)]
+    # A round waits until the replicas of the internal topics are in sync, too.
+    rights.append((TOPIC, "__", DESCRIBE))
+    who = {"principal": "User:ANONYMOUS", "host": "*", "resource_pattern_type": PREFIXED, "permission_type": ALLOW}
+    acls = [
+        apis.AclCreation(resource_type=kind, resource_name=name, operation=may, **who) for kind, name, may in rights
+    ]
+    with SecuredClient(cluster.details[1]["endpoints"]["ADMIN"]["address"], tls.context("alice")) as admin:
+        answer = admin.ask(CREATE_ACLS, 3, apis.CreateAclsRequest(creations=acls))
+    assert not any(result.error_code for result in answer.results), answer
+    topics = [apis.MetadataRequestTopic(name=name) for name in (f"{prefix}any", "foreign")]
+    request = apis.MetadataRequest(topics=topics, allow_auto_topic_creation=False)
+
+    def enforced(address: str) -> bool:
+        found = ask(address, METADATA, METADATA_VERSION, request).topics
+        return [topic.name for topic in found if topic.error_code == TOPIC_AUTHORIZATION_FAILED] == ["foreign"]
+
+    for address in cluster.bootstrap.split(","):
+        until(partial(enforced, address), READY_S, f"{address} enforces the ACLs")
+
+
 @contextlib.contextmanager
 def logeion_trio(
-    folder: Path, *, flush: str, nodes: int = NODES, tls: Secrets | None = None, code: Path = ROOT, **variables: str
+    folder: Path,
+    *,
+    flush: str,
+    nodes: int = NODES,
+    tls: Secrets | None = None,
+    allowed: str = "",
+    code: Path = ROOT,
+    **variables: str,
 ) -> Iterator[Trio]:
-    """`logeion up -n 3`. With ``tls`` each node has a second listener. ``code`` is the checkout that runs."""
+    """`logeion up -n 3`. With ``tls`` each node has a second listener. ``code`` is the checkout that runs.
+
+    ``allowed`` needs ``tls``, and turns ACLs on: clients may use only the topics and groups with this prefix.
+    """
     environment = {"LOGEION_STORAGE__FLUSH": flush, "PYTHONPATH": str(code), "PYTHONSAFEPATH": "1"}
     flags = []
     if tls:
         settings = tls.folder / "tls.toml"
-        listener = '[[listeners.more]]\nport = 0\nbind = ["127.0.0.1"]\nprotocol = "SSL"\n'
-        settings.write_text(f"{listener}[tls]\n{tls.pair('node')}")
+        text = f"{TLS_LISTENER}[tls]\n{tls.pair('node')}"
+        if allowed:
+            text += f'ca_file = "{tls.authority.cert_file}"\n{TLS_LISTENER}name = "ADMIN"\nclient_auth = "required"\n'
+            text += '[acls]\nenabled = true\nsuper_users = ["User:CN=alice"]\n'
+        settings.write_text(text)
         flags = ["--config", str(settings)]
     with running_cluster(folder, nodes, *flags, environment=environment | variables) as cluster:
+        if allowed:
+            assert tls, "the super user needs a certificate"
+            allow_anonymous(cluster, tls, allowed)
         secured = [node["endpoints"]["SSL"]["address"] for node in cluster.details.values() if tls]
         build = re.search(r"build: (.+)", cluster.log.read_text())
         yield Trio(cluster.bootstrap, [cluster.root()], ",".join(secured), build[1] if build else "plain")

@@ -1,6 +1,6 @@
 """The ordinary load: many producers send keyed records, so batches are small, and groups read at the tail.
 
-Two programs make it, with the same options: bench/ordinary_go (franz-go) and bench/loads/ordinary_rdkafka.py
+Two programs make it, with the same options: bench/loads/ordinary_go (franz-go) and ordinary_rdkafka.py beside it
 (librdkafka). Producers are idempotent, with acks=all. They send at random moments, the same in each run, and do not
 wait for answers. A latency runs from the moment at which a record was due until a consumer has it; the first quarter is
 left out. At the rate 0 each producer waits for its acknowledgement instead, and that is the latency.
@@ -30,6 +30,7 @@ GO_SOURCE = Path(__file__).with_name("ordinary_go")
 VARIANTS: dict[str, dict[str, Any]] = {
     "librdkafka": {"librdkafka": True},
     "tls": {"tls": True},
+    "acls": {"acls": True},
     "480": {"partitions": 480},
 }
 # A client that takes so much longer than its load hangs.
@@ -49,22 +50,31 @@ class Load:
     linger: int = 5
     tls: bool = False
     librdkafka: bool = False
+    acls: bool = False
+    # Whether a search chooses the rate of each round.
+    searched: bool = False
 
     @property
     def topic(self) -> str:
         return f"ordinary-{self.partitions}"
 
 
+NAMED = {
+    "waiting": Load("waiting", 0, producers=64, groups=0, size=200, linger=0),
+    "highest": Load("highest", 2000, searched=True),
+}
+
+
 def load_named(name: str) -> Load:
-    """`2000` (records a second) or `waiting`, and any variants: `2000+tls+480`. Raises ValueError."""
+    """`2000` (records a second), `waiting` or `highest`, and any variants: `2000+tls+480`. Raises ValueError."""
     first, *variants = name.split("+")
-    load = Load(name, 0, producers=64, groups=0, size=200, linger=0) if first == "waiting" else Load(name, int(first))
+    if first not in NAMED and not (first.isdecimal() and int(first)):
+        raise ValueError(f"{name}: a load begins with a rate above 0, or with {' or '.join(NAMED)}")
+    load = replace(NAMED[first], name=name) if first in NAMED else Load(name, int(first))
     for variant in variants:
         if variant not in VARIANTS:
             raise ValueError(f"{name}: the variants are {', '.join(VARIANTS)}")
         load = replace(load, **VARIANTS[variant])
-    if load.rate <= 0 and (load.groups or load.librdkafka):
-        raise ValueError(f"{name}: this load needs a rate above 0")
     return load
 
 

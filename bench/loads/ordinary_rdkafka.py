@@ -22,7 +22,7 @@ DUE = struct.Struct(">d")
 
 
 class Services:
-    """All producers, which one thread serves, and all consumers, which have a thread each."""
+    """All producers and consumers. One thread serves the producers, unless they wait. Each consumer has its own."""
 
     def __init__(self, options: argparse.Namespace) -> None:
         self.options = options
@@ -37,14 +37,14 @@ class Services:
         self.latencies: list[float] = []
         self.errors: list[str] = []
         self.failed = 0
-        sending = {"enable.idempotence": True, "linger.ms": options.linger, "delivery.report.only.error": True}
-        self.producers = [
-            Producer(self.settings | sending | {"on_delivery": self.refused}) for _ in range(options.producers)
-        ]
+        sending = {"enable.idempotence": True, "linger.ms": options.linger, "on_delivery": self.refused}
+        sending["delivery.report.only.error"] = bool(options.rate)
+        self.producers = [Producer(self.settings | sending) for _ in range(options.producers)]
 
     def refused(self, error: Any, _: Any) -> None:
-        self.failed += 1
-        self.errors.append(str(error))
+        if error:
+            self.failed += 1
+            self.errors.append(str(error))
 
     def consume(self, member: int) -> None:
         def assigned(_: Consumer, partitions: list[Any]) -> None:
@@ -79,6 +79,29 @@ class Services:
                 self.producers[0].flush(READY_WITHIN_S)
             time.sleep(0.2)
 
+    def send_and_wait(self, number: int, end: float) -> None:
+        """One record at a time. The thread sleeps in librdkafka, without the GIL, until the answer is there."""
+        producer, chance, value = self.producers[number], random.Random(number), bytes(self.options.size)
+        answers: list[Any] = []
+
+        def answered(error: Any, _: Any) -> None:
+            answers.append(error)
+
+        while (sent := time.monotonic()) < end:
+            producer.produce(self.options.topic, value, str(chance.getrandbits(63)), on_delivery=answered)
+            while not answers and time.monotonic() < end + ACKED_WITHIN_S:
+                producer.poll(1.0)
+            if error := answers.pop() if answers else "no answer":
+                self.refused(error, None)
+            else:
+                self.latencies.append((time.monotonic() - sent) * 1000)
+
+    def produce_waiting(self) -> dict[str, Any]:
+        begin, count = time.monotonic(), len(self.producers)
+        with ThreadPoolExecutor(count) as threads:
+            list(threads.map(self.send_and_wait, range(count), [begin + self.options.seconds] * count))
+        return self.figures(seconds=time.monotonic() - begin, acked=len(self.latencies), failed=self.failed, unread=0)
+
     def produce(self) -> dict[str, Any]:
         options, chance = self.options, random.Random(0)
         moments = sorted(chance.uniform(0, options.seconds) for _ in range(int(options.rate * options.seconds)))
@@ -96,7 +119,9 @@ class Services:
         deadline = time.monotonic() + READ_WITHIN_S
         while (unread := max(0, acked * options.groups - len(self.latencies))) and time.monotonic() < deadline:
             time.sleep(0.05)
-        result = {"seconds": seconds, "acked": acked, "failed": failed, "unread": unread}
+        return self.figures(seconds=seconds, acked=acked, failed=failed, unread=unread)
+
+    def figures(self, **result: Any) -> dict[str, Any]:
         if kept := self.latencies[len(self.latencies) // 4 :]:
             result |= {"p50 ms": quantile(kept, 0.5), "p99 ms": quantile(kept, 0.99)}
         return result | ({"error": self.errors[0]} if self.errors else {})
@@ -110,13 +135,13 @@ def main() -> None:
         parser.add_argument(f"--{name}", type=int, required=True)
     parser.add_argument("--seconds", type=float, required=True)
     services = Services(parser.parse_args())
-    with ThreadPoolExecutor(len(services.shares)) as threads:
+    with ThreadPoolExecutor(len(services.shares) or 1) as threads:
         consumers = threads.map(services.consume, range(len(services.shares)))
         try:
             services.get_ready()
             print("ready", flush=True)
             input()
-            print(json.dumps(services.produce()), flush=True)
+            print(json.dumps(services.produce() if services.options.rate else services.produce_waiting()), flush=True)
             sys.stdin.read()
         finally:
             services.ended.set()

@@ -20,7 +20,6 @@ import asyncio
 import multiprocessing
 import os
 import random
-import shutil
 import statistics
 import sys
 import tempfile
@@ -298,8 +297,8 @@ def main() -> None:
     options = parser.parse_args()
     print(report.build())
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    folder = Path(tempfile.mkdtemp(prefix="syncs-", dir=options.folder))
-    try:
+    with tempfile.TemporaryDirectory(prefix="syncs-", dir=options.folder) as scratch:
+        folder = Path(scratch)
         few: dict[str, Way] = {"one by one": one_by_one, "begun": begun, "syncfs": whole, "journal": Journal(folder)}
         many = few | {f"{number} threads": in_threads(number) for number in (4, 16, 64)}
         sets = {number: new_files(folder, f"set{number}", number) for number in options.files}
@@ -318,8 +317,6 @@ def main() -> None:
             if options.only in (None, "logs"):
                 rows = [row for number in options.files for row in served_logs(folder, number, options.rounds)]
                 print("\n" + report.table(["logs", "syncs", "created s", "p50 ms", "p99 ms", "CPU us"], rows))
-    finally:
-        shutil.rmtree(folder)
 
 
 if __name__ == "__main__":

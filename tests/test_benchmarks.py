@@ -1,0 +1,75 @@
+"""The benchmarks' own logic: the search for the highest rate, the choice of loads, and the end by SIGTERM."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from bench import ordinary
+from bench.harness import highest_rate, sigterm
+from logeion.actors.runtime import signals
+from tests.harness.actors import Processes, lives
+from tests.harness.command import READY_S, STOP_S
+from tests.harness.polling import until
+from tests.harness.tools import ROOT
+
+
+def searched(limit, beyond):
+    search = highest_rate.Search(1000)
+    for _ in range(highest_rate.ROUNDS):
+        search.note({"p99 ms": 99.0, "flaw": None} if search.rate <= limit else beyond)
+    return search.result()
+
+
+@pytest.mark.parametrize("beyond", [{"p99 ms": 100.0, "flaw": None}, {"p99 ms": 5.0, "flaw": "slow"}, {"flaw": "hang"}])
+def test_the_search_finds_the_highest_rate_within_its_resolution(beyond):
+    for limit in range(1000, 73_000, 250):
+        found = searched(limit, beyond)
+        assert not found["flaw"] and limit / 1.15 < found["records/s"] <= limit
+    assert searched(10**6, beyond)["records/s"] == 64_000
+    assert searched(999, beyond)["flaw"].endswith("at 1000/s")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "said"),
+    [
+        ("--loads waiting,waiting+acls", "a run of their own"),
+        ("--loads waiting+acls --systems logeion-ack,kafka", "not offered for Kafka"),
+        ("--loads 0", "a rate above 0"),
+    ],
+)
+def test_loads_that_cannot_be_measured_are_refused(arguments, said, monkeypatch, capsys):
+    monkeypatch.setattr(sys, "argv", ["ordinary", *arguments.split()])
+    monkeypatch.setattr(ordinary, "go_program", lambda: None)
+    monkeypatch.setattr(ordinary.results, "begin", lambda: None)
+    with pytest.raises(SystemExit):
+        ordinary.main()
+    assert said in capsys.readouterr().err
+
+
+@pytest.mark.second_tier
+def test_a_benchmark_leaves_nothing_behind_after_sigterm(tmp_path):
+    command = [sys.executable, "-m", "bench.queue_memory"]
+    seen = {}
+
+    def left():
+        return [pid for pid, started in seen.items() if lives(pid, started)]
+
+    def has_a_worker():
+        processes = Processes()
+        seen.update({pid: processes.started(pid) for pid in processes.below(benchmark.pid)})
+        return any(actor.kind == "worker" for actor in processes.actors(set(seen)))
+
+    with subprocess.Popen(command, cwd=ROOT, env=os.environ | {"TMPDIR": str(tmp_path)}) as benchmark:
+        try:
+            until(has_a_worker, READY_S, "the benchmark's node runs")
+            assert list(tmp_path.iterdir())
+            benchmark.terminate()
+            assert benchmark.wait(STOP_S) == sigterm.STATUS
+            assert (left(), list(tmp_path.iterdir())) == ([], [])
+        finally:
+            signals.send(left(), signal.SIGKILL)
