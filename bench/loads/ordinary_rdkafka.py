@@ -10,6 +10,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
 from confluent_kafka import Consumer, Producer
@@ -22,11 +23,12 @@ DUE = struct.Struct(">d")
 
 
 class Services:
-    """All producers and consumers. One thread serves the producers, unless they wait. Each consumer has its own."""
+    """All producers, which one thread serves, and all consumers, which have a thread each."""
 
     def __init__(self, options: argparse.Namespace) -> None:
         self.options = options
-        self.settings = {"bootstrap.servers": options.bootstrap}
+        # Without the warnings about retries at the start.
+        self.settings = {"bootstrap.servers": options.bootstrap, "log_level": 3}
         if options.authority:
             self.settings |= {"security.protocol": "SSL", "ssl.ca.location": options.authority}
         self.name = f"ordinary-{time.time_ns()}"
@@ -79,28 +81,36 @@ class Services:
                 self.producers[0].flush(READY_WITHIN_S)
             time.sleep(0.2)
 
-    def send_and_wait(self, number: int, end: float) -> None:
-        """One record at a time. The thread sleeps in librdkafka, without the GIL, until the answer is there."""
-        producer, chance, value = self.producers[number], random.Random(number), bytes(self.options.size)
-        answers: list[Any] = []
+    def produce_waiting(self) -> dict[str, Any]:
+        """Each producer has one record under way. A thread for each would cost more CPU time, in waits for the GIL."""
+        options, chance, value = self.options, random.Random(0), bytes(self.options.size)
+        # When each producer has sent its record, the oldest first.
+        sent: dict[int, float] = {}
 
-        def answered(error: Any, _: Any) -> None:
-            answers.append(error)
+        def send(number: int) -> None:
+            sent[number] = time.monotonic()
+            key = str(chance.getrandbits(63))
+            self.producers[number].produce(options.topic, value, key, on_delivery=partial(answered, number))
 
-        while (sent := time.monotonic()) < end:
-            producer.produce(self.options.topic, value, str(chance.getrandbits(63)), on_delivery=answered)
-            while not answers and time.monotonic() < end + ACKED_WITHIN_S:
-                producer.poll(1.0)
-            if error := answers.pop() if answers else "no answer":
+        def answered(number: int, error: Any, _: Any) -> None:
+            now, began = time.monotonic(), sent.pop(number)
+            if error:
                 self.refused(error, None)
             else:
-                self.latencies.append((time.monotonic() - sent) * 1000)
+                self.latencies.append((now - began) * 1000)
+            if now < end:
+                send(number)
 
-    def produce_waiting(self) -> dict[str, Any]:
-        begin, count = time.monotonic(), len(self.producers)
-        with ThreadPoolExecutor(count) as threads:
-            list(threads.map(self.send_and_wait, range(count), [begin + self.options.seconds] * count))
-        return self.figures(seconds=time.monotonic() - begin, acked=len(self.latencies), failed=self.failed, unread=0)
+        begin = time.monotonic()
+        end = begin + options.seconds
+        for number in range(options.producers):
+            send(number)
+        while sent and time.monotonic() < end + ACKED_WITHIN_S:
+            # No call waits for several producers. The oldest record is likely to be answered next.
+            if not sum([producer.poll(0) for producer in self.producers]):
+                self.producers[next(iter(sent))].poll(0.001)
+        seconds, failed = time.monotonic() - begin, self.failed + len(sent)
+        return self.figures(seconds=seconds, acked=len(self.latencies), failed=failed, unread=0)
 
     def produce(self) -> dict[str, Any]:
         options, chance = self.options, random.Random(0)
