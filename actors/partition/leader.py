@@ -267,7 +267,7 @@ class LeaderService:
             mail = Mail(ticket, message.epoch, ACKS_ALL, self._time() + message.timeout_ms / 1000, message)
             self._inspections.then(partial(self._verifying().take_marker, mail, message.producer_id))
         elif type(message) is OpenWriter:
-            self._inspections.then(partial(self._open_writer, ticket, message))
+            self._inspections.then(partial(self._open_writer, lane, ticket, message))
         else:
             self._drain()
             try:
@@ -324,9 +324,10 @@ class LeaderService:
         else:
             log.warning("%s has aborted %d transactions that its mirror left open", self.name, len(mail))
 
-    def _open_writer(self, ticket: Ticket, message: OpenWriter) -> None:
+    def _open_writer(self, lane: Lane, ticket: Ticket, message: OpenWriter) -> None:
         self._drain()
-        self._run(self.machine.open_writer(ticket, message.epoch, message.writer, message.incarnation))
+        if not lane.closed:
+            self._run(self.machine.open_writer(lane, ticket, message.epoch, message.writer, message.incarnation))
 
     def _verifying(self) -> Verification:
         if self._verification is None:

@@ -34,6 +34,8 @@ from .progress import CHECK_S, Offsets, Progress
 ACKS_ALL: Final = -1
 ACKS_NONE: Final = 0
 ACKS_LEADER: Final = 1
+# So many writers whose lanes have closed are remembered by name.
+PARTED_MAX: Final = 16
 
 
 @final
@@ -95,6 +97,11 @@ class Machine:
         self._watches: dict[Hashable, tuple[Ticket, int]] = {}
         # The newest incarnation of each writer that opened a session in this epoch.
         self._writers: dict[str, int] = {}
+        # The lane of each of these writers. Those whose lane has closed have None, in the order of closing.
+        self._writer_lanes: dict[str, Hashable] = {}
+        # The highest incarnation of all forgotten writers. The incarnations of one partition's writers come from one
+        # counter, so this refuses each older incarnation of a forgotten writer.
+        self._forgotten = -1
 
     @property
     def high_watermark(self) -> int:
@@ -200,17 +207,17 @@ class Machine:
                 self.progress.wake_by(max(item.deadline, now + CHECK_S))
         return effects
 
-    def open_writer(self, ticket: Ticket, epoch: int, writer: str, incarnation: int) -> list[Effect]:
+    def open_writer(self, lane: Hashable, ticket: Ticket, epoch: int, writer: str, incarnation: int) -> list[Effect]:
         """Open a writer's session. All records of the writer's older incarnations lie below the end in the answer.
 
         The shell has taken all earlier mail, so no older batch can still be appended after that end.
         """
         error = self.check_epoch(epoch)
-        if error is None and incarnation < self._writers.get(writer, incarnation):
+        if error is None and incarnation < self._writers.get(writer, self._forgotten):
             error = _fenced(writer, incarnation)
         if error is not None:
             return [Answer(ticket, refusal(error, self.epoch))]
-        self._writers[writer] = incarnation
+        self._writers[writer], self._writer_lanes[writer] = incarnation, lane
         return [Answer(ticket, WriterOpened(end=self.offsets.end))]
 
     def synced(self, end: int, now: float) -> list[Effect]:
@@ -339,8 +346,10 @@ class Machine:
         return [Notify(earlier[0])] if earlier is not None else []
 
     def lane_closed(self, lane: Hashable, now: float) -> list[Effect]:
-        """This lane, a gateway's or a follower's, is closed."""
+        """This lane, a gateway's, a follower's or a writer's, is closed."""
         self._watches.pop(lane, None)
+        if self._writer_lanes:
+            self._writer_parted(lane)
         if self.progress.followers:
             self.progress.lane_closed(lane, now)
         return []
@@ -398,6 +407,16 @@ class Machine:
             self.progress.watermark_moved(now)
 
     # Inside ---------------------------------------------------------------------------------------------------------
+
+    def _writer_parted(self, lane: Hashable) -> None:
+        """The last few stay known. Otherwise each end of a writer would refuse the others that are just starting."""
+        lanes = self._writer_lanes
+        for writer in [writer for writer, its_lane in lanes.items() if its_lane == lane]:
+            del lanes[writer]
+            lanes[writer] = None
+        for writer in [writer for writer, its_lane in lanes.items() if its_lane is None][:-PARTED_MAX]:
+            del lanes[writer]
+            self._forgotten = max(self._forgotten, self._writers.pop(writer))
 
     def _ask_sync(self, effects: list[Effect]) -> None:
         if not self._syncing:

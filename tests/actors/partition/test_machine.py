@@ -20,6 +20,7 @@ from logeion.actors.partition.machine import Machine
 from logeion.log.formats.epochs import EpochCache
 from logeion.wire import errors
 from tests.actors.partition.leader_world import answers, append
+from tests.harness.kept_bytes import kept_bytes
 
 ALL, NONE, LEADER = -1, 0, 1
 
@@ -211,9 +212,9 @@ def test_a_topic_that_starts_to_sync_syncs_what_it_has() -> None:
 
 def test_a_writers_new_incarnation_is_told_the_end_and_the_old_one_is_refused() -> None:
     machine = leader(durable=False)
-    assert machine.open_writer("o1", 7, "group", 1) == [Answer("o1", WriterOpened(end=0))]
+    assert machine.open_writer("lane1", "o1", 7, "group", 1) == [Answer("o1", WriterOpened(end=0))]
     assert answers(append(machine, 0.0, Mail("a", 7, ALL, 1.0, None, "group", 1))) == {"a": 0}
-    assert machine.open_writer("o2", 7, "group", 2) == [Answer("o2", WriterOpened(end=10))]
+    assert machine.open_writer("lane2", "o2", 7, "group", 2) == [Answer("o2", WriterOpened(end=10))]
     late = Mail("late", 7, ALL, 1.0, None, "group", 1)
     other = Mail("other", 7, ALL, 1.0, None, "never opened", 1)
     assert answers(append(machine, 0.0, late, other, Mail("new", 7, ALL, 1.0, None, "group", 2))) == {
@@ -221,5 +222,34 @@ def test_a_writers_new_incarnation_is_told_the_end_and_the_old_one_is_refused() 
         "other": -errors.InvalidProducerEpochError.code,
         "new": 10,
     }
-    assert answers(machine.open_writer("o3", 7, "group", 1)) == {"o3": -errors.InvalidProducerEpochError.code}
-    assert answers(machine.open_writer("o4", 6, "group", 3)) == {"o4": -6}
+    assert answers(machine.open_writer("lane3", "o3", 7, "group", 1)) == {"o3": -errors.InvalidProducerEpochError.code}
+    assert answers(machine.open_writer("lane4", "o4", 6, "group", 3)) == {"o4": -6}
+
+
+def come_and_go(machine, incarnations) -> None:
+    for number in incarnations:
+        assert machine.open_writer(number, "o", 7, f"group-{number}", number) == [Answer("o", WriterOpened(end=0))]
+        machine.lane_closed(number, 0.0)
+
+
+def test_writers_that_have_ended_take_no_memory() -> None:
+    machine = leader(durable=False)
+    come_and_go(machine, range(100))
+    assert kept_bytes(lambda: come_and_go(machine, range(100, 2_100))) < 8_000
+
+
+def test_a_replaced_writer_stays_fenced_when_its_successor_is_forgotten() -> None:
+    machine, fenced = leader(durable=False), -errors.InvalidProducerEpochError.code
+    machine.open_writer("steady", "o", 7, "steady", 0)
+    machine.open_writer("old", "o", 7, "group-2", 1)
+    come_and_go(machine, range(2, 100))
+    assert answers(machine.open_writer("old", "o", 7, "group-2", 1)) == {"o": fenced}
+    assert machine.open_writer("new", "o", 7, "group-3", 100) == [Answer("o", WriterOpened(end=0))]
+    late, steady = Mail("late", 7, ALL, 1.0, None, "group-2", 1), Mail("steady", 7, ALL, 1.0, None, "steady", 0)
+    assert answers(append(machine, 0.0, late, steady)) == {"late": fenced, "steady": 0}
+
+
+def test_a_writer_that_is_slow_to_start_is_not_refused_because_a_few_others_have_ended() -> None:
+    machine = leader(durable=False)
+    come_and_go(machine, range(2, 12))
+    assert machine.open_writer("slow", "o", 7, "slow", 1) == [Answer("o", WriterOpened(end=0))]
