@@ -562,7 +562,8 @@ class Member:
         raft = self.raft
         if raft is None or self.applied != raft.committed:
             return None
-        if self._since_snapshot < snapshot_after(len(raft.log.snapshot.data), self._around.snapshot_bytes):
+        due = snapshot_after(len(raft.log.snapshot.data), self.image.partition_count, self._around.snapshot_bytes)
+        if self._since_snapshot < due:
             return None
         self._since_snapshot = 0
         end = self.applied
@@ -585,9 +586,13 @@ class Member:
         self._run(Compact(snapshot.end, snapshot.data, tail), now, acts)
 
 
-def snapshot_after(last_size: int, most: int) -> int:
-    """After how many bytes of entries a snapshot is due. Entries stay in memory, so a small cluster keeps few."""
-    return min(most, max(64 * 1024, 8 * last_size))
+def snapshot_after(last_size: int, partitions: int, most: int) -> int:
+    """After how many bytes of entries a snapshot is due. Entries stay in memory, so a small cluster keeps few.
+
+    A failover rewrites the state of many partitions, so there is room for that about eight times. The rest of a
+    snapshot seldom changes and counts once: deleted topics, for example.
+    """
+    return min(most, max(64 * 1024, last_size, min(8 * last_size, 1_500 * partitions)))
 
 
 def lonely_s(settings: RaftSettings) -> float:

@@ -6,7 +6,9 @@ alone. Pure: no I/O, no clock, no randomness.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from types import MappingProxyType
 from typing import TypeVar
 
@@ -16,6 +18,7 @@ from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 from logeion.wire.copies import MARK
 from logeion.wire.mirrors import PROMOTED
 
+from .deleted import DeletedTopics
 from .entry import MetadataEntry
 from .mirrors import CopyProgress, MirrorChanged, MirrorDeleted, MirrorStop
 from .safety import SAFETY, SAFETY_VERSION, Adopted, adopted, by_node
@@ -28,9 +31,6 @@ QUORUM, ADDRESS = "quorum", "address"
 LOSS, HISTORY = "loss", "history"
 # The topic configs that name its throttled replicas (KIP-73).
 THROTTLED = frozenset(("leader.replication.throttled.replicas", "follower.replication.throttled.replicas"))
-
-# The image remembers so many deleted topics.
-DELETED_MAX = 20_000
 
 T = TypeVar("T")
 
@@ -238,8 +238,7 @@ class MetadataImage:
         self.shutting_down: set[int] = set()
         self.features: dict[str, int] = {}
         self.topics: dict[str, Topic] = {}
-        # The ids of the last deleted topics, oldest first. They prove a deletion to a node that was away.
-        self.deleted: dict[str, None] = {}
+        self.deleted: DeletedTopics = DeletedTopics(self.topics)
         # How many partitions all topics have together.
         self.partition_count: int = 0
         # The names of topics with throttled replicas. Mostly there are none, and then no replicas need counting.
@@ -269,6 +268,8 @@ class MetadataImage:
         # The partitions with a replica on each node, so that the failure of a node costs no scan of all partitions.
         self._by_node: dict[int, dict[tuple[str, int], None]] = {}
         self._configs: dict[tuple[str, str], dict[str, str]] = {}
+        # The settings of groups are apart, because every queue has some, and they outlast it. Equal ones are shared.
+        self._groups: dict[str, Mapping[str, str]] = {}
         # Each list of nodes that partitions have, once.
         self._nodes: dict[tuple[int, ...], list[int]] = {}
 
@@ -302,7 +303,6 @@ class MetadataImage:
             case FeatureLevelSet():
                 self._set_level(record.name, record.level)
             case TopicCreated():
-                self.deleted.pop(record.topic_id, None)
                 self.topics[record.topic_id] = Topic(
                     topic_id=record.topic_id,
                     name=record.name,
@@ -313,9 +313,7 @@ class MetadataImage:
                 self._ids[record.name] = record.topic_id
                 self._metric_names[_metric_name(record.name)] = record.name
             case TopicDeleted():
-                self.deleted[record.topic_id] = None
-                if len(self.deleted) > DELETED_MAX:
-                    del self.deleted[next(iter(self.deleted))]
+                self.deleted.add(record.topic_id)
                 self.tiers.pop(record.topic_id, None)
                 gone = self.topics.pop(record.topic_id, None)
                 if gone is not None:
@@ -330,6 +328,8 @@ class MetadataImage:
                     self._metric_names.pop(_metric_name(gone.name), None)
                     self._configs.pop(("topic", gone.name), None)
                     self.throttled.discard(gone.name)
+            case ConfigChanged(resource="group"):
+                self._apply_group_config(record)
             case ConfigChanged():
                 self._apply_config(record)
             case ProducerIdsReserved():
@@ -407,6 +407,14 @@ class MetadataImage:
     def _renew_defaults(self) -> None:
         self.safety = adopted(self._configs) if SAFETY_VERSION in self.features else {}
         self.defaults = self.defaults_with(())
+
+    def _apply_group_config(self, record: ConfigChanged) -> None:
+        values = dict(self._groups.get(record.name, _NOTHING))
+        _set(values, record)
+        if values:
+            self._groups[record.name] = _shared(tuple(values.items()))
+        else:
+            self._groups.pop(record.name, None)
 
     def _apply_config(self, record: ConfigChanged) -> None:
         where = (record.resource, record.name)
@@ -531,6 +539,8 @@ class MetadataImage:
 
     def configs_of(self, resource: str, name: str) -> Mapping[str, str]:
         """What was set on this resource (``topic`` by name), without any default."""
+        if resource == "group":
+            return self._groups.get(name, _NOTHING)
         return self._configs.get((resource, name), _NOTHING)
 
     @property
@@ -558,13 +568,13 @@ class MetadataImage:
 
     def set_configs(self) -> Iterator[ConfigChanged]:
         """All configuration keys that are set on any resource."""
-        for (resource, name), values in self._configs.items():
-            for key, value in values.items():
+        for resource, name in (*self._configs, *(("group", name) for name in self._groups)):
+            for key, value in self.configs_of(resource, name).items():
                 yield ConfigChanged(resource=resource, name=name, key=key, value=value)
 
     def configured(self, resource: str) -> list[str]:
         """The names of the resources of this kind that have any key set."""
-        return [name for kind, name in self._configs if kind == resource]
+        return [*self._groups] if resource == "group" else [name for kind, name in self._configs if kind == resource]
 
     def broker_config(self, key: str) -> str | None:
         """The value of this key that was set at run time for this node, or else for all brokers."""
@@ -632,6 +642,12 @@ def _set(values: dict[str, str], change: ConfigChanged) -> None:
         values.pop(change.key, None)
     else:
         values[change.key] = change.value
+
+
+@lru_cache(maxsize=16)
+def _shared(settings: tuple[tuple[str, str], ...]) -> Mapping[str, str]:
+    """The same mapping for equal settings; nobody may change it."""
+    return {sys.intern(key): value for key, value in settings}
 
 
 def _metric_name(name: str) -> str:
