@@ -1,7 +1,8 @@
 """Measures the memory of each process of a node while short-lived queues come and go.
 
 Each queue gets a new topic and one job. Then the topic is deleted, and the queue is abandoned.
-`python -m bench.queue_memory` fails if the node grows by more than 10 MiB during the second half of 2,000 queues.
+The measure is anonymous memory: unlike PSS, it does not change when other processes start or exit.
+`python -m bench.queue_memory` fails if the node grows by more than 1% during the second half of 2,000 queues.
 """
 
 from __future__ import annotations
@@ -18,11 +19,10 @@ from pathlib import Path
 import logeion
 from bench.harness.processes import tree
 from bench.harness.systems import SYSTEMS
-from logeion.host import memory
 from tests.harness.actors import Processes
 
-MORE_MIB = 10
-ROWS, THREADS = 10, 4
+MORE = 0.01
+ROWS, THREADS = 8, 4
 
 
 def use_queue(client: logeion.Client, producer: logeion.Producer, name: str, *, safe: bool, delete: bool) -> None:
@@ -35,9 +35,13 @@ def use_queue(client: logeion.Client, producer: logeion.Producer, name: str, *, 
     client.admin.delete_topic(name)
 
 
+def anonymous_mib(pid: int) -> float:
+    return int(Path(f"/proc/{pid}/smaps_rollup").read_text().partition("Anonymous:")[2].split()[0]) / 1024
+
+
 def mib_by_process(root: int) -> dict[str, float]:
     actors = sorted(Processes().actors(tree(root)), key=lambda actor: (actor.kind, actor.name))
-    return {f"{actor.kind} {actor.name}".strip(): memory({actor.pid}) / 2**20 for actor in actors}
+    return {f"{actor.kind} {actor.name}".strip(): anonymous_mib(actor.pid) for actor in actors}
 
 
 def main() -> None:
@@ -57,15 +61,15 @@ def main() -> None:
     ):
         use = partial(use_queue, client, client.producer(), safe=options.safe, delete=options.delete)
         began = time.monotonic()
-        for row in range(ROWS):
-            first, end = (options.queues * part // ROWS for part in (row, row + 1))
+        for row in range(ROWS + 1):
+            first, end = (options.queues * part // ROWS for part in (max(row - 1, 0), row))
             list(threads.map(use, (f"queue-{number}" for number in range(first, end))))
             sizes = mib_by_process(peer.process.pid)
             totals.append(sum(sizes.values()))
-            each = ", ".join(f"{name} {mib:.1f}" for name, mib in sizes.items())
+            each = ", ".join(f"{name} {mib:.2f}" for name, mib in sizes.items())
             print(f"{end:6,} queues, {time.monotonic() - began:4.0f} s, {totals[-1]:.1f} MiB: {each}", flush=True)
-    if (more := totals[-1] - totals[ROWS // 2 - 1]) > MORE_MIB:
-        sys.exit(f"the node grew by {more:.1f} MiB in the second half; the limit is {MORE_MIB} MiB")
+    if (more := totals[-1] / totals[ROWS // 2] - 1) > MORE:
+        sys.exit(f"the node grew by {more:.1%} in the second half; the limit is {MORE:.0%}")
 
 
 if __name__ == "__main__":
