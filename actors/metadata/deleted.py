@@ -29,7 +29,7 @@ class DeletedTopics:
         del self._text[1:]
         self._count = 0
 
-    def __contains__(self, topic_id: str) -> bool:
+    def __contains__(self, topic_id: object) -> bool:
         # Nearly all searches are for a topic that has just been deleted, so they begin at the end.
         return topic_id not in self._existing and self._text.rfind(f" {topic_id} ".encode()) >= 0
 
