@@ -144,7 +144,7 @@ class GatewayShell(Shell):
         listeners.update(Counter(connection.listener.label for connection in connections))
         return m.LogsDescribed(
             logs=[],
-            traffic=self.gateway.partitions.traffic,
+            traffic={topic_id: counters.told() for topic_id, counters in self.gateway.partitions.traffic.items()},
             connections=listeners,
             usage=usage() if asked.own else None,
             failed_logins=clients.failed_logins,

@@ -12,7 +12,7 @@ from logeion.log.steps import Steps
 
 from .. import messages as m
 from ..lanes.kept_lane import reach
-from ..lanes.lane import Lane, refuse
+from ..lanes.lane import Lane
 from ..lanes.metadata_lane import MetadataLane, records_of
 from ..lanes.pool import LanePool
 from ..lanes.stream import Frame
@@ -141,10 +141,10 @@ class Dialler:
 
     async def _reach(self, key: Key) -> Lane:
         """Dial until the leader that Node named answers, and the metadata log places it here."""
-        cluster, on_message = self._cluster, partial(self._on_message, key)
+        cluster = self._cluster
         route, name = Route(*key, cluster.node, self._running[key]), m.leader_socket(*key)
         dial = partial(
-            dial_leader, cluster.system, route, name, self._run_dir, on_message, or_later=True, timeout_s=None
+            dial_leader, cluster.system, route, name, self._run_dir, _too_early, or_later=True, timeout_s=None
         )
         return await reach(dial, lambda lane: not cluster.leader_code(*key), longest_s=LONGEST_S)
 
@@ -160,19 +160,6 @@ class Dialler:
         if link is not None and link.lane is not None:
             link.disconnected(link.lane)
 
-    def _on_message(self, key: Key, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-        link = self._partitions.links.get(key)
-        if link is None or link.lane is not lane:
-            return
-        if isinstance(message, m.Advanced):
-            link.source.learn(message)
-        elif isinstance(message, m.WatchEnded):
-            link.source.unsubscribed()
-        elif isinstance(message, m.VerifyTransaction):
-            link.verify(lane, request, message)
-        elif isinstance(message, m.HoldAppends):
-            link.hold(request)
-        elif isinstance(message, m.ResumeAppends):
-            link.resume()
-        else:
-            refuse(lane, request, message)
+
+def _too_early(lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+    """Drop what a leader says before its link has the lane."""

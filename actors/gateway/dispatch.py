@@ -11,6 +11,8 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from logeion.wire.apis import APIS
+from logeion.wire.quick_fetch import read_fetch
+from logeion.wire.quick_produce import read_produce
 
 from ..runtime.cluster_view import ClusterView
 from ..runtime.rights import ALTER, ALTER_CONFIGS, DESCRIBE, DESCRIBE_CONFIGS, READ, WRITE
@@ -88,8 +90,12 @@ def api_rows(
         "PushTelemetry": ApiRow(push_telemetry, open_to_all),
         # Records. Produce needs WRITE on each topic and on its transactional id. Fetch needs READ on each topic of its
         # session, at every attempt.
-        "Produce": ApiRow(Direct(partial(produce, partitions), partial(produce_in_steps, partitions)), in_handler),
-        "Fetch": ApiRow(Direct(partial(fetch, partitions), partial(fetch_in_steps, partitions)), in_handler),
+        "Produce": ApiRow(
+            Direct(partial(produce, partitions), partial(produce_in_steps, partitions), read_produce), in_handler
+        ),
+        "Fetch": ApiRow(
+            Direct(partial(fetch, partitions), partial(fetch_in_steps, partitions), read_fetch), in_handler
+        ),
         "ListOffsets": ApiRow(partial(list_offsets, cluster, partitions), topic_rules.list_offsets),
         "OffsetForLeaderEpoch": ApiRow(
             partial(offset_for_leader_epoch, cluster, partitions), topic_rules.offset_for_leader_epoch

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import mmap
 import os
+from abc import abstractmethod
 from collections.abc import Callable
 from typing import Final
 
@@ -83,32 +84,44 @@ class Pool:
 pool: Final[Pool] = Pool()
 
 
-class Frame:
-    """A received frame. ``view`` is the whole frame, its length prefix included.
+class FrameOwner:
+    """Who counts the memory of a frame."""
 
-    The view is valid only during the callback. ``retain`` makes the view last, and copies a frame that lies in the
-    scratch buffer. Each ``retain`` needs one ``release``.
+    __slots__ = ()
+
+    @abstractmethod
+    def frame_ended(self) -> None:
+        """The frame is no longer needed. This is called once."""
+
+
+class Frame:
+    """A received frame. ``data`` is the whole frame, its length prefix included.
+
+    A memoryview is valid only during the callback. ``retain`` makes it last, and copies a frame that lies in the
+    scratch buffer into bytes. Each ``retain`` needs one ``release``.
     """
 
-    __slots__ = ("_buffer", "_owners", "alone", "last", "on_end", "view")
+    __slots__ = ("_buffer", "_owners", "alone", "data", "owner")
 
-    def __init__(self, view: memoryview, buffer: memoryview | None, alone: bool = False, last: bool = False) -> None:
-        """``buffer`` is from the pool, None for scratch.
-
-        ``alone``: nothing else had arrived with this frame. ``last``: nothing behind it had, on its lane.
-        """
-        self.view: memoryview = view
+    def __init__(self, data: bytes | memoryview, buffer: memoryview | None, alone: bool = False) -> None:
+        """``buffer`` is from the pool, None for scratch and for bytes. ``alone``: nothing else had arrived with it."""
+        self.data: bytes | memoryview = data
         self.alone: bool = alone
-        self.last: bool = alone or last
-        # Called once, when the frame is no longer needed.
-        self.on_end: Callable[[], object] | None = None
+        self.owner: FrameOwner | None = None
         self._buffer = buffer
         self._owners = 0
 
+    @property
+    def view(self) -> memoryview:
+        """``data`` for a reader that slices it. Compiled code reads a small frame faster from ``data``."""
+        data = self.data
+        return memoryview(data) if isinstance(data, bytes) else data
+
     def retain(self) -> None:
-        """Keep the frame beyond the callback. This may replace ``view``."""
-        if self._buffer is None and self._owners == 0:
-            self._buffer = self.view = memoryview(self.view.tobytes())
+        """Keep the frame beyond the callback. This may replace ``data``."""
+        data = self.data
+        if self._buffer is None and not isinstance(data, bytes):
+            self.data = data.tobytes()
         self._owners += 1
 
     def release(self) -> None:
@@ -131,8 +144,7 @@ class Frame:
     def _end(self) -> None:
         if self._buffer is not None:
             buffer, self._buffer = self._buffer, None
-            if not buffer.readonly:
-                pool.give(buffer)
-        if self.on_end is not None:
-            on_end, self.on_end = self.on_end, None
-            on_end()
+            pool.give(buffer)
+        if self.owner is not None:
+            owner, self.owner = self.owner, None
+            owner.frame_ended()

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from abc import abstractmethod
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 from logeion.wire.buffers import Buffer
 
@@ -13,7 +14,7 @@ from ..messages import AnyMessage, Message, Refused
 from .alarm import Alarm
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
 from .frames import HEADER_MAX, LANE_SHIFT, OWN_REQUEST_MAX, pack, size_of, too_large
-from .multiplexer import Multiplexer
+from .multiplexer import Carried, Multiplexer
 
 Result = TypeVar("Result")
 
@@ -30,21 +31,40 @@ OnReply = Callable[[AnyMessage | LaneError], object]
 OnSent = Callable[[], object]
 
 
-class Asker(Protocol):
+class Asker(Carried):
     """A lane, as its requests see it."""
 
+    __slots__ = ("loop", "requests_max")
+
     loop: asyncio.AbstractEventLoop
+    # Set where requests are parked at the peer, and those behind them must not wait; 0 is REQUESTS_MAX.
     requests_max: int
 
 
-class _Call:
-    __slots__ = ("deadline", "on_reply", "sent", "size")
+class Call:
+    """One request of a lane, and who takes its answer."""
 
-    def __init__(self, on_reply: OnReply, size: int, deadline: float) -> None:
-        self.on_reply = on_reply
-        self.size = size
-        self.deadline = deadline
-        self.sent = False
+    __slots__ = ("deadline", "in_flight", "size")
+
+    def __init__(self, deadline: float) -> None:
+        self.deadline: float = deadline
+        self.size: int = 0
+        self.in_flight: bool = False
+
+    @abstractmethod
+    def replied(self, reply: AnyMessage | LaneError) -> None:
+        """Take the answer or the error. This is called exactly once."""
+
+
+class _Callback(Call):
+    __slots__ = ("_on_reply",)
+
+    def __init__(self, deadline: float, on_reply: OnReply) -> None:
+        super().__init__(deadline)
+        self._on_reply = on_reply
+
+    def replied(self, reply: AnyMessage | LaneError) -> None:
+        self._on_reply(reply)
 
 
 class Calls:
@@ -57,7 +77,7 @@ class Calls:
         self._lane = lane
         self._multiplexer = multiplexer
         self._at = at
-        self._calls: dict[int, _Call] = {}
+        self._calls: dict[int, Call] = {}
         # Only a lane that was full once has a queue.
         self._queue: deque[tuple[int, list[Buffer], OnSent | None]] | None = None
         self._flight = self._requests = 0
@@ -74,20 +94,14 @@ class Calls:
                 on_sent()
             lane.loop.call_soon(on_reply, LaneBusy(f"{QUEUED_MAX} requests wait"))
             return 0
-        number = self._number % OWN_REQUEST_MAX + 1
-        while number in calls:
-            number = number % OWN_REQUEST_MAX + 1
-        self._number = number
         now = lane.loop.time()
-        call = _Call(on_reply, size_of(payload), now + timeout_s)
-        if call.deadline < self._alarm.at:
-            self._alarm.set(min(call.deadline, now + FIRST_LOOK_S))
-        if not queue and self._fits(call.size) and self._multiplexer.bundle(self._at, number, message, payload):
-            calls[number] = call
-            self._count(call)
+        call = _Callback(now + timeout_s, on_reply)
+        call.size = size_of(payload)
+        if number := self.bundle(call, message, payload, now):
             if on_sent is not None:
                 on_sent()
             return number
+        number = self._next_number(call, now)
         buffers, call.size = pack(self._at << LANE_SHIFT | number, message, payload)
         if call.size > HEADER_MAX and (refusal := too_large(buffers)):
             if on_sent is not None:
@@ -103,6 +117,26 @@ class Calls:
         queue.append((number, buffers, on_sent))
         return number
 
+    def bundle(self, call: Call, message: Message, payload: bytes | Sequence[Buffer], now: float) -> int:
+        """Send a request as a part of the next bundle. Returns its number, or 0 if that is not possible now."""
+        if self._queue or not self._fits(call.size):
+            return 0
+        number = self._next_number(call, now)
+        if not self._multiplexer.bundle(self._at, number, message, payload):
+            return 0
+        self._calls[number] = call
+        self._count(call)
+        return number
+
+    def _next_number(self, call: Call, now: float) -> int:
+        if call.deadline < self._alarm.at:
+            self._alarm.set(min(call.deadline, now + FIRST_LOOK_S))
+        number = self._number % OWN_REQUEST_MAX + 1
+        while number in self._calls:
+            number = number % OWN_REQUEST_MAX + 1
+        self._number = number
+        return number
+
     @property
     def unanswered(self) -> int:
         """How many requests are in flight or wait for room."""
@@ -114,9 +148,9 @@ class Calls:
         if call is None:
             return
         if type(message) is Refused:
-            call.on_reply(RefusedError(message.code, message.reason, message.leader_epoch, message.records))
+            call.replied(RefusedError(message.code, message.reason, message.leader_epoch, message.records))
         else:
-            call.on_reply(message)
+            call.replied(message)
 
     def fail(self, reason: str) -> None:
         """The lane is closed: no request will be answered."""
@@ -127,28 +161,28 @@ class Calls:
             if on_sent is not None:
                 on_sent()
         for call in calls.values():
-            call.on_reply(LaneClosed(reason))
+            call.replied(LaneClosed(reason))
 
     def _fits(self, size: int) -> bool:
         if self._requests >= (self._lane.requests_max or REQUESTS_MAX):
             return False
         return self._flight == 0 or self._flight + size <= BYTES_MAX
 
-    def _count(self, call: _Call) -> None:
+    def _count(self, call: Call) -> None:
         """This request is in flight from now on."""
-        call.sent = True
+        call.in_flight = True
         self._flight += call.size
         self._requests += 1
 
-    def _send(self, call: _Call, buffers: list[Buffer], on_sent: OnSent | None) -> None:
+    def _send(self, call: Call, buffers: list[Buffer], on_sent: OnSent | None) -> None:
         self._count(call)
         self._multiplexer.send(self._at, buffers, call.size, on_sent)
 
-    def _pop(self, number: int) -> _Call | None:
+    def _pop(self, number: int) -> Call | None:
         call = self._calls.pop(number, None)
         if call is None:
             return None
-        if call.sent:
+        if call.in_flight:
             self._flight -= call.size
             self._requests -= 1
         while self._queue:
@@ -171,7 +205,7 @@ class Calls:
             (call.deadline, number) for number, call in self._calls.items() if call.deadline <= now
         ):
             if (call := self._pop(number)) is not None:
-                call.on_reply(LaneTimeout("no answer in time"))
+                call.replied(LaneTimeout("no answer in time"))
         if self._calls:
             earliest = min(call.deadline for call in self._calls.values())
             self._alarm.set(max(earliest, now + (len(self._calls) - 1) * LOOK_EACH_S))

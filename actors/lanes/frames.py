@@ -5,6 +5,8 @@
     number = 1 bit: this is an answer | 31 bits: lane | 32 bits: request (0: neither asked nor answered)
 
 A connection begins with lane 0. A peer that cannot share connections has no other, and counts its requests in 63 bits.
+
+Within a process an answer has the negative number of its request. The bit would need Python's slow, long integers.
 """
 
 from __future__ import annotations
@@ -22,26 +24,36 @@ from .stream import FrameError
 PREFIX: Final = struct.Struct(">IIQ")
 _LENGTHS: Final = struct.Struct(">II")
 _read_prefix: Final[Callable[[memoryview], tuple[int, int, int]]] = PREFIX.unpack_from
-_read_lengths: Final[Callable[[memoryview], tuple[int, int]]] = _LENGTHS.unpack_from
+_read_lengths: Final[Callable[[bytes | memoryview], tuple[int, int]]] = _LENGTHS.unpack_from
 
 ANSWER: Final = 1 << 63
 LANE_SHIFT: Final = 32
 # The largest number of a lane on its connection, and of a request on its lane.
 LANE_MAX: Final = (1 << 31) - 1
 REQUEST_MAX: Final = (1 << 32) - 1
-# This release numbers its requests in 31 bits, so that a part of a bundle has room for the bit ANSWER.
-OWN_REQUEST_MAX: Final = LANE_MAX
+# This release numbers its requests in 29 bits, so that the number of a bundle's part is a short integer.
+OWN_REQUEST_MAX: Final = (1 << 29) - 1
 
 HEADER_MAX: Final = 16 * 1024 * 1024
 PAYLOAD_MAX: Final = 128 * 1024 * 1024
 
 
-def measure(data: memoryview) -> int:
+def measure(data: bytes | memoryview) -> int:
     """The whole size of the frame that begins with these 8 bytes; raises ``FrameError``."""
     header, payload = _read_lengths(data)
     if not 8 <= header <= HEADER_MAX or payload > PAYLOAD_MAX:
         raise FrameError(f"a lane's frame cannot have a header of {header} and a payload of {payload} bytes")
     return 8 + header + payload
+
+
+def on_wire(lane: int, number: int) -> int:
+    """The number of a frame of this lane. ``number`` is a request's, negative for its answer."""
+    return lane << LANE_SHIFT | (number if number >= 0 else -number | ANSWER)
+
+
+def signed(number: int) -> int:
+    """The number of a frame without its lane, as ``on_wire`` takes it."""
+    return number if number < ANSWER else ANSWER - number
 
 
 def size_of(payload: Sequence[Buffer]) -> int:

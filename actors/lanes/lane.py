@@ -23,10 +23,11 @@ from logeion.wire.errors import InvalidRequestError
 
 from ..messages import AnyMessage, Hello, Message, Refused
 from .acceptor import Acceptor
-from .calls import Calls, OnReply, OnSent
+from .calls import Asker, Call, Calls, OnReply, OnSent
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
-from .frames import ANSWER, HEADER_MAX, LANE_SHIFT, PREFIX, measure, pack, too_large, unpack
-from .multiplexer import Carried, Multiplexer
+from .frames import ANSWER, HEADER_MAX, PREFIX, measure, on_wire, pack, too_large, unpack
+from .multiplexer import Multiplexer
+from .scopes import running, scope_of
 from .stream import Frame
 from .taps import taps
 
@@ -78,7 +79,7 @@ def introduce(hello: Hello) -> None:
 
 def introduction() -> Hello:
     """The ``Hello`` of the running actor: from the actor's loop in a worker, elsewhere from ``introduce``."""
-    return _hello_of(asyncio._get_running_loop())
+    return _hello_of(running.loop or asyncio._get_running_loop())
 
 
 def _hello_of(loop: asyncio.AbstractEventLoop | None) -> Hello:
@@ -112,7 +113,7 @@ def run_as(loop: asyncio.AbstractEventLoop, callback: Callable[..., object], *ar
         enter(callback, *arguments)
 
 
-class Lane(Carried):
+class Lane(Asker):
     """One end of a lane. The callbacks run as the actor that owns ``loop``."""
 
     __slots__ = (
@@ -121,11 +122,10 @@ class Lane(Carried):
         "_home",
         "_multiplexer",
         "_number",
-        "loop",
+        "_scope",
         "on_closed",
         "on_message",
         "peer",
-        "requests_max",
     )
 
     def __init__(
@@ -137,13 +137,13 @@ class Lane(Carried):
         home: MutableSet[Any] | None,
     ) -> None:
         """The lane stays in the set ``home`` until the lane closes."""
-        self.loop: asyncio.AbstractEventLoop = loop
+        self.loop = loop
         self.peer: Hello | None = peer
         self.on_message: OnMessage = refuse
         self.on_closed: OnClosed | None = None
-        # Set where requests are parked at the peer, and those behind them must not wait; 0 is REQUESTS_MAX.
-        self.requests_max: int = 0
+        self.requests_max = 0
         self._enter: Callable[..., object] | None = getattr(loop, "enter", None)
+        self._scope = scope_of(loop)
         self._multiplexer: Multiplexer | None = multiplexer
         self._number = number
         self._calls: Calls | None = None
@@ -205,6 +205,11 @@ class Lane(Carried):
         if taps.on:
             taps.note("out", self, number, message, payload)
 
+    def call_at_once(self, call: Call, message: Message, payload: bytes, now: float) -> bool:
+        """``call`` for a small request on a lane that keeps up. False: nothing has happened, and ``call`` is needed."""
+        call.size = len(payload)
+        return self._calls is not None and not taps.on and self._calls.bundle(call, message, payload, now) > 0
+
     async def request(self, message: Message, payload: Sequence[Buffer] = (), *, timeout_s: float) -> AnyMessage:
         """Send a request and await the answer.
 
@@ -236,7 +241,7 @@ class Lane(Carried):
         if request:
             if taps.on:
                 taps.note("out", self, request, message, payload)
-            self._send(request | ANSWER, message, payload, on_sent)
+            self._send(-request, message, payload, on_sent)
         elif on_sent is not None:
             on_sent()
 
@@ -245,9 +250,9 @@ class Lane(Carried):
             if on_sent is not None and self._enter is not None:
                 # The connection may call ``on_sent`` while another actor's code runs.
                 on_sent = partial(self._enter, on_sent)
-            buffers, size = pack(self._number << LANE_SHIFT | number, message, payload)
-            if size > HEADER_MAX and number & ANSWER and (refusal := too_large(buffers)):
-                buffers, size = pack(self._number << LANE_SHIFT | number, refusal, ())
+            buffers, size = pack(on_wire(self._number, number), message, payload)
+            if size > HEADER_MAX and number < 0 and (refusal := too_large(buffers)):
+                buffers, size = pack(on_wire(self._number, number), refusal, ())
             self._multiplexer.send(self._number, buffers, size, on_sent)
         elif on_sent is not None:
             on_sent()
@@ -279,17 +284,13 @@ class Lane(Carried):
         """Take a message that the connection has received for this lane, or that a fault has ``released``."""
         if taps.on and not taps.heard(self, number, message, frame, released):
             return
-        enter = self._enter
-        if not number & ANSWER:
-            if enter is None:
-                self.on_message(self, number, message, frame)
-            else:
-                enter(self.on_message, self, number, message, frame)
+        if number >= 0:
+            self._scope.call4(self.on_message, self, number, message, frame)
         elif self._calls is not None:
-            if enter is None:
-                self._calls.answered(number & ~ANSWER, message)
+            if (enter := self._enter) is None:
+                self._calls.answered(-number, message)
             else:
-                enter(self._calls.answered, number & ~ANSWER, message)
+                enter(self._calls.answered, -number, message)
 
     def ended(self, reason: str) -> None:
         """The peer has closed the lane, or the connection has ended."""

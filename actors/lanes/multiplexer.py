@@ -12,7 +12,7 @@ import asyncio
 import socket
 from abc import abstractmethod
 from collections.abc import Callable, Sequence
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -22,10 +22,11 @@ from logeion.wire.errors import UnknownServerError
 from ..messages import AnyMessage, Bundle, Hello, LaneEnded, Message, Refused
 from .bundles import BETWEEN_HOSTS, PARTS_MAX, PAYLOAD_MAX, WITHIN_HOST, NextBundle, is_whole
 from .errors import LaneClosed, LaneError
-from .frames import ANSWER, LANE_MAX, LANE_SHIFT, REQUEST_MAX, measure, pack, unpack
+from .frames import ANSWER, LANE_MAX, LANE_SHIFT, REQUEST_MAX, measure, pack, signed, unpack
 from .send_order import QueuedFrame, SendOrder
 from .stream import SOCKET_BUFFER, Frame
 from .tls_stream import stream_over
+from .turn_ends import at_turn_end
 
 HELLO_S = 5.0
 # A lane with more unsent bytes than this is congested.
@@ -49,7 +50,7 @@ class Carried:
 
     @abstractmethod
     def heard(self, number: int, message: AnyMessage, frame: Frame, released: bool = False) -> None:
-        """Take a message of the peer. ``number`` is the request's number, with the bit ANSWER set in an answer."""
+        """Take a message of the peer. ``number`` is the request's number, negative in an answer."""
 
     @abstractmethod
     def ended(self, reason: str) -> None:
@@ -87,6 +88,7 @@ class Multiplexer:
         """``dialled`` is lane 0 on the side that has dialled, None on the other. ``process`` is said in each ``Hello``
         of this side. ``on_begun`` is called when ``shared`` is known."""
         self.loop = loop
+        self._plan_bundle = at_turn_end(loop, self._send_bundle)
         # Whether further lanes can be opened; None until the peer has introduced itself.
         self.shared: bool | None = None
         # The other end, if this process has both ends, and how many frames this end has given to the socket.
@@ -186,7 +188,7 @@ class Multiplexer:
             stream.write((), self._next)
         order.put(lane, QueuedFrame(buffers, size, on_sent))
 
-    def bundle(self, lane: int, number: int, message: Message, payload: Sequence[Buffer]) -> bool:
+    def bundle(self, lane: int, number: int, message: Message, payload: bytes | Sequence[Buffer]) -> bool:
         """Put the message, with a copy of its payload, into the ``Bundle`` that leaves after this turn of the loop.
 
         ``number`` is as in ``Carried.heard``. False: the message needs a frame of its own. Such frames take turns on a
@@ -195,15 +197,15 @@ class Multiplexer:
         if type(message) not in self._bundled or not self.shared or self._stream.waiting or self._order.waiting:
             return False
         bundle = self._bundle
-        if not bundle.add(number & ANSWER | (number & LANE_MAX) << LANE_SHIFT | lane, message, payload):
+        if not bundle.add(lane, number, message, payload):
             return False
         if len(bundle.parts) == 1:
             if self.other_end is None:
-                self.loop.call_soon(self._send_bundle)
+                self._plan_bundle()
             elif not self._handing_over:
                 self._handing_over = True
                 self.loop.call_soon(self._hand_over)
-        elif len(bundle.parts) == PARTS_MAX or len(bundle.payload) >= PAYLOAD_MAX:
+        elif len(bundle.parts) == PARTS_MAX or bundle.size >= PAYLOAD_MAX:
             self._send_bundle()
         return True
 
@@ -230,7 +232,7 @@ class Multiplexer:
             self._send_bundle()
         elif bundle.parts:
             self._bundle = NextBundle()
-            other._deal_out(Bundle(parts=bundle.parts), Frame(memoryview(bundle.payload), None, True))
+            other._deal_out(bundle.parts, b"".join(bundle.payloads), True)
 
     def congested(self, lane: int) -> bool:
         """Whether this lane has so many unsent bytes that the peer cannot be reading."""
@@ -252,49 +254,45 @@ class Multiplexer:
 
     def _on_frame(self, frame: Frame) -> None:
         try:
-            number, message, frame.view = unpack(frame.view)
+            number, message, payload = unpack(frame.view)
         except msgspec.DecodeError as error:
             self.close(f"the peer sent an unknown or damaged message: {error}")
             return
+        frame.data = payload
         if self.shared:
             at = number >> LANE_SHIFT & LANE_MAX
             if not number & REQUEST_MAX and isinstance(message, _WORDS):
                 if not isinstance(message, Bundle):
                     self._word(at, message)
-                elif is_whole(message, len(frame.view)):
-                    self._deal_out(message, frame)
+                elif is_whole(message, len(payload)):
+                    self._deal_out(message.parts, payload.tobytes(), frame.alone)
                 else:
                     self.close("the parts of a bundle do not add up to its payload")
                 return
             lane = self._lanes.get(at)
             if lane is not None:
-                lane.heard(number & _OF_LANE, message, frame)
+                lane.heard(signed(number & _OF_LANE), message, frame)
             elif not self._was_opened(at):
                 self.close(f"a frame has come for the unopened lane {at}")
         elif self.shared is None:
             self._begin(message)
         elif (lane := self._lanes.get(0)) is not None:
-            lane.heard(number, message, frame)
+            lane.heard(signed(number), message, frame)
         else:
             self.close(f"{type(message).__name__} has come before the lane was open")
 
-    def _deal_out(self, bundle: Bundle, frame: Frame) -> None:
-        """Give each lane its part. The parts of closed lanes are dropped."""
-        payload = frame.view
-        at, alone = 0, frame.alone and len(bundle.parts) == 1
-        # Where the bytes of each lane end.
-        ends: dict[int, int] = {}
-        if payload:
-            for number, _, size in bundle.parts:
-                if size:
-                    at += size
-                    ends[number & LANE_MAX] = at
-        at, empty = 0, Frame(payload[:0], None, alone)
-        for number, message, size in bundle.parts:
-            if (lane := self._lanes.get(to := number & LANE_MAX)) is not None:
-                piece = Frame(payload[at : at + size], None, alone, ends[to] == at + size) if size else empty
-                lane.heard(number & ANSWER | number >> LANE_SHIFT & LANE_MAX, message, piece)
+    def _deal_out(self, parts: list[tuple[int, Any, int]], payload: bytes, alone: bool) -> None:
+        """Give each lane its part of a bundle. The parts of closed lanes are dropped."""
+        alone = alone and len(parts) == 1
+        at, empty = 0, Frame(b"", None, alone)
+        message: Any = None
+        for number, given, size in parts:
             at += size
+            if given is not None:
+                message = given
+            if (lane := self._lanes.get(abs(number) & LANE_MAX)) is not None:
+                piece = Frame(payload[at - size : at], None, alone) if size else empty
+                lane.heard(number >> LANE_SHIFT if number >= 0 else -(-number >> LANE_SHIFT), message, piece)
 
     def _begin(self, message: AnyMessage) -> None:
         """Handle the connection's first frame, which says whether the peer can share the connection."""

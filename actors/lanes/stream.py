@@ -3,9 +3,10 @@
 The hot path of the product: lanes between actors and the Kafka port both stand on it. No asyncio transport is
 involved: the loop only says when the socket is ready.
 
-In: one scratch buffer a process. A frame that arrives whole in it is handed over as a view of scratch, valid during
-the callback only. A larger one is received straight into a buffer of its own, of which only what has really arrived
-takes memory, never what was claimed (``buffers``). A peer that is not ``trusted`` is held to what ``intake`` allows.
+In: a small read gives bytes. Other reads share one scratch buffer a process. A frame that arrives whole in it is handed
+over as a view of scratch, valid during the callback only. A larger one is received straight into a buffer of its own,
+of which only what has really arrived takes memory, never what was claimed (``buffers``). A peer that is not ``trusted``
+is held to what ``intake`` allows.
 Out: bytes, views and file ranges leave in order, by ``sendmsg`` and ``sendfile``.
 """
 
@@ -44,8 +45,6 @@ CALL_BYTES = 8 * 1024
 # than its bytes. The leaders' answers wait behind the requests of all clients. So do the pings of Node, which kills a
 # process that answers too late.
 TURN_SMALL: Final = 4096
-# A trusted peer gets no further read in a turn after so many frames.
-TURN_FRAMES: Final = 1_000
 
 _scratch_view: Final = memoryview(bytearray(SCRATCH))
 
@@ -54,7 +53,7 @@ class FrameError(Exception):
     """The peer's bytes cannot be a frame: raised by a ``measure`` function; the stream closes."""
 
 
-Measure = Callable[[memoryview], int]
+Measure = Callable[[bytes | memoryview], int]
 """Given at least ``header_size`` bytes: the whole frame's size, prefix included; raises ``FrameError`` if insane."""
 
 
@@ -92,6 +91,9 @@ class FrameStream:
         self.last_read: float = loop.time()
         self._fd = sock.fileno()
         self._receive: Callable[[memoryview], int] = sock.recv_into
+        self._read: Callable[[int], bytes] = sock.recv
+        self._send: Callable[[Buffer], int] = sock.send  # type: ignore[assignment]  # never given a FileRange
+        self._time = loop.time
         self._header_size = header_size
         self._measure = measure
         self._on_frame = on_frame
@@ -113,8 +115,6 @@ class FrameStream:
         # Whether more waits than the high water mark; ``on_drained`` tells when that is over.
         self.congested: bool = False
         self._broken = False
-        # Whether ``write`` may give its buffers straight to the socket.
-        self._sends_at_once = True
         # Reading is wanted by the user, and not held up by the intake.
         self._wanted = False
         self._held = False
@@ -165,12 +165,19 @@ class FrameStream:
 
     def _on_readable(self) -> None:
         budget = TURN_BYTES
-        frames = self.frames
         while budget > 0 and self._registered:
-            part = self._part
-            room = _scratch_view[: self._head] if part is None else part[self._have : self._need]
+            part, frames = self._part, self.frames
+            most = self._head if part is None else self._need - self._have
+            data: bytes | memoryview = b""
             try:
-                count = self._receive(room)
+                if part is not None:
+                    count = self._receive(part[self._have : self._need])
+                elif most <= TURN_SMALL:
+                    data = self._read(most)
+                    count = len(data)
+                else:
+                    count = self._receive(_scratch_view if most == SCRATCH else _scratch_view[:most])
+                    data = _scratch_view[:count]
             except (BlockingIOError, InterruptedError):
                 break
             except OSError as error:
@@ -182,30 +189,31 @@ class FrameStream:
             budget -= count
             try:
                 if part is None:
-                    self._split(_scratch_view[:count])
-                    if pool.poisons:
-                        pool.poison(_scratch_view[:count])
+                    self._split(data, count)
+                    if pool.poisons and not isinstance(data, bytes):
+                        pool.poison(data)
                 else:
                     self._have += count
                     self._grown(part)
             except FrameError as error:
                 self._end(str(error))
                 return
-            if count < len(room) or self.frames - frames > (TURN_FRAMES if self.trusted else 0):
+            # Small frames cost far more than their bytes, so one read of them is enough for a turn.
+            if count < most or (self.frames > frames and (part is None or not self.trusted)):
                 break
-        self.last_read = self.loop.time()
+        self.last_read = self._time()
 
     def _end(self, reason: str) -> None:
         if self._on_last is not None:
             self._on_last()
         self.close(reason)
 
-    def _split(self, data: memoryview) -> None:
-        """Hand over the whole frames in ``data`` (scratch) and keep the beginning of the next frame."""
-        at, end = 0, len(data)
+    def _split(self, data: bytes | memoryview, end: int) -> None:
+        """Hand over the whole frames in these ``end`` bytes, and keep the beginning of the next frame."""
+        at = 0
         header_size, measure = self._header_size, self._measure
         while end - at >= header_size:
-            size = measure(data[at:] if at else data)
+            size = measure(data[at : at + header_size] if at else data)
             if end - at < size:
                 self._begin(data[at:], size)
                 return
@@ -213,7 +221,7 @@ class FrameStream:
             self.frames += 1
             frame = Frame(data if size == end else data[at : at + size], None, size == end)
             self._on_frame(frame)
-            if frame.on_end is not None:
+            if frame.owner is not None:
                 # Nothing else is to be done about a frame in scratch.
                 frame.handed_over()
             at += size
@@ -222,7 +230,7 @@ class FrameStream:
         if at < end:
             self._begin(data[at:], header_size)
 
-    def _begin(self, data: memoryview, need: int) -> None:
+    def _begin(self, data: bytes | memoryview, need: int) -> None:
         have = len(data)
         self._have, self._need = have, need
         if need > TURN_SMALL:
@@ -253,7 +261,7 @@ class FrameStream:
             if self._have < need:
                 head = bytes(part[: self._have])
                 pool.give(part)
-                self._begin(memoryview(head), need)
+                self._begin(head, need)
                 return
         self._part = None
         if not self.trusted:
@@ -275,14 +283,14 @@ class FrameStream:
             return
         parts = buffers if isinstance(buffers, list) else list(buffers)
         size = sent = 0
-        at_once = self._sends_at_once and not self._out and not self._writing and not self._broken
+        at_once = not self._out and not self._writing and not self._broken
         for part in parts:
             size += len(part)
             at_once = at_once and type(part) is not FileRange
         if size and at_once and len(parts) <= IOV_MAX:
             # Most messages leave at once and whole, without a place in the queue.
             try:
-                sent = self.sock.sendmsg(parts) if len(parts) > 1 else self.sock.send(parts[0])  # type: ignore[arg-type]
+                sent = self._send_at_once(parts, size)
             except (BlockingIOError, InterruptedError):
                 pass
             except OSError as error:
@@ -300,6 +308,10 @@ class FrameStream:
             self._flush()
         if self.waiting > self._high:
             self.congested = True
+
+    def _send_at_once(self, parts: list[Buffer], size: int) -> int:
+        """Send what the socket takes of these ``size`` bytes in memory; returns how many."""
+        return self.sock.sendmsg(parts) if len(parts) > 1 else self._send(parts[0])  # type: ignore[arg-type]
 
     def read_files(self) -> None:
         """Read the file ranges that wait: from now on their files may be closed."""

@@ -28,6 +28,22 @@ REPORTS_MAX = 64
 REST_S = 0.00002
 
 
+class Wait:
+    """The ``count`` requests of one lane whose answers are awaited. The next answer is late at the time ``due``.
+
+    ``probe`` is what to ask before the peer is suspected; None: it is suspected at once.
+    """
+
+    __slots__ = ("count", "due", "lane", "listed", "probe")
+
+    def __init__(self, lane: Lane, probe: Message | None) -> None:
+        self.lane: Lane = lane
+        self.probe: Message | None = probe
+        self.count: int = 0
+        self.due: float = 0.0
+        self.listed: bool = False
+
+
 class Suspicion:
     """Requests without an answer. ``tell`` says something to Node; there is one timer, and none while idle."""
 
@@ -36,27 +52,42 @@ class Suspicion:
     ) -> None:
         self.tell = tell
         self._loop = loop
-        self._count = 0
-        # For each number: the deadline, the lane, and the probe to send first (None: suspect the peer without a probe).
-        self._waiting: dict[int, tuple[float, Lane, Message | None]] = {}
+        # A wait without requests stays until the next look: its lane will most likely have a further request by then.
+        self._waiting: dict[Wait, None] = {}
         self._alarm = Alarm(loop, self._look)
         # How many reports each process has had, and when these counts begin again.
         self._reports: dict[int, int] = {}
         self._reports_until = 0.0
 
-    def begin(self, lane: Lane, probe: Message | None = None) -> int:
-        """A request was sent on this lane; the result is for ``end``. ``probe`` is what to ask before suspecting."""
-        number = self._count
-        self._count += 1
-        due = self._loop.time() + (PATIENCE_S if probe is None else PROBE_AFTER_S)
-        self._waiting[number] = (due, lane, probe)
-        if due < self._alarm.at:
-            self._alarm.set(due)
-        return number
+    def begin(self, lane: Lane, probe: Message | None = None) -> Wait:
+        """A request was sent on this lane; the result is for ``end``."""
+        wait = Wait(lane, probe)
+        self.asked(wait, self._loop.time())
+        return wait
 
-    def end(self, number: int) -> None:
+    def end(self, wait: Wait) -> None:
         """Forget a request that was answered or given up."""
-        self._waiting.pop(number, None)
+        self._waiting.pop(wait, None)
+
+    def asked(self, wait: Wait, now: float) -> None:
+        """A further request was sent. ``answered`` must follow."""
+        wait.count += 1
+        if wait.count == 1:
+            self._expect(wait, now)
+
+    def answered(self, wait: Wait) -> None:
+        """One request has ended. A peer that answers does not hang, so the time for the others begins again."""
+        wait.count -= 1
+        if wait.count:
+            self._expect(wait, self._loop.time())
+
+    def _expect(self, wait: Wait, now: float) -> None:
+        wait.due = now + (PATIENCE_S if wait.probe is None else PROBE_AFTER_S)
+        if not wait.listed:
+            wait.listed = True
+            self._waiting[wait] = None
+        if wait.due < self._alarm.at:
+            self._alarm.set(wait.due)
 
     def call(
         self,
@@ -69,10 +100,10 @@ class Suspicion:
         probe: Message | None = None,
     ) -> None:
         """``lane.call`` for a request that a healthy peer answers at once. Another request needs a ``probe``."""
-        number = self.begin(lane, probe)
+        wait = self.begin(lane, probe)
 
         def answered(reply: AnyMessage | LaneError) -> None:
-            self.end(number)
+            self.end(wait)
             on_reply(reply)
 
         lane.call(message, payload, on_reply=answered, timeout_s=timeout_s)
@@ -81,11 +112,11 @@ class Suspicion:
         self, lane: Lane, message: Message, payload: Sequence[Buffer] = (), *, timeout_s: float
     ) -> AnyMessage:
         """``lane.request`` for a request that a healthy peer answers at once."""
-        number = self.begin(lane)
+        wait = self.begin(lane)
         try:
             return await lane.request(message, payload, timeout_s=timeout_s)
         finally:
-            self.end(number)
+            self.end(wait)
 
     def close(self) -> None:
         """Forget all requests, and stop the timer."""
@@ -95,15 +126,17 @@ class Suspicion:
     def _look(self) -> None:
         now = self._loop.time()
         late: dict[Lane, Message | None] = {}
-        for number, (due, lane, probe) in list(self._waiting.items()):
-            if due > now:
+        for wait in list(self._waiting):
+            lane, probe = wait.lane, wait.probe
+            if not wait.count or lane.closed:
+                wait.listed = False
+                del self._waiting[wait]
                 continue
-            if lane.closed:
-                del self._waiting[number]
+            if wait.due > now:
                 continue
             # A request that stays unanswered is late again after a while. Until then one report or probe a lane is
             # enough.
-            self._waiting[number] = (now + PATIENCE_S, lane, probe)
+            wait.due = now + PATIENCE_S
             late[lane] = probe if late.get(lane, probe) is not None else None
         for lane, probe in late.items():
             if probe is not None:
@@ -111,7 +144,7 @@ class Suspicion:
             elif lane.peer is not None:
                 self._report(lane.peer, now)
         if self._waiting:
-            earliest = min([due for due, _, _ in self._waiting.values()])
+            earliest = min([wait.due for wait in self._waiting])
             self._alarm.set(max(earliest, now + REST_S * len(self._waiting)))
 
     def _report(self, peer: Hello, now: float) -> None:

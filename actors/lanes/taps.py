@@ -65,7 +65,7 @@ class Taps:
         if trace is None or peer is None or peer.to == STEERING or isinstance(message, AnySteeringMessage):
             return
         name = peer.actor if peer.node == me.node or peer.topic_id is None else f"{peer.actor}@{peer.node}"
-        trace.add(kind, name, number & REQUEST_MAX, message, sum(map(len, payload)))
+        trace.add(kind, name, abs(number) & REQUEST_MAX, message, sum(map(len, payload)))
 
 
 taps: Final[Taps] = Taps()

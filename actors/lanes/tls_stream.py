@@ -14,7 +14,7 @@ import ssl
 from typing import Any
 
 from logeion.host import cork, read_into, wake_at
-from logeion.wire.buffers import FileRange
+from logeion.wire.buffers import Buffer, FileRange
 
 from .stream import FrameStream
 
@@ -42,7 +42,7 @@ class TlsStream(FrameStream):
         self._wakes_at = 1
         super().__init__(loop, sock, **options)
         self._receive = self._decrypt
-        self._sends_at_once = False
+        self._read = self._decrypt_record
 
     # In
 
@@ -53,6 +53,16 @@ class TlsStream(FrameStream):
         if size != self._wakes_at and self._tcp and not self.closed:
             self._wakes_at = size
             wake_at(self._tls, size)
+
+    def _decrypt_record(self, most: int) -> bytes:
+        """One record holds a small request. A read of a further one would fail, and that costs as much again."""
+        try:
+            data: bytes = self._tls.read(most)
+        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            raise BlockingIOError from None
+        if len(data) == most:
+            self._read_rest_soon()
+        return data
 
     def _decrypt(self, room: Any) -> int:
         read: Any = self._tls.read
@@ -87,6 +97,14 @@ class TlsStream(FrameStream):
             self._on_readable()
 
     # Out
+
+    def _send_at_once(self, parts: list[Buffer], size: int) -> int:
+        if size > RECORD:
+            return 0
+        try:
+            return self._tls.write(b"".join(parts))  # type: ignore[arg-type]  # none is a FileRange
+        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            return 0
 
     def _send_file(self, part: FileRange) -> int:
         return self._send_memory()

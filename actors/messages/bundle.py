@@ -18,7 +18,8 @@ class Bundle(Message, frozen=True, kw_only=True, tag="SharedFetch"):
     """A process to another: the batches, answers, watermarks and fetches of one turn of its event loop.
 
     Each part has a number, a message, and its count of bytes in the payload. The number is that of a frame, with its
-    halves exchanged: the lane is in the lower half.
+    halves exchanged: the lane is in the lower half. It is negative for an answer. A request has None for its message
+    if that is the one of the part before.
     """
 
-    parts: list[tuple[int, FetchPart | ProducePart | QueuePart, int]]
+    parts: list[tuple[int, FetchPart | ProducePart | QueuePart | None, int]]

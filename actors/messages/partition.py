@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from .base import Message
 
 LEADER_SOCKETS = "partition-"
 # The timestamp by which ``FindOffset`` asks where the padding at the start of a copied log ends.
 PADDED_TO = -102
+# A standing watch ends after so many notices. So few wait for a gateway that hangs, or go to one without readers.
+WATCH_NOTICES: Final = 256
 
 
 def leader_socket(topic_id: str, partition: int) -> str:
@@ -86,7 +90,7 @@ class Watch(Message, frozen=True, kw_only=True):
     Each lane has one ``Watch`` outstanding; a new one replaces it. ``offset`` -1 asks for the current state.
 
     A ``standing`` watch asks for the current state too. After the answer the Partition tells each new state, until
-    ``WatchEnded``. ``only_gateway``: the node has no other Gateway.
+    ``WatchEnded``.
 
     A Replica answers at any change of its log's offsets, and has no standing watches (``replica/readers.py``).
     """
@@ -94,7 +98,6 @@ class Watch(Message, frozen=True, kw_only=True):
     epoch: int
     offset: int
     standing: bool = False
-    only_gateway: bool = False
 
 
 class WatchEnded(Message, frozen=True, kw_only=True):

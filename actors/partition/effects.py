@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import final
 
 from logeion.wire.errors import KafkaError
+from logeion.wire.native import mypyc_attr
 
 from ..messages import AlterPartition, FetchStands, LogFetched, Message, Refused, Watermark
 
@@ -40,6 +41,7 @@ class Mail:
         self.incarnation = incarnation
 
 
+@mypyc_attr(acyclic=True, free_list_len=1)
 @final
 class Written:
     """Where one batch of a ``Write`` went; for a duplicate, where its first copy is. See ``Appended``."""
@@ -51,6 +53,7 @@ class Written:
         self.differs = differs
 
 
+@mypyc_attr(acyclic=True, free_list_len=1)
 @final
 class Write:
     """Append these batches, in this order, with one write; then call ``written`` with one result for each."""
@@ -59,12 +62,14 @@ class Write:
         self.batches = batches
 
 
+@mypyc_attr(acyclic=True, free_list_len=1)
 @final
 @dataclass(init=False)
 class Sync:
     """Make all that is written durable, then call ``synced``; no other sync is asked for until then."""
 
 
+@mypyc_attr(acyclic=True, free_list_len=1)
 @final
 @dataclass(init=False)
 class Commit:
@@ -76,6 +81,7 @@ class Commit:
         self.high_watermark = high_watermark
 
 
+@mypyc_attr(acyclic=True, free_list_len=1)
 @final
 @dataclass(init=False)
 class Answer:

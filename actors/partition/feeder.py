@@ -68,7 +68,8 @@ class Feeder:
             # Compaction has removed all records up to the log's end, and only a new record will move that end.
             self._loop.call_later(NOTHING_S, lane.tell, message)
         elif size <= SMALL and not old:
-            lane.tell(message, [segment.read(position, size)])
+            kept = self._log.links.last_append(position, size) if segment is self._log.active else b""
+            lane.tell(message, [kept or segment.read(position, size)])
         else:
             self._send_range(lane, message, segment, position, size, offset if old else None)
 

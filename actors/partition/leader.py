@@ -21,6 +21,7 @@ from logeion.wire.batch import claims_transaction
 from ..lanes.alarm import Alarm
 from ..lanes.lane import Lane, LaneListener
 from ..lanes.stream import Frame
+from ..lanes.turn_ends import at_turn_end
 from ..messages import (
     Advanced,
     AlterPartition,
@@ -42,6 +43,7 @@ from ..messages import (
     WriteMarker,
 )
 from ..runtime.system import System
+from ..storage.commits import Commits
 from ..storage.room import Room
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.syncer import LogSyncer
@@ -131,8 +133,8 @@ class LeaderService:
         self._fatal = fatal
         self._propose = propose
         self._mail: list[Mail] = []
-        # Whether batches for other partitions wait behind those that are being written.
-        self._crowded = False
+        # None until the first batch is posted.
+        self._plan_drain: Callable[[], object] | None = None
         self._inspections = Inspections(log, system, self._accept, self._turn_away, path.parent, topic)
         self._system = system
         self._key = hello.topic_id or "", hello.partition or 0
@@ -169,6 +171,7 @@ class LeaderService:
         self.syncer: LogSyncer = LogSyncer(log, system, done=self._synced, fatal=fatal, syncs=syncs)
         self._listener: LaneListener | None = None
         self.publisher: Publisher = Publisher(system, hello, log.store.directory, path.parent)
+        self.commits: Commits = Commits(log, loop, self._write_deferred)
         self.publisher.begin(self._state())
         self._run(self.machine.start(loop.time()))
         self._listener = early.listener if early is not None else system.listen(path, self._on_lane)
@@ -190,7 +193,7 @@ class LeaderService:
 
     def rest(self) -> bool:
         """Close the log's files until its next use; see ``storage/open_logs.py``."""
-        if self._mail or not self.upkeep.rest():
+        if self._mail or self.commits.busy or not self.upkeep.rest():
             return False
         self.publisher.close()
         return True
@@ -198,6 +201,7 @@ class LeaderService:
     def close(self, *, clean: bool = True) -> None:
         """Finish what is under way, and mark the log as cleanly closed. Raises ``StorageError``."""
         self._closed = True
+        self.commits.close()
         self._inspections.close()
         if self._queries is not None:
             self._queries.close()
@@ -214,8 +218,9 @@ class LeaderService:
 
     def detach(self) -> None:
         """See ``Component.detach``."""
-        self._verification = self._queries = None
+        self._verification = self._queries = self._plan_drain = None
         self._alarm.close()
+        self.commits.detach()
         self._inspections.detach()
         self.feeder.detach()
         self.writer.detach()
@@ -232,10 +237,12 @@ class LeaderService:
         lane.on_message = self._on_message
         lane.on_closed = self._on_closed
         self.publisher.met(lane)
+        self._write_deferred()
 
     def _on_closed(self, lane: Lane, _reason: str) -> None:
         self.feeder.forget(lane)
         self.publisher.parted(lane)
+        self._write_deferred()
         self._run(self.machine.lane_closed(lane, self._time()))
 
     def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
@@ -243,7 +250,7 @@ class LeaderService:
         if type(message) is Append:
             frame.retain()
             deadline = self._time() + message.timeout_ms / 1000
-            header = checked(frame.view, self.log.config.max_message_bytes, message.writer)
+            header = checked(frame.data, self.log.config.max_message_bytes, message.writer)
             batch = Batch(frame, header, message.enlisted_at, message.from_zero)
             mail = Mail(ticket, message.epoch, message.acks, deadline, batch, message.writer, message.incarnation)
             self._inspections.take(mail, batch)
@@ -261,7 +268,7 @@ class LeaderService:
             # Earlier batches of this lane are written before the watch is answered, unless they wait for a check.
             self._drain()
             if message.standing and self.machine.check_epoch(message.epoch) is None:
-                self.publisher.watch(lane, only_gateway=message.only_gateway)
+                self.publisher.watch(lane)
             self._run(self.machine.watch(lane, ticket, message.epoch, message.offset))
         elif type(message) is WriteMarker:
             mail = Mail(ticket, message.epoch, ACKS_ALL, self._time() + message.timeout_ms / 1000, message)
@@ -290,14 +297,11 @@ class LeaderService:
 
     def _accept(self, mail: Mail, batch: Batch) -> None:
         frame = batch.frame
-        if claims_transaction(frame.view) and not self._marked and self.machine.check_epoch(mail.epoch) is None:
+        if claims_transaction(frame.data) and not self._marked and self.machine.check_epoch(mail.epoch) is None:
             self._verifying().take_batch(mail)
-        elif frame.last and (frame.alone or not mail.writer):
-            # The sender has no further batch in this turn. Coordinators have a lane each, so theirs must be alone.
+        elif frame.alone:
             self._mail.append(mail)
-            self._crowded = not frame.alone
             self._drain()
-            self._crowded = False
         else:
             self._post(mail)
 
@@ -345,7 +349,9 @@ class LeaderService:
     def _post(self, mail: Mail) -> None:
         """All that is posted in one turn of the loop is written together."""
         if not self._mail:
-            self.loop.call_soon(self._drain)
+            if self._plan_drain is None:
+                self._plan_drain = at_turn_end(self.loop, self._drain)
+            self._plan_drain()
         self._mail.append(mail)
 
     def _drain(self) -> None:
@@ -467,11 +473,15 @@ class LeaderService:
             elif type(effect) is Write:
                 self._write(effect.batches)
             elif type(effect) is Commit:
-                self.log.advance_high_watermark(effect.high_watermark)
-                self.publisher.publish(self._state())
+                self.commits.advance(effect.high_watermark)
+                if self.publisher.unheard:
+                    # The log remembers the ends of batches until it is asked for this.
+                    self.log.watermark.position()
+                else:
+                    self.publisher.publish(self._state(), busy=self.commits.busy)
             elif type(effect) is Sync:
                 batches, size = self.writer.unsynced()
-                self.syncer.sync(batches, size, crowded=self._crowded)
+                self.syncer.sync(batches, size)
             elif type(effect) is SendLog:
                 self._send_log(effect)
             else:
@@ -521,6 +531,10 @@ class LeaderService:
     def _make_room(self) -> None:
         if not self._closed:
             self.upkeep.make_room()
+
+    def _write_deferred(self) -> None:
+        if self.publisher.deferred:
+            self.publisher.publish(self._state())
 
     def _state(self) -> Advanced:
         """The log's present state, for gateways."""

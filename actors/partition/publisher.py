@@ -10,15 +10,14 @@ from pathlib import Path
 from typing import final
 
 from ..lanes.lane import Lane
-from ..messages import Advanced, Hello, WatchEnded
+from ..messages import WATCH_NOTICES, Advanced, Hello, WatchEnded
 from ..runtime.system import System
 from ..storage.bell import Ringer, salt_of, slot_of, stamp_of
 from ..storage.leader_state import StateFile
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# A standing watch ends after so many notices. So few wait for a gateway that hangs, or go to one without readers.
-NOTICES = 256
+NOTICES = WATCH_NOTICES
 
 
 @final
@@ -36,7 +35,9 @@ class Publisher:
         self._askers: dict[Lane, None] = {}
         # The lanes with a standing watch, and how many notices each still gets.
         self._watchers: dict[Lane, int] = {}
-        self._one_gateway = False
+        self._one_gateway = system.config.node.gateways <= 1
+        # Whether the state file is marked as outdated. ``publish`` must then follow each change of the lanes.
+        self.deferred: bool = False
         # Whether a watch has ended since the last ring for a state. Its gateway may not know that yet.
         self._left = False
 
@@ -48,6 +49,11 @@ class Publisher:
             for asker in self._askers
             if asker.peer and (asker.peer.kind, asker.peer.node) == ("gateway", self._node)
         ]
+
+    @property
+    def unheard(self) -> bool:
+        """Whether ``publish`` of a busy leader would do nothing."""
+        return self.deferred and not self._watchers and not self._left
 
     def begin(self, state: Advanced) -> None:
         """Publish the first state. A gateway may still believe that it watches the old leader."""
@@ -67,21 +73,20 @@ class Publisher:
         if self._watchers.pop(lane, None) is not None:
             self._left = True
 
-    def watch(self, lane: Lane, *, only_gateway: bool) -> None:
+    def watch(self, lane: Lane) -> None:
         """Tell this gateway each new state."""
         self._watchers[lane] = NOTICES
-        self._one_gateway = only_gateway
 
-    def publish(self, state: Advanced, *, to_all: bool = False) -> None:
-        """Let every gateway know this state. ``to_all``: also those that do not watch get a message."""
-        try:
-            self._file.write(state)
-        except OSError as error:
-            if not self._unwritten:
-                log.warning("%s: gateways are told by message: %s", self._directory, error)
-            to_all = self._unwritten = True
-        else:
-            self._unwritten = False
+    def publish(self, state: Advanced, *, to_all: bool = False, busy: bool = False) -> None:
+        """Let every gateway know this state. ``to_all``: also those that do not watch get a message.
+
+        ``busy``: further states will follow soon, and then one that is not ``busy``.
+        """
+        # If one lane carries all answers and all notices, no answer can overtake a notice.
+        one_lane = self._one_gateway and len(self._askers) == 1
+        was_deferred = self.deferred
+        if not (busy and was_deferred):
+            to_all |= not self._write(state, busy and one_lane and bool(self.gateways))
         watchers = self._watchers
         for lane in list(watchers):
             if notices := watchers.get(lane, 0):
@@ -91,10 +96,9 @@ class Publisher:
                 watchers.pop(lane, None)
                 self._left = True
                 lane.tell(WatchEnded())
-        # If one lane carries all answers and all notices, no answer can overtake a notice.
-        one_lane = self._one_gateway and len(self._askers) == 1
-        if self._left:
-            # One ring is enough: a gateway goes on reading the file as long as that is ahead of its notices.
+        if self._left or (was_deferred and not self.deferred):
+            # One ring is enough: a gateway goes on reading the file as long as that is ahead of its notices. A deferred
+            # file is not, so the end of a watch may have gone unnoticed.
             self._left = False
             self._ring_once()
         elif watchers and not one_lane and not self._bell.ring(stamp_of(self._salt, state)):
@@ -103,6 +107,17 @@ class Publisher:
             for lane in self.gateways:
                 if lane not in watchers:
                     lane.tell(state)
+
+    def _write(self, state: Advanced, deferred: bool) -> bool:
+        try:
+            self._file.write(state, deferred)
+        except OSError as error:
+            if not self._unwritten:
+                log.warning("%s: gateways are told by message: %s", self._directory, error)
+            self._unwritten, self.deferred = True, False
+        else:
+            self._unwritten, self.deferred = False, deferred
+        return not self._unwritten
 
     def close(self) -> None:
         """Close the files until the next state."""

@@ -134,7 +134,7 @@ class Transactions:
             ProducerEntry(
                 producer_id=producer_id,
                 producer_epoch=state.epoch,
-                last_sequence=state.batches[-1].last_sequence if state.batches else -1,
+                last_sequence=state.last_sequence,
                 last_timestamp=state.last_append_ms,
                 coordinator_epoch=state.coordinator_epoch,
                 transaction_start=state.transaction_start,

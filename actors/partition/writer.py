@@ -17,6 +17,7 @@ from logeion.log.log import AppendInfo, Log
 from logeion.wire import errors
 from logeion.wire.batch import TRANSACTIONAL, BatchHeader, check_produced, read_header
 from logeion.wire.markers import build_marker
+from logeion.wire.native import mypyc_attr
 
 from ..lanes.stream import Frame
 from ..messages import WriteMarker
@@ -27,6 +28,7 @@ from .effects import Mail, Refuse, Written
 from .transactions import Transactions
 
 
+@mypyc_attr(acyclic=True, free_list_len=1)
 @final
 class Batch:
     """One received batch: its frame is given back once it is written or refused. See ``Append``."""
@@ -130,7 +132,7 @@ class Writer:
             batch = item.batch
             try:
                 if isinstance(batch, Batch):
-                    view, header = batch.frame.view, batch.header
+                    view, header = batch.frame.data, batch.header
                     if not isinstance(header, BatchHeader):
                         results.append(header)
                         continue
@@ -209,7 +211,7 @@ class Writer:
             raise error
 
 
-def checked(view: memoryview, limit: int, writer: str) -> BatchHeader | errors.KafkaError:
+def checked(view: Data, limit: int, writer: str) -> BatchHeader | errors.KafkaError:
     """What ``check_produced`` returns or raises. A group writes a transaction's offsets without a sequence."""
     try:
         header = check_produced(view, limit, sequenced=not writer)

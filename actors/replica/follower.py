@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Protocol, assert_never
+from typing import Any, Protocol, assert_never
 
 from msgspec.structs import replace
 
@@ -38,6 +38,7 @@ from ..messages import (
 )
 from ..runtime.system import System
 from ..settings.config import ReplicaSection
+from ..storage.commits import Commits
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.syncer import LogSyncer
 from ..storage.upkeep import Upkeep
@@ -66,8 +67,6 @@ INLINE_BYTES = 1_048_576
 ROOM_AGAIN_S = 2.0
 # A follower that waits for the store warns after this time, and then once in each such time.
 WARN_S = 10.0
-
-_NO_PAYLOAD: Final = memoryview(b"")
 
 
 class DialLeader(Protocol):
@@ -120,8 +119,9 @@ class FollowerService:
         self._room_alarm: Alarm = Alarm(loop, self._look_for_room)
         self._internal = internal
         self._closed = self._held_up = False
-        self._payload = _NO_PAYLOAD
+        self._payload: bytes | memoryview = b""
         self._appends = self._bytes = 0
+        self.commits: Commits = Commits(log, loop)
         self.machine: ReplicaMachine = ReplicaMachine(
             node=hello.node,
             incarnation=hello.incarnation,
@@ -153,11 +153,12 @@ class FollowerService:
 
     def rest(self) -> bool:
         """Close the log's files until its next use; see ``storage/open_logs.py``."""
-        return self.upkeep.rest()
+        return not self.commits.busy and self.upkeep.rest()
 
     def close(self, *, clean: bool = True) -> None:
         """Finish what is under way, and mark the log as cleanly closed. Raises ``StorageError``."""
         self._closed = True
+        self.commits.close()
         self._listener.close()
         self._hang_up()
         self._alarm.cancel()
@@ -169,6 +170,7 @@ class FollowerService:
     def detach(self) -> None:
         """See ``Component.detach``."""
         self._alarm.close()
+        self.commits.detach()
         self._room_alarm.close()
         self.syncer.detach()
         self.upkeep.detach()
@@ -239,9 +241,9 @@ class FollowerService:
     def _on_message(self, dial: int, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         now = self._time()
         if isinstance(message, LogFetched):
-            self._payload = frame.view
-            self._run(self.machine.answered(dial, message, len(frame.view), now))
-            self._payload = _NO_PAYLOAD
+            self._payload = frame.data
+            self._run(self.machine.answered(dial, message, len(frame.data), now))
+            self._payload = b""
             self._announce(message.remote_end)
         elif isinstance(message, Watermark):
             self._announce(message.remote_end)
@@ -293,7 +295,7 @@ class FollowerService:
         elif type(effect) is Append:
             self._append()
         elif type(effect) is Commit:
-            self.log.advance_high_watermark(effect.high_watermark)
+            self.commits.advance(effect.high_watermark)
         elif type(effect) is Sync:
             appends, size = self._appends, self._bytes
             self._appends = self._bytes = 0

@@ -23,6 +23,7 @@ from typing import Final, final
 
 from logeion.log.formats.epochs import EpochCache
 from logeion.wire.errors import OffsetMovedToTieredStorageError, OffsetOutOfRangeError
+from logeion.wire.native import mypyc_attr
 
 from ..backoff import pause_s
 from ..messages import FetchLog, FetchStands, LogFetched, LogReport, Peer, Persisted, Slice, Watermark
@@ -61,6 +62,7 @@ class Hangup:
     dial: int
 
 
+@mypyc_attr(acyclic=True, free_list_len=1)
 @final
 @dataclass(init=False)
 class Fetch:
@@ -74,6 +76,7 @@ class Fetch:
         self.message = message
 
 
+@mypyc_attr(acyclic=True, free_list_len=1)
 @final
 @dataclass(init=False)
 class Append:
@@ -111,12 +114,14 @@ class Skip:
     offset: int
 
 
+@mypyc_attr(acyclic=True, free_list_len=1)
 @final
 @dataclass(init=False)
 class Sync:
     """Make all that is written durable, then call ``synced``; no other sync is asked for until then."""
 
 
+@mypyc_attr(acyclic=True, free_list_len=1)
 @final
 @dataclass(init=False)
 class Commit:

@@ -15,6 +15,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
 from typing import Any
 
+from ..lanes.scopes import running
 from ..messages import Hello, Work
 from .actor_exit import ActorExit
 from .actor_scope import ActorScope, frames_in
@@ -40,6 +41,8 @@ class ActorLoop(asyncio.AbstractEventLoop):
         self.scope: ActorScope = ActorScope(self, on_exit, on_error)
         self.enter: Callable[..., None] = self.scope.enter
         self.time: Callable[[], float] = process.time
+        # See ``lanes.turn_ends``.
+        self.last_calls: deque[Callable[[], object]] | None = getattr(process, "last_calls", None)
         self._timers: set[TimerHandle] = set()
         self._prune_at = TIMERS_MIN
         self._tasks: dict[asyncio.Task[Any], Coroutine[Any, Any, Any]] = {}
@@ -123,7 +126,10 @@ class ActorLoop(asyncio.AbstractEventLoop):
             self.scope.fail(context.get("exception") or RuntimeError(str(context.get("message"))))
 
     def call_soon(self, callback: Any, *arguments: Any, context: Any = None) -> Handle:  # type: ignore[override]
-        return self.process.call_soon(self.enter, callback, *arguments, context=context)
+        if context is None:
+            return self.process.call_soon(self.enter, callback, *arguments)
+        # Only tasks and futures give a context.
+        return self.process.call_soon(self.enter, self.scope.step, callback, *arguments, context=context)
 
     def call_soon_threadsafe(self, callback: Any, *arguments: Any, context: Any = None) -> Handle:  # type: ignore[override]
         return self.process.call_soon_threadsafe(self.enter, callback, *arguments, context=context)
@@ -223,5 +229,6 @@ class ActorLoop(asyncio.AbstractEventLoop):
 
 def current_actor() -> Hello | None:
     """The actor whose code runs now, in a worker; None elsewhere."""
-    loop = events._get_running_loop()
-    return loop.hello if isinstance(loop, ActorLoop) else None
+    loop = running.loop
+    # Another thread has no running loop.
+    return loop.hello if isinstance(loop, ActorLoop) and events._get_running_loop() is not None else None

@@ -1,4 +1,8 @@
-"""Runs a callback as one actor of a worker. Each message and each timer of that actor passes here."""
+"""Runs a callback as one actor of a worker. Each message and each timer of that actor passes here.
+
+Only the actor's tasks and futures see its loop as asyncio's running loop. On Python 3.11 that costs three system calls.
+So code that is no coroutine must name its loop.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +12,12 @@ from collections.abc import Callable
 from time import monotonic
 from typing import Any
 
+from ..lanes.scopes import Scope, running
 from ..lanes.stream import Frame
 from .actor_exit import ActorExit
 
 
-class ActorScope:
+class ActorScope(Scope):
     """``on_exit`` gets the status if the actor ends itself, and ``on_error`` an uncaught exception."""
 
     __slots__ = ("_loop", "_on_error", "_on_exit", "ended", "held", "worked_before_s", "worked_s")
@@ -40,19 +45,60 @@ class ActorScope:
                 frame.retain()
             self.held.append((callback, arguments))
             return
-        before = _get_running_loop()
-        _set_running_loop(self._loop)
+        before, running.loop = running.loop, self._loop
         began = monotonic()
         try:
             callback(*arguments)
-        except ActorExit as exit:
-            self._on_exit(exit.status)
         except BaseException as error:
+            self._caught(error)
+        finally:
+            self._leave(before, began)
+
+    def call0(self, callback: Callable[[], object]) -> None:
+        if self.ended or self.held is not None:
+            self.enter(callback)
+            return
+        before, running.loop = running.loop, self._loop
+        began = monotonic()
+        try:
+            callback()
+        except BaseException as error:
+            self._caught(error)
+        finally:
+            self._leave(before, began)
+
+    def call4(self, callback: Callable[..., object], first: Any, second: Any, third: Any, fourth: Any) -> None:
+        if self.ended or self.held is not None:
+            self.enter(callback, first, second, third, fourth)
+            return
+        before, running.loop = running.loop, self._loop
+        began = monotonic()
+        try:
+            callback(first, second, third, fourth)
+        except BaseException as error:
+            self._caught(error)
+        finally:
+            self._leave(before, began)
+
+    def _caught(self, error: BaseException) -> None:
+        if isinstance(error, ActorExit):
+            self._on_exit(error.status)
+        else:
             # Also a CancelledError: the loop of the process would end the whole process for it.
             self.fail(error)
+
+    def _leave(self, before: AbstractEventLoop | None, began: float) -> None:
+        running.loop = before
+        self.worked_s += monotonic() - began
+
+    def step(self, callback: Callable[..., object], *arguments: Any) -> None:
+        """Run a step of a task, or the callback of a future, within ``enter``."""
+        before = _get_running_loop()
+        _set_running_loop(self._loop)
+        try:
+            callback(*arguments)
         finally:
             _set_running_loop(before)
-            self.worked_s += monotonic() - began
 
     def fail(self, error: BaseException) -> None:
         """Report an exception that the actor has not caught."""

@@ -17,8 +17,8 @@ from typing import Any
 
 from logeion.console.steering import DESTROYING, Fault
 
+from .clock import clock
 from .large_files import LargeFiles
-from .system import System
 
 SYNCS = ("fdatasync", "sync_dir", "sync_all", "check_written")
 WRITES = ("pwritev", "copy")
@@ -73,8 +73,9 @@ class HostFaults:
         for name, sound in _SOUND.items():
             matching = [fault for fault in faults if fault.verb in DISK and name in DISK[fault.verb][0]]
             setattr(LargeFiles, name, _faulty(name, matching) if matching else sound)
+        LargeFiles.write_directly = os.pwrite if LargeFiles.pwritev is _SOUND["pwritev"] else None
         clocks = [fault for fault in faults if fault.verb in ("clock-jump", "clock-drift")]
-        System.skew_ms = partial(_skew_ms, clocks) if clocks else int
+        clock.skew = partial(_skew_ms, clocks) if clocks else None
         no_files = any(fault.verb == "no-files" for fault in faults)
         # The standard streams have the three descriptors that are left.
         resource.setrlimit(resource.RLIMIT_NOFILE, (3, self._limits[1]) if no_files else self._limits)

@@ -62,6 +62,7 @@ class LargeFiles(Files):
 
     # The data directory whose reserve file these files may use.
     data_dir: str | None = None
+    write_directly: Callable[[int, Data, int], int] | None = os.pwrite
 
     def _with_reserve(self, operation: Callable[..., T], *arguments: object, buffers: Sequence[Data] = ()) -> T:
         return reserve.retrying(self.data_dir, partial(operation, *arguments), sum(map(len, buffers)))

@@ -5,13 +5,12 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-import time
 import uuid
 from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from functools import cached_property, partial
 from pathlib import Path
-from typing import ClassVar, NoReturn
+from typing import NoReturn
 
 from logeion.host import activity, parent_start, set_title
 from logeion.log.disk.files import Files
@@ -26,6 +25,7 @@ from ..lanes.stream import FrameStream
 from ..lanes.tls_stream import stream_over
 from ..settings.config import Config
 from . import reserve
+from .clock import clock
 from .large_files import LargeFiles
 from .pacer import Pacer
 from .shared_metadata import SharedMetadata
@@ -43,8 +43,8 @@ class System:
     stream: Callable[..., FrameStream] = staticmethod(stream_over)
     """Frames over a client's connection."""
 
-    skew_ms: ClassVar[Callable[[], int]] = int
-    """By how much a fault on purpose has moved the time of day of this process: 0, as a rule."""
+    now_ms: Callable[[], int] = staticmethod(clock.now_ms)
+    """The time of day in milliseconds, as records carry it."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, config: Config | None = None, lane_table: LaneTable | None = None
@@ -114,13 +114,9 @@ class System:
 
     # The rest
 
-    def now_ms(self) -> int:
-        """The time of day in milliseconds, as records carry it."""
-        return time.time_ns() // 1_000_000 + System.skew_ms()
-
     def true_ms(self) -> int:
         """The time of day without faults on purpose. Such a fault must not make records expire."""
-        return self.now_ms() - System.skew_ms()
+        return self.now_ms() - clock.skew_ms()
 
     def new_id(self) -> str:
         """A unique id, as Kafka writes it."""

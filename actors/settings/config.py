@@ -56,8 +56,8 @@ class NodeSection(Section, frozen=True, kw_only=True):
     """How many processes serve the Kafka ports. 0: one for up to four cores, and one more for every three further
     cores, up to 8. Under a memory limit, at most one for each GiB; on macOS, one."""
     workers: Annotated[int, Meta(ge=0, le=1000)] = 0
-    """How many processes the node's partitions, replicas and groups share. 0: one for each core, within a container's
-    limits. With 1000, each of the first thousand actors has its own process."""
+    """How many processes the node's partitions, replicas and groups share. 0: one less than there are cores, and at
+    least one, within a container's limits. With 1000, each of the first thousand actors has its own process."""
     spares: Annotated[int, Meta(ge=-1, le=64)] = -1
     """Accepted for older files; has no effect."""
     hung_ms: Milliseconds = 2_000
@@ -395,8 +395,8 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         return defaults
 
     def workers(self, cores: int, memory: int | None = None) -> int:
-        """The limit of workers for a node that may use so many cores and bytes."""
-        return self.node.workers or (cores if memory is None else max(1, min(cores, memory // WORKER_BYTES)))
+        """The limit of workers for a node that may use so many cores and bytes. One core is left to the Gateway."""
+        return self.node.workers or max(1, min(cores - 1, cores if memory is None else memory // WORKER_BYTES))
 
     def with_gateways(self, nodes: int = 1) -> Config:
         """The same settings with a number of Gateways, for one of so many nodes on this host.

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import hashlib
 import logging
-from collections import deque
+from abc import abstractmethod
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from logeion.log.disk.journal import MARK_BYTES, Entry, Journal, size_for
 from logeion.log.disk.store import failed
@@ -20,7 +20,7 @@ from logeion.wire.errors import StorageError
 
 from ..runtime import reserve
 from ..runtime.system import System
-from .sync_pace import LATE_S, LOOP_WAITS, SyncPace
+from .sync_pace import LATE_S, SyncPace
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -30,20 +30,28 @@ PAUSE_S = 10.0
 MAX_AGE_S = 30.0
 # The loop itself syncs a turn of at most this size, also while other actors have work: a thread would cost more.
 LOOP_BYTES: Final = 262_144
+# For so many turns of the loop a sync waits until other actors are done.
+LOOP_WAITS: Final = 4
+# So many logs wait for no further one: their producers can go on while the others append.
+ENOUGH_LOGS: Final = 16
 
 
-class Member(Protocol):
+class Member:
     """A log that has a link to the journal."""
 
+    @abstractmethod
     def take_entry(self) -> Entry | None:
         """The entry for all that is written now; None if the log no longer waits for the journal."""
 
+    @abstractmethod
     def entry_synced(self, entry: Entry, error: StorageError | None) -> Callable[[], object]:
         """Take note of the result. Returns a callback that tells the actor."""
 
+    @abstractmethod
     def entry_unwritten(self) -> None:
         """The entry has not reached the journal: sync the segment."""
 
+    @abstractmethod
     def journal_ended(self) -> None:
         """The journal takes no further entries: sync the segment, so that the link can go."""
 
@@ -58,7 +66,7 @@ class JournalSyncs:
         # A directory that has a link, for the messages of errors.
         self._directory = ""
         self._members: dict[Member, None] = {}
-        self._waiting: deque[Member] = deque()
+        self._waiting: list[Member] = []
         self._planned = False
         self._thread: Executor | None = None
         # The turn that the thread has, and when it began.
@@ -113,7 +121,7 @@ class JournalSyncs:
         self._system.loop.call_soon(self._turn, waits)
 
     def _turn(self, waits: int) -> None:
-        if waits and self._pace.others_busy():
+        if waits and len(self._waiting) < ENOUGH_LOGS and self._pace.others_busy():
             # The other logs that are about to append come along.
             self._plan(waits - 1)
             return
@@ -121,9 +129,11 @@ class JournalSyncs:
         journal, size = self._journal, 0
         taken: list[tuple[Member, Entry]] = []
         # The logs that find the journal full sync their segments after this turn.
-        while journal is not None and self._waiting and size < journal.room:
-            member = self._waiting.popleft()
-            if (entry := member.take_entry()) is not None:
+        waiting, self._waiting = self._waiting, []
+        for member in waiting:
+            if journal is None or size >= journal.room:
+                self._waiting.append(member)
+            elif (entry := member.take_entry()) is not None:
                 taken.append((member, entry))
                 size += len(entry.data)
         if journal is None or not taken:

@@ -4,6 +4,9 @@ The leader overwrites the file each time the high watermark or the log's start m
 acknowledgements that this allows. So once a producer has its answer, every Gateway that reads the file knows of the
 record, without a request to the leader (docs/design/reads.md#the-leaders-state). The file is never synced: after a
 reboot it means nothing, and the next leader writes it before it serves.
+
+A busy leader whose answers all pass the node's only Gateway *defers* the file: it marks the state there as outdated,
+and writes no further one until it is calm again, or has another lane.
 """
 
 from __future__ import annotations
@@ -27,14 +30,16 @@ _STATE: Final = struct.Struct(">I12q")
 _CRC: Final = struct.Struct(">I")
 SIZE: Final = _STATE.size + _CRC.size
 VERSION: Final = 3
+# In place of the version: the file is deferred.
+DEFERRED: Final = 4
 
 # How often a reader tries: it may see half of a write that is under way, which has ended by the next try.
 LOOKS: Final = 5
 
 
-def encode(state: Advanced) -> bytes:
+def encode(state: Advanced, deferred: bool = False) -> bytes:
     """The file's content. Its size is fixed, so that it can be overwritten in place."""
-    body = _STATE.pack(VERSION, *astuple(state))
+    body = _STATE.pack(DEFERRED if deferred else VERSION, *astuple(state))
     return body + _CRC.pack(fastcrc.crc32.iscsi(body))
 
 
@@ -43,7 +48,7 @@ def decode(data: bytes) -> Advanced | None:
     if len(data) != SIZE or fastcrc.crc32.iscsi(data[: _STATE.size]) != _CRC.unpack_from(data, _STATE.size)[0]:
         return None
     version, epoch, epoch_start, log_start, high_watermark, end, segment, position, *rest = _STATE.unpack_from(data)
-    if version != VERSION:
+    if version not in (VERSION, DEFERRED):
         return None
     return Advanced(
         epoch=epoch,
@@ -70,13 +75,13 @@ class StateFile:
         self._path = f"{directory}/{LEADER_STATE}"
         self._fd = -1
 
-    def write(self, state: Advanced) -> None:
+    def write(self, state: Advanced, deferred: bool = False) -> None:
         """Write the state that Gateways read from now on. Raises ``OSError``: then Gateways find no state in the file,
         and must ask the leader."""
         if self._fd < 0:
             self._fd = self._files.open(self._path, os.O_WRONLY | os.O_CREAT)
         try:
-            self._files.write_all(self._fd, [encode(state)], 0)
+            self._files.write_all(self._fd, [encode(state, deferred)], 0)
         except OSError:
             # The old state in the file is outdated: a Gateway that read it would miss acknowledged records.
             with contextlib.suppress(OSError):
@@ -104,6 +109,11 @@ class StateReader:
         self._fd = -1
         self._pread: Callable[[int, int, int], bytes] = _nothing
         self._seen = b""
+
+    @property
+    def deferred(self) -> bool:
+        """Whether the state of the last ``read`` was marked as outdated."""
+        return int.from_bytes(self._seen[:4]) == DEFERRED
 
     def open(self, files: Files, directory: str) -> None:
         """Open the file that is in this directory now. If there is none, ``read`` returns None."""

@@ -19,17 +19,18 @@ PLENTY, PLENTY_S = 8 * 1024**3, 0.5
 class Room:
     """The room on the disk of one log, as ``measure`` last found it. The amounts are bytes, and may be negative."""
 
-    __slots__ = ("_cause", "_directory", "_free", "_headroom", "_plenty_until", "_system")
+    __slots__ = ("_cause", "_directory", "_free", "_headroom", "_plenty_until", "_system", "_time")
 
     def __init__(self, system: System, directory: str) -> None:
         self._system, self._directory = system, directory
         self._free, self._headroom = sys.maxsize, 0
+        self._time = system.loop.time
         self._cause = ""
         self._plenty_until = float("-inf")
 
     def glance(self) -> Room:
         """``measure`` for each append: a disk that had plenty of room a moment ago is not asked again."""
-        now = self._system.loop.time()
+        now = self._time()
         if now >= self._plenty_until and self.measure().for_producers > PLENTY:
             self._plenty_until = now + PLENTY_S
         return self

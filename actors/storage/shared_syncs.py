@@ -1,7 +1,7 @@
 """One sync for all logs of a process that wait for the disk (docs/design/storage.md#shared-syncs).
 
 The appends of several logs become durable by one ``syncfs`` where the file system allows it, else by an ``fdatasync``
-for each in a few threads. The event loop syncs a few small appends itself while it has nothing else to do.
+for each in a few threads. The event loop syncs one small append itself while it has nothing else to do.
 Logs with many small appends use the journal instead (``journal_syncs``), and come here only now and then.
 """
 
@@ -20,7 +20,7 @@ from ..lanes.alarm import Alarm
 from ..runtime.system import System
 from .journal_syncs import JournalSyncs
 from .sync_order import SyncOrder, Turn
-from .sync_pace import LATE_S, LOOP_S, LOOP_WAITS, SyncPace
+from .sync_pace import LATE_S, SyncPace
 
 # How many turns may be under way. One is enough unless a sync hangs.
 TURNS = 4
@@ -33,18 +33,12 @@ DIRTY_EACH = 256 * 1024
 DIRTY_MOST = 32 * 1024 * 1024
 CLEAN_AGAIN_S = 1.0
 
-# The loop syncs up to so many logs itself. After ``LOOP_S`` it leaves the rest to threads.
-LOOP_LOGS = 4
-
 
 class Waiting(Protocol):
     """A log that waits for a sync."""
 
     device: int
     """The file system that has the log."""
-
-    def is_small(self) -> bool:
-        """Whether a sync has only a few new bytes of one file to write."""
 
     def prepare(self, job: Job) -> bool:
         """Give the job a handle for all that is written now; False if there is nothing to sync."""
@@ -66,8 +60,8 @@ class Job:
         self.error: StorageError | None = None
 
     def prepare(self) -> bool:
-        """Take a handle for all that is written, unless the job has one. False if there is nothing to sync."""
-        return self.handle is not None or (not self.dropped and self.log.prepare(self))
+        """Take a handle for all that is written. False if there is nothing to sync."""
+        return not self.dropped and self.log.prepare(self)
 
     def run(self, *, synced: bool = False) -> None:
         """Wait for the device; ``synced``: the whole file system was synced since the handle was made."""
@@ -135,39 +129,15 @@ class SharedSyncs:
 
     # In the loop
 
-    def _plan(self, waits: int = LOOP_WAITS) -> None:
+    def _plan(self) -> None:
         """Sync soon: the other logs that append in this turn of the loop come along."""
         if not self._planned:
             self._planned = True
-            self._system.loop.call_soon(self._choose, waits)
+            self._system.loop.call_soon(self._begin_planned)
 
-    def _choose(self, waits: int) -> None:
-        """Sync the logs that wait, in the loop or in threads."""
+    def _begin_planned(self) -> None:
         self._planned = False
-        if self._fits_loop():
-            if not self._pace.others_busy():
-                self._sync_here()
-            elif waits:
-                self._plan(waits - 1)
-                return
         self._begin()
-
-    def _fits_loop(self) -> bool:
-        jobs = self._urgent.waiting
-        few = 0 < len(jobs) <= LOOP_LOGS and not self._urgent.under_way
-        return few and self._pace.shared and all(job.log.is_small() for job in jobs) and self._pace.is_quick()
-
-    def _sync_here(self) -> None:
-        """Sync one log after the other, and answer its producers at once. Jobs that are left stay prepared."""
-        until = self._system.loop.time() + LOOP_S
-        jobs = self._urgent.waiting = [job for job in self._urgent.waiting if job.prepare()]
-        for job in jobs[1:]:
-            assert job.handle is not None
-            job.handle.begin()
-        while jobs and jobs[0].handle is not None and self._system.loop.time() < until:
-            job = jobs.pop(0)
-            self.sync_in_loop(job)
-            job.log.note(job)()
 
     def _begin(self) -> None:
         for turns in (self._urgent, self._unhurried):
@@ -237,10 +207,7 @@ class SharedSyncs:
         while self._done:
             job = self._done.popleft()
             answers.append(job.log.note(job))
-        if self._fits_loop():
-            self._plan()
-        else:
-            self._begin()
+        self._begin()
         for answer in answers:
             answer()
 

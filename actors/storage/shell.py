@@ -26,6 +26,7 @@ from ..messages.exit_codes import EXIT_CRASH, EXIT_DAMAGED, EXIT_STORAGE
 from ..runtime.shell import TRANSIENT, Shell
 from ..runtime.specs import FollowerSpec, LeaderSpec
 from ..runtime.system import System
+from .commits import Commits
 from .open_logs import OpenLogs
 from .rounds import Rounds
 from .shared_syncs import SharedSyncs
@@ -55,6 +56,10 @@ class Served(Protocol):
     @property
     def lost(self) -> bool:
         """Whether the log is fenced for good."""
+
+    @property
+    def commits(self) -> Commits:
+        """The steps of the log's high watermark."""
 
     @property
     def syncer(self) -> LogSyncer:
@@ -255,6 +260,7 @@ class LogShell(Shell, Generic[S]):
             drained = asyncio.Event()
             self.serving.syncer.drain(drained.set)
             await drained.wait()
+            self.serving.commits.close()
             if self.open_logs is not None and self.open_logs.closing_many and self.serving.log.size <= SMALL:
                 if self.serving.log.links.spent:
                     # A clean stop leaves no journal behind.

@@ -16,8 +16,6 @@ T = TypeVar("T")
 LATE_S = 0.25
 # How long the loop may be held up by syncs.
 LOOP_S: Final = 0.005
-# For so many turns of the loop a sync waits until other actors are done.
-LOOP_WAITS: Final = 4
 # After one sync has held the loop for ``LOOP_S``, threads do all syncs for ``SHUN`` times as long.
 SHUN: Final = 20
 

@@ -13,9 +13,10 @@ from logeion.log.disk.journal import Entry
 from logeion.log.log import Log, SyncHandle
 from logeion.wire.errors import StorageError
 
-from ..lanes.lane import run_as
+from ..lanes.scopes import scope_of
 from ..runtime.actor_scope import ignore
 from ..runtime.system import System
+from .journal_syncs import Member
 from .shared_syncs import Job, SharedSyncs
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -25,7 +26,7 @@ log: logging.Logger = logging.getLogger(__name__)
 # and the loop receives them meanwhile.
 INLINE_BATCHES = 1
 INLINE_BYTES = 262_144
-# The loop also syncs a few logs in a row, if each has grown by at most so much.
+# A sync is small if the log has grown by at most so much.
 SMALL_BYTES = 32_768
 # A sync that has run for this long makes the cluster unhealthy.
 OVERDUE_S = 10.0
@@ -38,7 +39,7 @@ def _nothing() -> None:
     """The callback of a sync that no producer waits for."""
 
 
-class LogSyncer:
+class LogSyncer(Member):
     """The syncs of one log. ``done`` gets the synced end, ``fatal`` the error that ends the replica.
 
     ``syncs`` is shared by all logs of the process; by default the log has its own.
@@ -57,6 +58,7 @@ class LogSyncer:
         self.device: int = log.store.files.identity(log.active.fd)[0]
         self._log = log
         self._loop = system.loop
+        self._time = system.loop.time
         self._done = done
         self._fatal = fatal
         self._inline_bytes = inline_bytes
@@ -78,6 +80,11 @@ class LogSyncer:
         self._waits_for_journal = False
         # Whether the journal has ended during the sync that runs.
         self._left_journal = False
+        # Whether the log joins the next journal with its next sync, because its last one has ended while in use.
+        self._rejoins = False
+        # These are made once, because most syncs end in them.
+        self._tell: Callable[[], object] = self._tell_synced
+        self._tell_as_actor: Callable[[], object] = partial(scope_of(self._loop).call0, self._tell)
 
     @property
     def runs(self) -> bool:
@@ -87,7 +94,7 @@ class LogSyncer:
     @property
     def overdue(self) -> bool:
         """Whether producers have to wait for a sync that seems to hang."""
-        return self._runs and self._log.config.flush == "ack" and self._loop.time() > self._began + OVERDUE_S
+        return self._runs and self._log.config.flush == "ack" and self._time() > self._began + OVERDUE_S
 
     @property
     def is_short(self) -> bool:
@@ -100,11 +107,8 @@ class LogSyncer:
         if not allowed and self._log.links.journal is not None:
             self.journal_ended()
 
-    def sync(self, batches: int, size: int, *, crowded: bool = False) -> None:
-        """Sync all that is written; ``batches`` and ``size`` (bytes) tell how much of it is new.
-
-        ``crowded``: other logs are about to append, so this one must not hold up the loop alone.
-        """
+    def sync(self, batches: int, size: int) -> None:
+        """Sync all that is written; ``batches`` and ``size`` (bytes) tell how much of it is new."""
         self._asked = True
         if self._runs:
             self._again = True
@@ -112,7 +116,7 @@ class LogSyncer:
             pass  # a sync that has not begun covers this, too
         elif self._log.links.fits:
             self._add_entry()
-        elif crowded or batches > INLINE_BATCHES or size > self._inline_bytes or not self._syncs.may_sync_in_loop():
+        elif batches > INLINE_BATCHES or size > self._inline_bytes or not self._syncs.may_sync_in_loop():
             self._add(urgent=True)
         else:
             self._sync_here()
@@ -127,7 +131,7 @@ class LogSyncer:
         job = Job(self, urgent=True)
         if self.prepare(job):
             self._syncs.sync_in_loop(job)
-            # Called without ``run_as``: the actor's own code is under way, and must not go on if ``fatal`` ends the
+            # Called without the scope: the actor's own code is under way, and must not go on if ``fatal`` ends the
             # actor.
             self._settle(job)()
 
@@ -151,12 +155,6 @@ class LogSyncer:
 
     # For the shared syncs
 
-    def is_small(self) -> bool:
-        """See ``shared_syncs.Waiting``."""
-        store = self._log.store
-        grown = self._log.size - self._prepared_size
-        return 0 <= grown <= SMALL_BYTES and not (self._log.unsynced or store.names_dirty or store.is_new)
-
     def prepare(self, job: Job) -> bool:
         """See ``shared_syncs.Waiting``."""
         if job.urgent and self._may_join and self._log.links.journal is None:
@@ -172,14 +170,15 @@ class LogSyncer:
             if job.urgent:
                 self._loop.call_soon(self._answer())
             return False
-        self._runs, self._began = True, self._loop.time()
+        self._runs, self._began = True, self._time()
         return True
 
     def _join(self) -> None:
-        small = self._log.config.flush == "ack" and 0 < self._log.size - self._prepared_size <= SMALL_BYTES
-        if self._loop.time() > self._began + JOIN_PAUSE_S:
+        small = self._rejoins or 0 < self._log.size - self._prepared_size <= SMALL_BYTES
+        if self._time() > self._began + JOIN_PAUSE_S:
             self._small_syncs = 0
-        self._small_syncs = self._small_syncs + 1 if small else 0
+        self._small_syncs = self._small_syncs + 1 if small and self._log.config.flush == "ack" else 0
+        self._rejoins = False
         if self._small_syncs > JOIN_AFTER and not self._journal.join(self, self._log):
             self._small_syncs = 0
 
@@ -188,8 +187,10 @@ class LogSyncer:
         return self._as_actor(self._settle(job))
 
     def _as_actor(self, answer: Callable[[], object]) -> Callable[[], object]:
+        if answer is self._tell:
+            return self._tell_as_actor
         # The callback of ``drain`` must run even if the actor has ended, so it bypasses the actor's loop.
-        return answer if answer is self._drained else partial(run_as, self._loop, answer)
+        return answer if answer is self._drained else partial(scope_of(self._loop).call0, answer)
 
     def _settle(self, job: Job) -> Callable[[], object]:
         """Take note of the result; returns the callback that tells the actor."""
@@ -222,7 +223,10 @@ class LogSyncer:
 
     def _answer(self) -> Callable[[], object]:
         asked, self._asked = self._asked, False
-        return partial(self._done, self._log.synced_end) if asked else _nothing
+        return self._tell if asked else _nothing
+
+    def _tell_synced(self) -> None:
+        self._done(self._log.synced_end)
 
     def _note_synced(self, handle: SyncHandle) -> None:
         try:
@@ -240,7 +244,7 @@ class LogSyncer:
         if not self._log.links.fits:
             self._add(urgent=True)
             return None
-        self._waits_for_journal, self._runs, self._began = False, True, self._loop.time()
+        self._waits_for_journal, self._runs, self._began = False, True, self._time()
         self._prepared_size = self._log.size
         return self._log.links.entry()
 
@@ -257,6 +261,7 @@ class LogSyncer:
 
     def journal_ended(self) -> None:
         """See ``journal_syncs.Member``."""
+        self._rejoins = self._log.links.journal is not None
         self._log.links.give_up()
         if self._runs or self._log.failed is not None:
             self._left_journal = True
@@ -280,7 +285,7 @@ class LogSyncer:
 
     def detach(self) -> None:
         """Drop the references to the ended actor."""
-        self._done = ignore
+        self._done = self._tell = self._tell_as_actor = ignore
 
     def close(self) -> None:
         """Begin no further sync, and block until the running sync has ended.

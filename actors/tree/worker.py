@@ -205,7 +205,7 @@ class WorkerShell(Shell):
 
     def _is_busy(self) -> bool:
         """Whether an actor has something to do in this turn of the loop."""
-        return bool(getattr(self.loop, "_ready", None))
+        return bool(getattr(self.loop, "_ready", None) or getattr(self.loop, "last_calls", None))
 
     def _hangs(self, resident: Resident) -> None:
         """End the process, for only that makes sure that the actor's threads write nothing later."""

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from sortedcontainers import SortedDict
 
-from logeion.wire.batch import BatchHeader, iter_headers
+from logeion.wire.batch import COPIED_BYTES, BatchHeader, iter_headers
 from logeion.wire.errors import FencedLeaderEpochError, LogeionError, StorageError, UnknownLeaderEpochError
 
 from .config import LogConfig
@@ -319,7 +319,8 @@ class Log:
         """
         self.lock.check_usable()
         self._now_ms = now_ms
-        whole, start, latest = memoryview(view), self.start_offset, self.epochs.latest
+        whole = view if isinstance(view, bytes) and len(view) <= COPIED_BYTES else memoryview(view)
+        start, latest = self.start_offset, self.epochs.latest
         headers = list(iter_headers(whole))
         if headers and start == self.end_offset and headers[0][1].base_offset < start <= headers[0][1].last_offset:
             # A log without records may start in the middle of a batch. The leader sends the whole batch.

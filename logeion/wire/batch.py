@@ -21,8 +21,9 @@ Big-endian. The disk, the lanes and Kafka's protocol share this form, so a batch
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from types import FunctionType
 from typing import Final, final
 
 from fastcrc import crc32
@@ -33,6 +34,8 @@ from .errors import (
     MessageTooLargeError,
     UnsupportedForMessageFormatError,
 )
+from .integers import int16_at, int32_at, int64_at, uint32_at
+from .native import mypyc_attr
 
 HEADER_SIZE: Final = 61
 MAGIC: Final = 2
@@ -52,9 +55,13 @@ DELETE_HORIZON: Final = 0x40
 
 ZSTD: Final = 4
 
+# Up to this size a copy of a batch costs less than a view of it.
+COPIED_BYTES: Final = 8_192
+
 Bytes = bytes | bytearray | memoryview
 
 
+@mypyc_attr(acyclic=True, free_list_len=1)
 @final
 @dataclass(init=False, slots=True)
 class BatchHeader:
@@ -162,16 +169,42 @@ def read_header(buf: Bytes, at: int = 0) -> BatchHeader:
 
     Raises CorruptMessageError: fewer than 61 bytes, another magic than 2, or an impossible length or count.
     """
-    try:
-        base, length, epoch, magic, crc, bits, delta, first, newest, pid, pid_epoch, sequence, count = _unpack(buf, at)
-    except struct.error:
-        raise CorruptMessageError(f"batch header cut short: {len(buf) - at} of {HEADER_SIZE} bytes") from None
-    header = BatchHeader(base, length, epoch, magic, crc, bits, delta, first, newest, pid, pid_epoch, sequence, count)
+    if _COMPILED and isinstance(buf, bytes) and 0 <= at <= len(buf) - HEADER_SIZE:
+        header = header_by_bytes(buf, at)
+    else:
+        header = _unpacked_header(buf, at)
     if header.magic != MAGIC or header.length < HEADER_SIZE - LENGTH_OVERHEAD or header.count < 0:
         raise CorruptMessageError(
             f"no record batch at byte {at}: magic {header.magic}, length {header.length}, count {header.count}"
         )
     return header
+
+
+def _unpacked_header(buf: Bytes, at: int) -> BatchHeader:
+    try:
+        base, length, epoch, magic, crc, bits, delta, first, newest, pid, pid_epoch, sequence, count = _unpack(buf, at)
+    except struct.error:
+        raise CorruptMessageError(f"batch header cut short: {len(buf) - at} of {HEADER_SIZE} bytes") from None
+    return BatchHeader(base, length, epoch, magic, crc, bits, delta, first, newest, pid, pid_epoch, sequence, count)
+
+
+def header_by_bytes(data: bytes, at: int) -> BatchHeader:
+    """The unchecked header at this position, without ``struct``. That is quicker only in compiled code."""
+    return BatchHeader(
+        int64_at(data, at),
+        int32_at(data, at + 8),
+        int32_at(data, at + 12),
+        int16_at(data, at + MAGIC_AT) >> 8,
+        uint32_at(data, at + CRC_AT),
+        int16_at(data, at + CRC_FROM),
+        int32_at(data, at + 23),
+        int64_at(data, at + 27),
+        int64_at(data, at + MAX_TIMESTAMP_AT),
+        int64_at(data, at + 43),
+        int16_at(data, at + 51),
+        int32_at(data, at + 53),
+        int32_at(data, at + 57),
+    )
 
 
 def iter_headers(view: Bytes, at: int = 0) -> Iterator[tuple[int, BatchHeader]]:
@@ -194,8 +227,10 @@ def verify_crc(view: Bytes, header: BatchHeader, at: int = 0) -> None:
     size = header.size
     if len(view) - at < size:
         raise CorruptMessageError(f"batch cut short: {len(view) - at} of {size} bytes")
-    whole = view if isinstance(view, memoryview) else memoryview(view)
-    crc = _crc32c(whole[at + CRC_FROM : at + size])
+    if isinstance(view, bytes) and size <= COPIED_BYTES:
+        crc = _crc32c(view[at + CRC_FROM : at + size])
+    else:
+        crc = _crc32c((view if isinstance(view, memoryview) else memoryview(view))[at + CRC_FROM : at + size])
     if crc != header.crc:
         raise CorruptMessageError(
             f"batch at offset {header.base_offset}: the CRC is {crc:#010x}, but the header says {header.crc:#010x}"
@@ -211,7 +246,7 @@ def check_produced(view: Bytes, max_size: int, *, sequenced: bool = True) -> Bat
     or CorruptMessageError. The broker's own batches are not ``sequenced``.
     """
     size = len(view)
-    if size > MAGIC_AT and view[MAGIC_AT] < MAGIC:
+    if size > MAGIC_AT and _byte(view, MAGIC_AT) < MAGIC:
         raise UnsupportedForMessageFormatError(f"records of magic {view[MAGIC_AT]}: the broker takes only magic 2")
     if size == 0:
         raise InvalidRecordError("no record batch: a Produce has exactly one batch for each partition")
@@ -243,7 +278,12 @@ def check_produced(view: Bytes, max_size: int, *, sequenced: bool = True) -> Bat
 
 def claims_transaction(view: Bytes) -> bool:
     """Whether these bytes, which are not checked yet, begin with the header of a transactional batch."""
-    return len(view) >= HEADER_SIZE and view[CRC_FROM + 1] & TRANSACTIONAL != 0 and view[MAGIC_AT] == MAGIC
+    return len(view) >= HEADER_SIZE and _byte(view, CRC_FROM + 1) & TRANSACTIONAL != 0 and view[MAGIC_AT] == MAGIC
+
+
+def _byte(view: Bytes, at: int) -> int:
+    """Compiled code reads ``bytes`` directly."""
+    return view[at] if isinstance(view, bytes) else view[at]  # noqa: RUF034
 
 
 def stamped(view: Bytes, base_offset: int, leader_epoch: int) -> list[Bytes]:
@@ -251,6 +291,12 @@ def stamped(view: Bytes, base_offset: int, leader_epoch: int) -> list[Bytes]:
     rest = view if isinstance(view, memoryview) else memoryview(view)
     (length,) = _unpack_length(rest, 8)
     return [_pack_stamp(base_offset, length, leader_epoch), rest[MAGIC_AT:]]
+
+
+def stamped_copy(view: Bytes, base_offset: int, leader_epoch: int) -> bytes:
+    """``stamped`` in one piece, for a small batch that has passed ``check_produced``."""
+    data = view if isinstance(view, bytes) else bytes(view)
+    return _pack_stamp(base_offset, len(data) - LENGTH_OVERHEAD, leader_epoch) + data[MAGIC_AT:]
 
 
 def restamp_time(view: Bytes, append_time_ms: int | None) -> bytearray:
@@ -310,10 +356,11 @@ def new_batch(
     return b"".join((_PREFIX.pack(base_offset, length, leader_epoch, MAGIC, crc), checked, body))
 
 
+_COMPILED: Final = not isinstance(read_header, FunctionType)
 _crc32c: Final = crc32.iscsi
 _unpack: Final = struct.Struct(">qiibIhiqqqhii").unpack_from
 _unpack_length: Final = struct.Struct(">i").unpack_from
-_pack_stamp: Final = struct.Struct(">qii").pack
+_pack_stamp: Final[Callable[[int, int, int], bytes]] = struct.Struct(">qii").pack
 _PREFIX: Final = struct.Struct(">qiibI")
 _CHECKED: Final = struct.Struct(">hiqqqhii")
 _ATTRIBUTES: Final = struct.Struct(">h")

@@ -11,7 +11,7 @@ able to read it before it knows the broker's versions. Codecs are generated when
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Generator
+from collections.abc import Generator
 from dataclasses import dataclass
 from functools import cache
 from typing import Final, final
@@ -30,9 +30,14 @@ from .errors import (
     UnsupportedVersionError,
 )
 from .fields import Struct
+from .integers import int16_at, int32_at
+from .native import mypyc_attr
+from .quick import QuickResponse
 from .varints import skip_tags
 
 API_VERSIONS: Final = 18
+
+Response = Struct | QuickResponse
 
 # How many array elements one message may have in all. Any client can send a request, and the largest useful one names
 # every partition once. A response comes from a broker that the client chose, and Metadata of a large cluster must fit.
@@ -46,6 +51,7 @@ _UNWRITABLE: Final = (struct.error, AttributeError, TypeError, ValueError)
 _stepping_decoder, _stepping_encoder = cache(compile_stepping_decoder), cache(compile_stepping_encoder)
 
 
+@mypyc_attr(acyclic=True)
 @final
 @dataclass(init=False, slots=True)
 class RequestHeader:
@@ -82,37 +88,39 @@ class _Codecs:
         self.small_decoders: dict[int, Decoder] = {}  # by their limit on elements
 
 
-def parse_header(frame: Bytes) -> RequestHeader:
-    """The header of a request frame (without its length).
+def parse_header(frame: Bytes, start: int = 0) -> RequestHeader:
+    """The header of a request frame (without its length), which begins at ``start``. ``body_at`` counts from there.
 
     Raises UnknownApiError, UnknownVersionError, TruncatedError or MalformedError; the caller then closes the
     connection. For an unknown version of ApiVersions the header is returned all the same, because the request must be
     answered (see ``unsupported_api_versions``).
     """
+    end = len(frame)
     try:
-        key, version, correlation_id, size = _unpack_request_header(frame)
+        head, at = (frame, start) if isinstance(frame, bytes) else (bytes(frame[start : start + 10]), 0)
+        key, version = int16_at(head, at), int16_at(head, at + 2)
+        correlation_id, size = int32_at(head, at + 4), int16_at(head, at + 8)
         try:
             flexible = _codecs(key, version).flexible
         except UnknownVersionError:
             if key != API_VERSIONS:
                 raise
-            return RequestHeader(key, version, correlation_id, None, len(frame))
-        at = 10
+            return RequestHeader(key, version, correlation_id, None, end - start)
+        at = start + 10
         client_id = None
         if size >= 0:
             at += size
-            if at > len(frame):
-                raise TruncatedError(f"client id of {size} bytes in a frame of {len(frame)}")
-            name = frame[10:at]
-            client_id = name.tobytes().decode() if isinstance(name, memoryview) else name.decode()
+            if at > end:
+                raise TruncatedError(f"client id of {size} bytes in a frame of {end - start}")
+            client_id = (frame[at - size : at] if isinstance(frame, bytes) else bytes(frame[at - size : at])).decode()
         if flexible:
             count = frame[at]
             at += 1
             if count:
-                at = skip_tags(memoryview(frame), count, at, len(frame))
-        return RequestHeader(key, version, correlation_id, client_id, at)
-    except (struct.error, IndexError) as cause:
-        raise TruncatedError(f"request header cut short in a frame of {len(frame)} bytes") from cause
+                at = skip_tags(memoryview(frame), count, at, end)
+        return RequestHeader(key, version, correlation_id, client_id, at - start)
+    except IndexError as cause:
+        raise TruncatedError(f"request header cut short in a frame of {end - start} bytes") from cause
     except UnicodeDecodeError as cause:
         raise MalformedError("client id is not UTF-8") from cause
 
@@ -130,7 +138,7 @@ def decode_request(header: RequestHeader, frame: Bytes) -> Struct:
     return _decode(codecs.request_decoder, memoryview(frame), header.body_at)[0]
 
 
-def encode_response(header: RequestHeader, body: Struct) -> list[Buffer]:
+def encode_response(header: RequestHeader, body: Response) -> list[Buffer]:
     """The whole frame that answers this request, length included, as an iovec; large records are not copied.
 
     Fields that the version does not have are left out. Raises EncodeError.
@@ -167,7 +175,7 @@ def decode_request_in_steps(header: RequestHeader, frame: memoryview) -> Generat
     return body
 
 
-def encode_response_in_steps(header: RequestHeader, body: Struct) -> Generator[None, None, list[Buffer]]:
+def encode_response_in_steps(header: RequestHeader, body: Response) -> Generator[None, None, list[Buffer]]:
     """``encode_response`` as such a generator. Raises EncodeError also beyond ``RESPONSE_MAX``."""
     codecs = _codecs(header.api_key, header.api_version)
     head = _pack_response_header_with_tags if codecs.response_tags else _pack_response_header
@@ -253,7 +261,7 @@ def _unreadable(cause: Exception, size: int) -> MalformedError | TruncatedError:
     return TruncatedError(f"message cut short in a frame of {size} bytes")
 
 
-def _encode(encoder: Encoder, body: Struct, buffer: bytearray) -> list[Buffer]:
+def _encode(encoder: Encoder, body: Response, buffer: bytearray) -> list[Buffer]:
     out: list[Buffer] = []
     try:
         buffer = encoder(body, buffer, out)
@@ -262,13 +270,13 @@ def _encode(encoder: Encoder, body: Struct, buffer: bytearray) -> list[Buffer]:
     return _framed(body, buffer, out)
 
 
-def _unwritable(cause: Exception, body: Struct) -> EncodeError:
+def _unwritable(cause: Exception, body: Response) -> EncodeError:
     # A wrong type is a bug, perhaps a failed check of compiled code. A search of the logs for TypeError must find it.
     kind = "TypeError: " if isinstance(cause, TypeError) else ""
     return EncodeError(f"{type(body).__name__}: {kind}{cause}")
 
 
-def _framed(body: Struct, buffer: bytearray, out: list[Buffer]) -> list[Buffer]:
+def _framed(body: Response, buffer: bytearray, out: list[Buffer]) -> list[Buffer]:
     if not out:
         _put_length(buffer, 0, len(buffer) - 4)
         return [buffer]
@@ -301,7 +309,6 @@ def _codecs(key: int, version: int) -> _Codecs:
 
 _CODECS: Final[dict[int, dict[int, _Codecs]]] = {key: {} for key in APIS}
 
-_unpack_request_header: Final[Callable[[Bytes], tuple[int, int, int, int]]] = struct.Struct(">hhih").unpack_from
 _unpack_correlation_id: Final = struct.Struct(">i").unpack_from
 # A packed header begins with room for the frame's length.
 _pack_request_header: Final = struct.Struct(">4xhhih").pack

@@ -15,9 +15,9 @@ from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.buffers import Frame
 from logeion.actors.lanes.lane import Lane, LaneError, lane_over, pack
 from logeion.actors.messages import Advanced, Hello, Message
-from logeion.wire.apis import FetchResponse
 from logeion.wire.buffers import FileRange
 from logeion.wire.codec import RequestHeader
+from logeion.wire.quick_fetch import Fetched
 
 
 class Leader:
@@ -40,7 +40,7 @@ class Leader:
     def answer(self, reply: Message | LaneError) -> None:
         """Answer the newest open request."""
         calls: Any = self.lane._calls
-        calls._pop(max(calls._calls)).on_reply(reply)
+        calls._pop(max(calls._calls)).replied(reply)
 
     def close(self) -> None:
         self.lane.multiplexer.close()
@@ -48,7 +48,7 @@ class Leader:
 
 
 def _exchange(connection: Connection) -> Exchange:
-    return Exchange(connection, RequestHeader(1, 12, 1, "c", 0), Frame(memoryview(b""), None), 0)
+    return Exchange(connection, RequestHeader(1, 12, 1, "c", 0), Frame(b"", None), 0)
 
 
 def stalled_connection(gateway: GatewayState) -> Connection:
@@ -81,7 +81,7 @@ class Request:
     def answers(self) -> list[Any]:
         """The response, if there is one yet."""
         body, on_sent = self.exchange._body, self.exchange._on_sent
-        if isinstance(body, FetchResponse) and on_sent is not None:
+        if isinstance(body, Fetched) and on_sent is not None:
             for row in [row for topic in body.responses for row in topic.partitions]:
                 if isinstance(place := row.records, FileRange):
                     row.records, self.from_files = os.pread(place.fd, place.size, place.position), True

@@ -12,15 +12,17 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.controller import subscribers
 from logeion.actors.gateway.records.fetch import _Reading
-from logeion.actors.gateway.records.partitions import Partitions
+from logeion.actors.gateway.records.partitions import Partitions, Route
+from logeion.actors.gateway.records.traffic import Counters
 from logeion.actors.gateway.records.visibility import Leadership
 from logeion.actors.node.disk.sweeper import Sweeper
 from logeion.actors.partition.effects import Tell
 from logeion.actors.replica.machine import Effect, Hangup
 from logeion.actors.runtime.cluster_view import ClusterView
 from logeion.actors.settings.config import Config, NodeSection
-from logeion.wire.apis import FetchPartition, FetchRequest, PartitionData
+from logeion.wire.apis import FetchRequest
 from logeion.wire.errors import NotLeaderOrFollowerError, OffsetOutOfRangeError, UnknownServerError
+from logeion.wire.quick_fetch import AskedPartition, FetchedPartition
 from tests.actors.gateway.gateway_world import Client
 from tests.sim.stage import Stage
 from tests.sim.world.engine import Violated
@@ -470,15 +472,16 @@ def test_only_the_leader_is_read_from() -> None:
     leader, [hung, gone] = stage.leader(), stage.followers()
     images = {node: stage.hosts[node].processes["node"].machine.image for node in stage.hosts}  # type: ignore[attr-defined]
 
-    def fetched(node: int) -> PartitionData:
+    def fetched(node: int) -> FetchedPartition:
         cluster: Any = SimpleNamespace(node=node, image=images[node], controller_id=1, access=None)
         cluster.config = Config(node=NodeSection(rack="here"))
         cluster.advertised = lambda local: ("host", 9092)
         cluster.leader_code = partial(ClusterView.leader_code, cluster)
         partitions: Any = SimpleNamespace(cluster=cluster, links={})
         partitions.led = partial(Partitions.led, partitions)
+        partitions.route = lambda name, by_id: Route(images[node].topics[name], Counters())
         partitions.link = lambda *_: served.append(node) or (_ for _ in ()).throw(UnknownServerError("led"))
-        asked = FetchPartition(partition=0, fetch_offset=0, partition_max_bytes=1_000)
+        asked = AskedPartition(0, -1, 0, 1_000)
         call: Any = SimpleNamespace(
             cluster=cluster,
             partitions=partitions,
@@ -489,7 +492,7 @@ def test_only_the_leader_is_read_from() -> None:
             exchange=SimpleNamespace(header=SimpleNamespace(api_version=16), connection=Client()),
         )
         reading = _Reading(call, final=False, leadership=Leadership.CONFIRMED)
-        list(reading.read())
+        reading.read()
         [topics] = reading.response.responses
         return topics.partitions[0]
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 import logeion
 from logeion.cli.records import consume
 from logeion.log.formats import names, producer_snapshot
-from logeion.log.formats.producer_snapshot import REMEMBERED, Producer, ProducerBatch
+from logeion.log.formats.producer_snapshot import REMEMBERED, Producer, with_batch
 from logeion.tiering import objects
 from logeion.tiering.manifest import Manifest, SetAside
 from logeion.tiering.names import ASIDE, Stem
@@ -150,7 +150,7 @@ def test_health_and_the_console_warn_of_records_that_the_store_has_set_aside(nod
 
 
 def test_a_replica_is_added_to_a_partition_with_75_000_producer_ids(tmp_path: Path, store: Path) -> None:
-    batches = tuple(ProducerBatch(sequence, sequence, 0, 0) for sequence in range(REMEMBERED))
+    batches = b"".join(with_batch(b"", sequence, 0, 0) for sequence in range(REMEMBERED))
     producers = dict.fromkeys(range(75_000), Producer(0, batches, int(time.time() * 1000)))
     snapshot = producer_snapshot.encode(producers)
     assert len(snapshot) > 2**24, "no message between actors may be as large"

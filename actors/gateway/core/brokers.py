@@ -5,18 +5,15 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from logeion.wire import apis
+from logeion.wire.quick_fetch import Fetched, FetchedPartition
+from logeion.wire.quick_produce import Produce, ProducedBatch
 
 from ...metadata.image import PartitionChanged
 from ...runtime.cluster_view import ClusterView
 
 # What has room for a partition's leader, and for the addresses of leaders.
-Result = (
-    apis.PartitionProduceResponse
-    | apis.PartitionData
-    | apis.ShareFetchPartitionData
-    | apis.ShareAcknowledgePartitionData
-)
-Response = apis.ProduceResponse | apis.FetchResponse | apis.ShareFetchResponse | apis.ShareAcknowledgeResponse
+Result = ProducedBatch | FetchedPartition | apis.ShareFetchPartitionData | apis.ShareAcknowledgePartitionData
+Response = Produce | Fetched | apis.ShareFetchResponse | apis.ShareAcknowledgeResponse
 
 
 class Endpoint(NamedTuple):
@@ -73,7 +70,7 @@ def tell_leader(
     result.current_leader = apis.LeaderIdAndEpoch(leader_id=partition.leader, leader_epoch=partition.leader_epoch)
     if any(endpoint.node_id == partition.leader for endpoint in response.node_endpoints):
         return
-    response.node_endpoints += [
+    response.node_endpoints = response.node_endpoints + [
         apis.NodeEndpoint(node_id=endpoint.node, host=endpoint.host, port=endpoint.port, rack=endpoint.rack)
         for endpoint in endpoints(cluster, local)
         if endpoint.node == partition.leader

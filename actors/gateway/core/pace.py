@@ -11,7 +11,7 @@ import heapq
 from collections import Counter
 from collections.abc import AsyncIterator, Generator, Iterable
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
 Ordered = TypeVar("Ordered", bound=Any)
@@ -19,7 +19,7 @@ Ordered = TypeVar("Ordered", bound=Any)
 # How long one request may work in one turn of the loop.
 STEP_S = 0.003
 # A request with at most so many array elements is small. A small Produce or Fetch runs in one step, without a task.
-SMALL = 256
+SMALL: Final = 256
 SORTED_AT_ONCE = 4_096
 
 

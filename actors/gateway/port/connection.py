@@ -15,8 +15,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-import struct
-from collections import deque
 from collections.abc import Awaitable, Callable, Generator
 from typing import TYPE_CHECKING, Any, Final
 
@@ -33,8 +31,11 @@ from logeion.wire.codec import (
     unsupported_api_versions,
 )
 from logeion.wire.errors import EncodeError, KafkaError, UnknownApiError, UnknownVersionError, WireError
+from logeion.wire.integers import int32_at
+from logeion.wire.quick import QuickResponse
 
-from ...lanes.stream import Frame, FrameError
+from ...lanes.buffers import FrameOwner
+from ...lanes.stream import LARGE, Frame, FrameError
 from ...lanes.taps import taps
 from ...lanes.tasks import spawn
 from ...runtime.cluster_view import ClusterView
@@ -53,7 +54,6 @@ if TYPE_CHECKING:
 
 log: logging.Logger = logging.getLogger(__name__)
 
-_LENGTH: Final = struct.Struct(">i").unpack_from
 PREFIX: Final = 4
 
 # The shortest request header in bytes: API key, version and correlation id.
@@ -61,10 +61,10 @@ SHORTEST: Final = 8
 # The most bytes of a request without records. Its strings and bytes are copied, but records are not.
 COPIED_MAX: Final = 16_777_216
 
-_RELEASED: Final = Frame(memoryview(b""), None)
+_RELEASED: Final = Frame(b"", None)
 
 
-class Exchange:
+class Exchange(FrameOwner):
     """One request, and its response's place in the connection's order."""
 
     __slots__ = (
@@ -123,8 +123,10 @@ class Exchange:
 
         A body that is a list is an encoded frame already. Raises EncodeError, and then changes nothing.
         """
-        body, on_sent = self._body, self._on_sent
-        frame = body or [] if body is None or isinstance(body, list) else encode_response(self.header, body)
+        header, body, on_sent = self.header, self._body, self._on_sent
+        frame = body.frame(header.api_version, header.correlation_id) if isinstance(body, QuickResponse) else None
+        if frame is None:
+            frame = body or [] if body is None or isinstance(body, list) else encode_response(header, body)
         self._body = self._on_sent = None
         return frame, on_sent
 
@@ -150,13 +152,18 @@ class Exchange:
 # KafkaError that a handler raises closes the connection too, so handlers catch it where the response has a field for
 # the code.
 AsyncHandler = Callable[[Exchange, Any], Awaitable[Any]]
+# (frame, position of the body, version, the most array elements) -> the request; None leaves it to the decoder.
+QuickReader = Callable[[bytes, int, int, int], Any]
 
 
 class Direct:
     """A handler without a task: ``call(exchange, request)`` ends in ``answer(body)`` or ``drop()``, now or later."""
 
-    def __init__(self, call: Callable[[Exchange, Any], object], in_steps: AsyncHandler) -> None:
+    def __init__(
+        self, call: Callable[[Exchange, Any], object], in_steps: AsyncHandler, read: QuickReader | None = None
+    ) -> None:
         self.call = call
+        self.read = read
         # The same for a large request. The connection starts its next request when this has returned.
         self.in_steps = in_steps
 
@@ -216,7 +223,7 @@ class Connection(Responder):
         self._opened = cluster.loop.time()
         self._on_closed = on_closed
         # The requests whose response is not sent yet, in their order, and how many at the end have not started.
-        self._exchanges: deque[Exchange] = deque()
+        self._exchanges: list[Exchange] = []
         self._unstarted = 0
         self._in_flight = 0
         self._frame_max = limits.frame_bytes
@@ -280,7 +287,7 @@ class Connection(Responder):
         self.closed = True
         self._load.forget(self._regulate)
         log.debug("connection %s of %s closed: %s", self.peer, self.client_id, reason)
-        exchanges = list(self._exchanges)
+        exchanges = self._exchanges.copy()
         self._exchanges.clear()
         self._unstarted = 0
         for exchange in exchanges:
@@ -294,8 +301,8 @@ class Connection(Responder):
 
     # In -------------------------------------------------------------------------------------------------------------
 
-    def _measure(self, head: memoryview) -> int:
-        size: int = _LENGTH(head)[0]
+    def _measure(self, head: bytes | memoryview) -> int:
+        size = int32_at(head if isinstance(head, bytes) else head[:PREFIX].tobytes(), 0)
         if not SHORTEST <= size <= self._frame_max:
             protocol = recognise(bytes(head[:PREFIX])) if not self._stream.frames else None
             if protocol is not None:
@@ -311,9 +318,9 @@ class Connection(Responder):
     def _on_frame(self, frame: Frame) -> None:
         # The decoded request has views of the frame, so the frame is retained (a small one is copied) until the answer.
         frame.retain()
-        size = len(frame.view)
+        size = len(frame.data)
         try:
-            header = parse_header(frame.view[PREFIX:])
+            header = parse_header(frame.data, PREFIX)
         except WireError as error:
             frame.release()
             unknown = isinstance(error, UnknownApiError | UnknownVersionError)
@@ -324,7 +331,7 @@ class Connection(Responder):
             trace_client("in", self.peer, header, size)
         exchange = Exchange(self, header, frame, size)
         self._load.add(size)
-        frame.on_end = exchange.frame_ended
+        frame.owner = exchange
         self._exchanges.append(exchange)
         self._unstarted += 1
         self._in_flight += size
@@ -380,7 +387,7 @@ class Connection(Responder):
             self._refuse_request(header, f"{exchange.size} bytes; {COPIED_MAX} are allowed")
             return
         try:
-            request = exchange.request = decode_small_request(header, exchange.frame.view[PREFIX:], SMALL)
+            request = exchange.request = _small_request(exchange, handler)
         except WireError as error:
             self._refuse_request(header, error)
             return
@@ -504,9 +511,21 @@ class Connection(Responder):
         self._stream.close("the answer cannot be encoded")
 
     def _finish(self, exchange: Exchange) -> None:
-        self._exchanges.popleft()
+        self._exchanges.pop(0)
         self._in_flight -= exchange.size
         exchange.release()
+
+
+def _small_request(exchange: Exchange, handler: AsyncHandler | Direct) -> Any:
+    """The request; None if it is not small. Raises ``WireError``."""
+    header, frame = exchange.header, exchange.frame
+    # The quick reader copies the records, which pays only in a small frame.
+    if isinstance(handler, Direct) and handler.read is not None and exchange.size < LARGE:
+        data = frame.data if isinstance(frame.data, bytes) else frame.data.tobytes()
+        if (request := handler.read(data, PREFIX + header.body_at, header.api_version, SMALL)) is not None:
+            frame.data = b""
+            return request
+    return decode_small_request(header, frame.view[PREFIX:], SMALL)
 
 
 def _known(header: RequestHeader) -> bool:

@@ -10,6 +10,8 @@ import asyncio
 from abc import abstractmethod
 from collections.abc import Callable
 
+from ...lanes.turn_ends import at_turn_end
+
 
 class Responder:
     """A connection. This is a base class and no protocol, because compiled code then calls ``send`` directly."""
@@ -23,7 +25,7 @@ class TurnEnd:
     """The fetches and connections that wait for the end of this turn."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._loop = loop
+        self._plan_run = at_turn_end(loop, self._run)
         self._planned = False
         self._woken: list[Callable[[], None]] = []
         self._answered: dict[Responder, None] = {}
@@ -47,7 +49,7 @@ class TurnEnd:
 
     def _plan(self) -> None:
         self._planned = True
-        self._loop.call_soon(self._run)
+        self._plan_run()
 
     def _run(self) -> None:
         woken, self._woken = self._woken, []

@@ -17,18 +17,13 @@ from typing import Final
 
 from logeion.log.reading.view import ByteRange
 from logeion.wire import errors
-from logeion.wire.apis import (
-    FetchableTopicResponse,
-    FetchPartition,
-    FetchRequest,
-    FetchResponse,
-    PartitionData,
-)
+from logeion.wire.apis import FetchRequest
 from logeion.wire.buffers import FileRange
+from logeion.wire.quick_fetch import IDS_SINCE, AskedPartition, Fetch, Fetched, FetchedPartition, FetchedTopic, fetch_of
 
 from ...lanes.tasks import spawn
-from ...messages import Advanced, Traffic
-from ...metadata.image import Key, Topic
+from ...messages import Advanced
+from ...metadata.image import Key
 from ...runtime.cluster_view import ClusterView
 from ...runtime.confirmation import PROMPT_S
 from ...runtime.rights import READ, TOPIC
@@ -39,10 +34,12 @@ from ..core.requests import most_named
 from ..port.connection import Exchange
 from .fetch_sessions import Visit
 from .links import Link, check_client_epoch
-from .partitions import Partitions
+from .partitions import Partitions, Route
 from .slices import last_gap, take_slice
-from .sources import UNSUBSCRIBED, Source
+from .sources import Source
+from .traffic import Counters
 from .visibility import (
+    BEHIND,
     CHECKED,
     CONFIRMED,
     IDLE,
@@ -60,8 +57,6 @@ from .visibility import (
 )
 from .wait_lists import WaitingFetch, WaitList
 
-# The first version that names topics by id.
-IDS_SINCE: Final = 13
 # The first version whose clients know KAFKA_STORAGE_ERROR (KIP-112).
 STORAGE_ERROR_SINCE: Final = 6
 
@@ -104,13 +99,11 @@ class FetchCall(WaitingFetch):
         "wait_lists",
     )
 
-    def __init__(
-        self, partitions: Partitions, exchange: Exchange, request: FetchRequest, visit: Visit, began: float
-    ) -> None:
+    def __init__(self, partitions: Partitions, exchange: Exchange, request: Fetch, visit: Visit, began: float) -> None:
         self.partitions: Partitions = partitions
         self.cluster: ClusterView = partitions.cluster
         self.exchange: Exchange = exchange
-        self.request: FetchRequest = request
+        self.request: Fetch = request
         self.visit: Visit = visit
         self.began: float = began
         wait_ms = request.max_wait_ms if request.max_wait_ms > 0 else 0
@@ -157,8 +150,7 @@ class FetchCall(WaitingFetch):
         if self.exchange.closed:
             return
         reading = self._begin(final)
-        for _ in reading.read():
-            pass
+        reading.read()
         self._conclude(reading)
 
     def _begin(self, final: bool) -> _Reading:
@@ -228,8 +220,8 @@ class FetchCall(WaitingFetch):
             for result in reading.store_failed:
                 known = self.exchange.header.api_version >= STORAGE_ERROR_SINCE
                 result.error_code = RemoteReadError.code if known else errors.NotLeaderOrFollowerError.code
-        for topic, results in reading.counted:
-            _count(self.partitions.traffic[topic.topic_id], results)
+        for route, results in reading.counted:
+            _count(route.traffic, results)
         self.visit.settle(reading.response, int(self.began * 1000))
         self.exchange.answer(reading.response, reading.release if reading.slices else None)
 
@@ -276,7 +268,7 @@ class LargeFetchCall(FetchCall):
 
     async def _attempt_in_steps(self, final: bool) -> None:
         pace, reading = begin_pace(), self._begin(final)
-        await self.exchange.connection.timing(finished(reading.read(in_steps=True)))
+        await self.exchange.connection.timing(finished(reading.read_in_steps()))
         await pace.rest()
         if self.exchange.closed:
             reading.release()
@@ -331,71 +323,85 @@ class _Reading:
         # Whether a slice is of a remote chunk. Waiting would not make it longer.
         self.remote = False
         # The results whose remote records cannot be read now. The fetch still waits, because the store may come back.
-        self.store_failed: list[PartitionData] = []
+        self.store_failed: list[FetchedPartition] = []
         self.size = 0
         self.slices: list[ByteRange] = []
         # What the decisions have left open: ASK_QUORUM, ASK_LEADER, and the watermarks that hold IF_CONFIRMED.
         self.beyond_end = False
         self.leaders_to_ask: list[Link] = []
-        self.unconfirmed: list[PartitionData] = []
-        self.counted: list[tuple[Topic, list[PartitionData]]] = []
-        self.response = FetchResponse(responses=[])
+        self.unconfirmed: list[FetchedPartition] = []
+        self.counted: list[tuple[Route, list[FetchedPartition]]] = []
+        self.response = Fetched()
 
-    def read(self, in_steps: bool = False) -> Generator[None, None, None]:
-        """Fill the response. ``in_steps``: yield before each topic and each partition."""
+    def read(self) -> None:
+        """Fill the response."""
         call = self.call
-        cluster = call.cluster
         for name, partitions in call.visit.topics:
-            if in_steps:
-                yield
-            results: list[PartitionData] = []
-            if call.by_id:
-                topic, answer = (
-                    cluster.image.topics.get(name),
-                    FetchableTopicResponse(topic_id=name, partitions=results),
-                )
-            else:
-                topic, answer = cluster.image.topic(name), FetchableTopicResponse(topic=name, partitions=results)
-            self.response.responses.append(answer)
-            objection = None if topic is not None and cluster.access is None else self._objection(name, topic)
-            if topic is not None:
-                self.counted.append((topic, results))
+            route = call.partitions.route(name, call.by_id)
+            results, objection = self._add_topic(name, route), self._objection(name, route)
             for asked in partitions:
-                if in_steps:
-                    yield
-                result = PartitionData(partition_index=asked.partition, high_watermark=-1)
-                try:
-                    if objection is not None:
-                        self._refuse(result, objection, topic)
-                    elif topic is not None and not self._read(name, topic, asked, result):
-                        continue
-                except errors.KafkaError as error:
-                    self._refuse(result, error, topic)
-                results.append(result)
+                self._add_partition(results, name, route, objection, asked)
 
-    def _objection(self, name: str, topic: Topic | None) -> errors.KafkaError | None:
+    def read_in_steps(self) -> Generator[None, None, None]:
+        """The same, with a yield before each topic and each partition."""
+        call = self.call
+        for name, partitions in call.visit.topics:
+            yield
+            route = call.partitions.route(name, call.by_id)
+            results, objection = self._add_topic(name, route), self._objection(name, route)
+            for asked in partitions:
+                yield
+                self._add_partition(results, name, call.partitions.renewed(route), objection, asked)
+
+    def _add_topic(self, name: str, route: Route | None) -> list[FetchedPartition]:
+        topic = FetchedTopic(name, self.call.by_id)
+        self.response.responses.append(topic)
+        if route is not None:
+            self.counted.append((route, topic.partitions))
+        return topic.partitions
+
+    def _objection(self, name: str, route: Route | None) -> errors.KafkaError | None:
         """The error for all partitions of the topic that the client calls so."""
         call, access = self.call, self.call.cluster.access
-        if topic is None and call.by_id:
+        if route is None and call.by_id:
             return errors.UnknownTopicIdError("no topic has this id")
         if access is not None and (
-            denial := access.denial(call.exchange.connection.rights, READ, TOPIC, topic.name if topic else name)
+            denial := access.denial(call.exchange.connection.rights, READ, TOPIC, name if route is None else route.name)
         ):
             return denial
-        return errors.UnknownTopicOrPartitionError("there is no such topic") if topic is None else None
+        return errors.UnknownTopicOrPartitionError("there is no such topic") if route is None else None
 
-    def _refuse(self, result: PartitionData, error: errors.KafkaError, topic: Topic | None) -> None:
+    def _add_partition(
+        self,
+        results: list[FetchedPartition],
+        name: str,
+        route: Route | None,
+        objection: errors.KafkaError | None,
+        asked: AskedPartition,
+    ) -> None:
+        result = FetchedPartition(asked.partition)
+        try:
+            if objection is not None:
+                self._refuse(result, objection, route)
+            elif route is not None and not self._read(name, route, asked, result):
+                return
+        except errors.KafkaError as error:
+            self._refuse(result, error, route)
+        results.append(result)
+
+    def _refuse(self, result: FetchedPartition, error: errors.KafkaError, route: Route | None) -> None:
         self.failed = True
         result.error_code = error.code
-        if topic is not None and error.code == errors.NotLeaderOrFollowerError.code:
+        if route is not None and error.code == errors.NotLeaderOrFollowerError.code:
             cluster, local = self.call.cluster, self.call.exchange.connection.local
-            tell_leader(cluster, local, topic.partitions.get(result.partition_index), result, self.response)
+            tell_leader(cluster, local, route.topic.partitions.get(result.partition_index), result, self.response)
 
-    def _read(self, name: str, topic: Topic, asked: FetchPartition, result: PartitionData) -> bool:
+    def _read(self, name: str, route: Route, asked: AskedPartition, result: FetchedPartition) -> bool:
         """Fill in the result. False: the partition sleeps in its session, and is no part of the response."""
         call = self.call
-        link = call.partitions.led(topic, asked.partition)
+        link = call.partitions.led(route, asked.partition)
         if link is None:
+            topic = route.topic
             if call.rack and (followed := call.partitions.follower_reads.source(topic, asked, call.rack)) is not None:
                 return self._read_followed(name, followed, asked, result)
             code = call.cluster.leader_code(topic.topic_id, asked.partition)
@@ -412,7 +418,7 @@ class _Reading:
         if source.live or source.look() or answered:
             freshness = LIVE if source.live else CHECKED
         else:
-            freshness = STALE
+            freshness = BEHIND if source.deferred else STALE
             # Also if other partitions have records enough, so that this attempt asks no leader: the next fetch knows.
             link.need()
         if answered is None and not self.final and (link.lane is not None or link.reachable):
@@ -424,8 +430,7 @@ class _Reading:
             return True
         action, watermark = decide(state, offset, epoch, freshness, question, self.leadership)
         if state is not None:
-            result.high_watermark, result.last_stable_offset = state.high_watermark, state.last_stable
-            result.log_start_offset = state.log_start
+            _tell_offsets(result, state)
         if action is IDLE:
             if call.visit.session_size and call.visit.sleeps(name, result, source.waiters):
                 return False
@@ -448,7 +453,7 @@ class _Reading:
                 self.unconfirmed.append(result)
         return True
 
-    def _redirects(self, source: Source, offset: int, result: PartitionData) -> bool:
+    def _redirects(self, source: Source, offset: int, result: FetchedPartition) -> bool:
         """Whether the client is sent to a follower in its rack. The response then leaves at once, as after an error."""
         call = self.call
         node = call.partitions.follower_reads.redirect(call.exchange.connection, call.rack, source, offset, call.began)
@@ -456,12 +461,11 @@ class _Reading:
             result.preferred_read_replica, self.failed = node, True
         return node >= 0
 
-    def _read_followed(self, name: str, source: Source, asked: FetchPartition, result: PartitionData) -> bool:
+    def _read_followed(self, name: str, source: Source, asked: AskedPartition, result: FetchedPartition) -> bool:
         """``_read`` at a follower. A client that is ahead of the follower's high watermark is not told of it."""
         call, state = self.call, source.state
         if state is not None and asked.fetch_offset <= state.high_watermark:
-            result.high_watermark, result.last_stable_offset = state.high_watermark, state.last_stable
-            result.log_start_offset = state.log_start
+            _tell_offsets(result, state)
             if asked.fetch_offset < state.high_watermark:
                 try:
                     self._take(source, state, asked, result)
@@ -481,10 +485,10 @@ class _Reading:
         if call.patient and self.size < call.request.min_bytes:
             source.waiters[call] = None
             call.wait_lists.append(source.waiters)
-        if source.subscription is UNSUBSCRIBED and (call.patient or call.visit.session_size):
-            source.subscribe()
+        if source.deferred or call.patient or call.visit.session_size:
+            source.watch()
 
-    def _take(self, source: Source, state: Advanced, asked: FetchPartition, result: PartitionData) -> None:
+    def _take(self, source: Source, state: Advanced, asked: AskedPartition, result: FetchedPartition) -> None:
         """Put the records from an offset below the high watermark into the result, as far as they fit."""
         offset = asked.fetch_offset
         # The first batch of a response is sent whatever its size; otherwise a large one could never be read (KIP-74).
@@ -494,15 +498,15 @@ class _Reading:
             return
         committed = request.isolation_level == READ_COMMITTED
         if self.size < FROM_MEMORY_MAX and not (committed and state.last_abort >= offset):
-            end = state.last_stable if committed else state.high_watermark
+            end = result.last_stable_offset if committed else result.high_watermark
             if records := source.read_tail(state, offset, end, limit):
                 self.size += len(records)
-                result.records, result.aborted_transactions = records, []
+                result.records = records
                 return
         self._slice(source, state, offset, result, max(limit, 0), committed)
 
     def _slice(
-        self, source: Source, state: Advanced, offset: int, result: PartitionData, limit: int, committed: bool
+        self, source: Source, state: Advanced, offset: int, result: FetchedPartition, limit: int, committed: bool
     ) -> None:
         try:
             piece, aborted = take_slice(source, state, offset, limit, committed)
@@ -530,7 +534,13 @@ class _Reading:
             piece.release()
 
 
-def _count(traffic: Traffic, results: list[PartitionData]) -> None:
+def _tell_offsets(result: FetchedPartition, state: Advanced) -> None:
+    result.high_watermark, result.log_start_offset = state.high_watermark, state.log_start
+    unstable_from = state.unstable_from
+    result.last_stable_offset = result.high_watermark if unstable_from < 0 else unstable_from
+
+
+def _count(traffic: Counters, results: list[FetchedPartition]) -> None:
     """Count one topic's part of a response. As in Kafka, each partition counts as a request."""
     traffic.fetches += len(results)
     size = 0
@@ -542,19 +552,23 @@ def _count(traffic: Traffic, results: list[PartitionData]) -> None:
     traffic.bytes_out += size
 
 
-def fetch(partitions: Partitions, exchange: Exchange, request: FetchRequest) -> None:
-    """Handler of Fetch."""
+def fetch(partitions: Partitions, exchange: Exchange, read: Fetch | FetchRequest) -> None:
+    """Handler of Fetch, which the quick reader or the decoder has read."""
     cluster = partitions.cluster
+    request = read if isinstance(read, Fetch) else fetch_of(read, exchange.header.api_version)
     began = cluster.loop.time()
     try:
         visit = partitions.sessions.visit(request, exchange.header.api_version >= IDS_SINCE, int(began * 1000))
     except errors.KafkaError as error:
-        exchange.answer(FetchResponse(error_code=error.code, responses=[]))
+        exchange.answer(Fetched(error.code))
         return
     cluster.confirmation.keep()
     if visit.session_size > SMALL:
         exchange.small = False
-    (FetchCall if exchange.small else LargeFetchCall)(partitions, exchange, request, visit, began).attempt()
+    if exchange.small:
+        FetchCall(partitions, exchange, request, visit, began).attempt()
+    else:
+        LargeFetchCall(partitions, exchange, request, visit, began).attempt()
 
 
 async def fetch_in_steps(partitions: Partitions, exchange: Exchange, request: FetchRequest) -> None:

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from typing import Final
 
 from logeion.wire import errors
-from logeion.wire.apis import FetchPartition, FetchRequest, FetchResponse, PartitionData
+from logeion.wire.quick_fetch import AskedPartition, Fetch, Fetched, FetchedPartition
 
 from .wait_lists import Waiter, WaitList
 
@@ -46,24 +46,23 @@ class SessionPart:
 
     __slots__ = ("asked", "high_watermark", "last_stable", "log_start", "name", "wait_list")
 
-    def __init__(self, name: str, asked: FetchPartition) -> None:
+    def __init__(self, name: str, asked: AskedPartition) -> None:
         self.name: str = name
-        self.asked: FetchPartition = asked
+        self.asked: AskedPartition = asked
         self.high_watermark: int = -1
         self.log_start: int = -1
         self.last_stable: int = -1
         # The wait list of its source, while the partition sleeps.
         self.wait_list: WaitList | None = None
 
-    def tells(self, result: PartitionData) -> bool:
+    def tells(self, result: FetchedPartition) -> bool:
         """Remember this result as told to the client; False if it holds no news for the client."""
         news = bool(result.records) or result.error_code != 0 or result.preferred_read_replica >= 0
         high_watermark = -1 if result.error_code else result.high_watermark
-        offsets = (high_watermark, result.log_start_offset, result.last_stable_offset)
-        if offsets != (self.high_watermark, self.log_start, self.last_stable):
-            self.high_watermark, self.log_start, self.last_stable = offsets
-            return True
-        return news
+        log_start, last_stable = result.log_start_offset, result.last_stable_offset
+        moved = high_watermark != self.high_watermark or log_start != self.log_start or last_stable != self.last_stable
+        self.high_watermark, self.log_start, self.last_stable = high_watermark, log_start, last_stable
+        return news or moved
 
 
 class FetchSession(Waiter):
@@ -129,13 +128,13 @@ class Visit:
     def __init__(
         self,
         sessions: Sessions,
-        topics: list[tuple[str, list[FetchPartition]]],
+        topics: list[tuple[str, list[AskedPartition]]],
         by_id: bool,
         *,
         opens: bool = False,
         session: FetchSession | None = None,
     ) -> None:
-        self.topics: list[tuple[str, list[FetchPartition]]] = topics
+        self.topics: list[tuple[str, list[AskedPartition]]] = topics
         self._sessions = sessions
         self._by_id = by_id
         self._opens = opens
@@ -163,7 +162,7 @@ class Visit:
                 session.version = version
             self.topics = _grouped(session.due)
 
-    def sleeps(self, name: str, result: PartitionData, wait_list: WaitList) -> bool:
+    def sleeps(self, name: str, result: FetchedPartition, wait_list: WaitList) -> bool:
         """Let this partition of a session sleep, if the client knows this result without records already."""
         session = self._session
         if session is None or session.ended:
@@ -177,7 +176,7 @@ class Visit:
         part.wait_list, wait_list[session] = wait_list, part
         return True
 
-    def settle(self, response: FetchResponse, now_ms: int) -> None:
+    def settle(self, response: Fetched, now_ms: int) -> None:
         """Set the response's session id, and leave out what the client knows already."""
         if self._opens:
             response.session_id = self._sessions.open(self._by_id, self._parts_of(response), now_ms)
@@ -204,7 +203,7 @@ class Visit:
                 with_news.append(topic)
         response.responses = with_news
 
-    def _parts_of(self, response: FetchResponse) -> dict[Place, SessionPart]:
+    def _parts_of(self, response: Fetched) -> dict[Place, SessionPart]:
         parts: dict[Place, SessionPart] = {}
         for topic, (name, wanted) in zip(response.responses, self.topics, strict=True):
             for asked, result in zip(wanted, topic.partitions, strict=True):
@@ -242,7 +241,7 @@ class Sessions:
     def __len__(self) -> int:
         return len(self._sessions)
 
-    def visit(self, request: FetchRequest, by_id: bool, now_ms: int) -> Visit:
+    def visit(self, request: Fetch, by_id: bool, now_ms: int) -> Visit:
         """The partitions that this request reads, from the request and its session.
 
         Raises ``FetchSessionIdNotFoundError``, ``InvalidFetchSessionEpochError`` or ``FetchSessionTopicIdError``; the
@@ -251,8 +250,7 @@ class Sessions:
         epoch = request.session_epoch
         if epoch in (FIRST, LAST):
             self._end(request.session_id)
-            topics = [(topic.topic_id if by_id else topic.topic, topic.partitions) for topic in request.topics]
-            return Visit(self, topics, by_id, opens=epoch == FIRST and bool(topics))
+            return Visit(self, request.topics, by_id, opens=epoch == FIRST and bool(request.topics))
         session = self._sessions.get(request.session_id)
         if session is None:
             raise errors.FetchSessionIdNotFoundError(f"fetch session {request.session_id} does not exist, or has ended")
@@ -285,15 +283,14 @@ class Sessions:
         session.visit = Visit(self, [], by_id, session=session)
         return session.visit
 
-    def _change(self, session: FetchSession, request: FetchRequest) -> None:
-        for topic in request.topics:
-            if len(topic.topic) > NAME_MAX:
+    def _change(self, session: FetchSession, request: Fetch) -> None:
+        for name, _ in request.topics:
+            if len(name) > NAME_MAX:
                 self._end(session.number)
-                raise errors.FetchSessionIdNotFoundError(f"a topic's name cannot have {len(topic.topic)} characters")
+                raise errors.FetchSessionIdNotFoundError(f"a topic's name cannot have {len(name)} characters")
         parts, before = session.parts, len(session.parts)
-        for topic in request.topics:
-            name = topic.topic_id if session.by_id else topic.topic
-            for asked in topic.partitions:
+        for name, partitions in request.topics:
+            for asked in partitions:
                 place = (name, asked.partition)
                 part = parts.get(place)
                 if part is None:
@@ -301,9 +298,8 @@ class Sessions:
                 part.asked = asked
                 if part not in session.due:
                     session.make_due(part)
-        for gone in request.forgotten_topics_data:
-            name = gone.topic_id if session.by_id else gone.topic
-            for number in gone.partitions:
+        for name, numbers in request.forgotten:
+            for number in numbers:
                 if (part := parts.pop((name, number), None)) is not None:
                     session.make_due(part)
                     del session.due[part]
@@ -353,9 +349,9 @@ class Sessions:
             session.wake_all()
 
 
-def _grouped(parts: dict[SessionPart, None]) -> list[tuple[str, list[FetchPartition]]]:
+def _grouped(parts: dict[SessionPart, None]) -> list[tuple[str, list[AskedPartition]]]:
     """The partitions in their order, with one entry for each run of partitions of the same topic."""
-    topics: list[tuple[str, list[FetchPartition]]] = []
+    topics: list[tuple[str, list[AskedPartition]]] = []
     last = None
     for part in parts:
         if part.name != last:

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from logeion.log.reading.view import LogView
-from logeion.wire.apis import FetchPartition
 from logeion.wire.errors import NotLeaderOrFollowerError
+from logeion.wire.quick_fetch import AskedPartition
 
 from ...lanes.lane import Lane, LaneError, LaneTimeout, socket_path
 from ...lanes.pool import LanePool
@@ -65,7 +65,7 @@ class FollowerReads:
         node = near_follower(self._cluster.image, key, rack, connection.listener.label)
         return node if node != NO_REPLICA and self._redirects.allow((connection.peer, key), began) else NO_REPLICA
 
-    def source(self, topic: Topic, asked: FetchPartition, rack: str) -> Source | None:
+    def source(self, topic: Topic, asked: AskedPartition, rack: str) -> Source | None:
         """At another node: the follower's source; None if no in-sync follower of this rack is here.
 
         The source has no state until the follower has answered. Raises the ``KafkaError`` that sends the consumer back.

@@ -10,13 +10,30 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import Final
+from functools import lru_cache
+from typing import Final, final
 
 from logeion.log.reading.view import LogView
 from logeion.wire import errors
 
-from ...lanes.lane import Lane, LaneClosed, LaneError, RefusedError
-from ...messages import Append, Appended, Done, Message, Refused, VerifyTransaction, Watch
+from ...lanes.calls import Call
+from ...lanes.lane import Lane, LaneClosed, LaneError, RefusedError, refuse
+from ...lanes.stream import Frame
+from ...lanes.suspicion import Suspicion, Wait
+from ...messages import (
+    Advanced,
+    AnyMessage,
+    Append,
+    Appended,
+    Done,
+    HoldAppends,
+    Message,
+    Refused,
+    ResumeAppends,
+    VerifyTransaction,
+    Watch,
+    WatchEnded,
+)
 from ...metadata.image import Key, PartitionChanged
 from .forward import Forward
 from .held_batches import Held, HeldBatches
@@ -47,13 +64,19 @@ class Link(LeaderLane):
         super().__init__(sources.cluster, key)
         self._timers = timers
         self._on_ended = on_ended
-        # The version of the image that last named this host as the leader, and the epoch that it named.
-        self.led_at: int = -1
+        # The epoch in which the image last named this host as the leader.
         self.led_epoch: int = -1
         self.source: Source = Source(self, view, sources)
         self.held_batches: HeldBatches[Part] = HeldBatches()
         self._forward: Forward | None = None
         self._probe: Watch | None = None
+        # The appends that the lane's leader has to answer.
+        self._wait: Wait | None = None
+        # The last ``Append`` and its fields: most batches can share it.
+        self._append: Append | None = None
+        self._appends_with = (0, 0, 0, False)
+        self.suspicion: Suspicion = sources.cluster.suspicion
+        self._time = sources.cluster.loop.time
         # The leader's request to hold batches because it moves; 0 again once the next leader serves.
         self._moving = 0
 
@@ -68,16 +91,34 @@ class Link(LeaderLane):
         """The leader on this lane serves: ask for its state, and send the held batches."""
         self.runs(epoch)
         self.lane, self.epoch = lane, epoch
+        lane.on_message = self._on_message
         self._probe = Watch(epoch=epoch, offset=-1)
+        self._wait = Wait(lane, None)
         self._moving = 0
         self.source.connected()
         self._send_again(self.held_batches.serving())
+
+    def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+        if lane is not self.lane:
+            return
+        if type(message) is Advanced:
+            self.source.notice(message)
+        elif type(message) is WatchEnded:
+            self.source.unsubscribed()
+        elif type(message) is VerifyTransaction:
+            self.verify(lane, request, message)
+        elif type(message) is HoldAppends:
+            self.hold(request)
+        elif type(message) is ResumeAppends:
+            self.resume()
+        else:
+            refuse(lane, request, message)
 
     def disconnected(self, lane: Lane) -> None:
         """The lane to the leader closed: its process has ended, or only the lane broke."""
         if lane is not self.lane:
             return
-        self.lane = None
+        self.lane = self._wait = None
         self.source.unsubscribed()
         for held in self.held_batches.lost(self.cluster.now_ms()):
             held.work.failed(
@@ -98,7 +139,7 @@ class Link(LeaderLane):
             held.work.failed(error)
 
     def _hang_up(self, reason: str) -> None:
-        lane, self.lane = self.lane, None
+        lane, self.lane, self._wait = self.lane, None, None
         self.source.unsubscribed()
         if lane is not None:
             lane.close(reason)
@@ -210,7 +251,7 @@ class Link(LeaderLane):
         topic = self.cluster.image.topic_by_id(self.key[0])
         producer = (message.producer_id, message.producer_epoch)
         for part in self.held_batches.unanswered():
-            meant = part.sender is not None and part.sender.producer[1:] == producer
+            meant = part.producer_id >= 0 and (part.producer_id, part.producer_epoch) == producer
             if meant and topic is not None and part.call.verification is not None:
                 part.call.verification.ask(message, lane, request, (topic.name, self.key[1]))
                 return
@@ -243,24 +284,31 @@ class Link(LeaderLane):
             part.failed(errors.NotLeaderOrFollowerError("the client went away before a leader served"))
             return
         from_zero = call.verification is not None and call.verification.from_zero
-        message = Append(epoch=epoch, acks=held.acks, timeout_ms=call.timeout_ms, from_zero=from_zero)
-        suspicion = self.cluster.suspicion
-        # With acks=all a late answer may be due to followers, so the leader is probed before it is suspected to hang.
+        message = self._message(epoch, held.acks, call.timeout_ms, from_zero)
         # A leader on another host is watched by that host's Node.
-        number = suspicion.begin(lane, self._probe if held.acks < 0 else None) if self._forward is None else -1
+        now, wait = self._time(), self._wait if self._forward is None else None
+        if wait is not None:
+            # With acks=all a late answer may be due to followers, so the leader is probed before it is suspected.
+            if held.acks < 0 or not wait.count:
+                wait.probe = self._probe if held.acks < 0 else None
+            self.suspicion.asked(wait, now)
+        timeout_s, records = call.timeout_ms / 1000 + SLACK_S, part.batch.records
+        appending = _Appending(now + timeout_s, self, held, lane, wait)
+        if not (isinstance(records, bytes) and lane.call_at_once(appending, message, records, now)):
+            # The lane sends from the request's frame, which must last until then even if the client disconnects.
+            call.frame.retain()
+            lane.call(message, (records,), on_reply=appending.replied, timeout_s=timeout_s, on_sent=call.frame.release)
 
-        def on_reply(reply: Message | LaneError) -> None:
-            suspicion.end(number)
-            self._on_append(held, lane, reply)
+    def _message(self, epoch: int, acks: int, timeout_ms: int, from_zero: bool) -> Append:
+        if self._append is None or self._appends_with != (epoch, acks, timeout_ms, from_zero):
+            self._append = _append(epoch, acks, timeout_ms, from_zero)
+            self._appends_with = (epoch, acks, timeout_ms, from_zero)
+        return self._append
 
-        # The lane sends from the request's frame, which must last until then even if the client disconnects.
-        frame = call.frame
-        frame.retain()
-        timeout_s = call.timeout_ms / 1000 + SLACK_S
-        lane.call(message, (part.records,), on_reply=on_reply, timeout_s=timeout_s, on_sent=frame.release)
-
-    def _on_append(self, held: Held[Part], lane: Lane, reply: Message | LaneError) -> None:
-        if type(reply) is LaneClosed or lane is not (self.lane or (self._forward and self._forward.lane)):
+    def on_append(self, held: Held[Part], lane: Lane, reply: Message | LaneError) -> None:
+        """Take the answer to a batch that was sent on this lane, or the lane's error."""
+        current = self.lane if self.lane is not None or self._forward is None else self._forward.lane
+        if lane is not current or type(reply) is LaneClosed:
             return  # the method that dealt with the lane's end has held or failed all its batches, in order
         if type(reply) is RefusedError and reply.code == errors.NotLeaderOrFollowerError.code:
             if not self.held_batches.not_leader(held, self.cluster.now_ms()):
@@ -270,13 +318,37 @@ class Link(LeaderLane):
         if self.held_batches.answered(held):
             part = held.work
             # The bytes of a request go with its connection.
-            if type(reply) is Appended and not reply.differs and lane is self.lane and not part.call.exchange.closed:
-                self.source.written(reply.base_offset, part.count, part.records)
+            kept = self.source.keeps_tail and lane is self.lane and not part.call.exchange.closed
+            if kept and type(reply) is Appended and not reply.differs:
+                self.source.written(reply.base_offset, part.count, part.batch.records)
             part.replied(reply)
         if self._moving:
             self._let_move()
         if self.away:
             self._end_if_empty()
+
+
+@lru_cache(maxsize=64)
+def _append(epoch: int, acks: int, timeout_ms: int, from_zero: bool) -> Append:
+    """One object for equal messages, so that a bundle has it once."""
+    return Append(epoch=epoch, acks=acks, timeout_ms=timeout_ms, from_zero=from_zero)
+
+
+@final
+class _Appending(Call):
+    """One batch on one lane. ``wait`` is None if the leader is not on this host."""
+
+    def __init__(self, deadline: float, link: Link, held: Held[Part], lane: Lane, wait: Wait | None) -> None:
+        super().__init__(deadline)
+        self._link = link
+        self._held = held
+        self._lane = lane
+        self._wait = wait
+
+    def replied(self, reply: AnyMessage | LaneError) -> None:
+        if self._wait is not None:
+            self._link.suspicion.answered(self._wait)
+        self._link.on_append(self._held, self._lane, reply)
 
 
 def check_client_epoch(asked: int, epoch: int) -> errors.KafkaError | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
+from typing import final
 
 from logeion.log.reading.view import LogView
 from logeion.log.steps import Steps
@@ -11,7 +12,7 @@ from logeion.wire.buffers import Buffer
 from logeion.wire.errors import KafkaStorageError, NotLeaderOrFollowerError, RequestTimedOutError, for_code
 
 from ...deadlines import Deadlines
-from ...messages import AnyMessage, DescribeLog, FindEpochEnd, FindOffset, Message, Traffic
+from ...messages import AnyMessage, DescribeLog, FindEpochEnd, FindOffset, Message
 from ...metadata.image import Key, Topic
 from ...runtime.cluster_view import ClusterView
 from ...runtime.pacer import Line
@@ -25,6 +26,7 @@ from .links import Link
 from .produce_call import Outcomes
 from .sources import Sources
 from .timers import Timers
+from .traffic import Counters
 from .wait_lists import WaitingFetch
 
 # Requests that a healthy partition process answers at once.
@@ -33,6 +35,18 @@ PROMPT = (FindOffset, FindEpochEnd, DescribeLog)
 # The news of a new leader can overtake the old leader's last answers. A batch without a producer id would then fail,
 # and its client would write it again. So a link with such a batch looks so often for the answers before it leaves.
 DEPOSED_LOOKS, DEPOSED_LOOK_S = 10, 0.002
+
+
+@final
+class Route:
+    """What each Produce and Fetch needs of a topic. ``led`` has the links in use that this host leads."""
+
+    def __init__(self, topic: Topic, traffic: Counters) -> None:
+        self.topic: Topic = topic
+        self.name: str = topic.name
+        self.internal: bool = topic.internal
+        self.traffic: Counters = traffic
+        self.led: dict[int, Link] = {}
 
 
 class Partitions:
@@ -54,9 +68,13 @@ class Partitions:
         self.sessions: Sessions = Sessions(system.chance.randrange, largest=most_named(cluster.config))
         self.timers: Timers = Timers(cluster, self.parked_fetches)
         # By topic id.
-        self.traffic: dict[str, Traffic] = defaultdict(Traffic)
+        self.traffic: dict[str, Counters] = defaultdict(Counters)
         self.cold: ColdReads = ColdReads(system)
-        self.outcomes: Outcomes = Outcomes(cluster, self.traffic)
+        self.outcomes: Outcomes = Outcomes(cluster)
+        # The routes by their topics' ids and names, for one version of the image.
+        self._by_id: dict[str, Route] = {}
+        self._by_name: dict[str, Route] = {}
+        self._routes_version = -1
 
     def follow(self, touched: Collection[Key], deleted: Collection[Topic]) -> None:
         """Adapt the links to the image, in which these partitions have changed and these topics are gone."""
@@ -92,15 +110,32 @@ class Partitions:
             found = self.links[key] = Link(key, view, self.sources, self.timers, self._forget)
         return found
 
-    def led(self, topic: Topic, partition: int) -> Link | None:
+    def route(self, name: str, by_id: bool) -> Route | None:
+        """The route of the topic with this id or name; None without such a topic. It holds until the next ``await``."""
+        image = self.cluster.image
+        if image.version != self._routes_version:
+            self._by_id, self._by_name, self._routes_version = {}, {}, image.version
+        routes = self._by_id if by_id else self._by_name
+        route = routes.get(name)
+        if route is None and (topic := image.topics.get(name) if by_id else image.topic(name)) is not None:
+            route = routes[name] = Route(topic, self.traffic[topic.topic_id])
+        return route
+
+    def renewed(self, route: Route | None) -> Route | None:
+        """The same topic's route after an ``await``. That of a deleted topic leads to no link."""
+        if route is None:
+            return None
+        return self.route(route.topic.topic_id, True) or Route(route.topic, route.traffic)
+
+    def led(self, route: Route, partition: int) -> Link | None:
         """The link of a partition that this host leads by the image; None if ``leader_code`` has an error for it."""
-        link = self.links.get((topic.topic_id, partition))
-        if link is None or link.led_at != self.cluster.image.version:
-            state = self.cluster.image.partition(topic.topic_id, partition)
+        link = route.led.get(partition)
+        if link is None:
+            state = self.cluster.image.partition(route.topic.topic_id, partition)
             if state is None or state.leader != self.cluster.node:
                 return None
-            link = self.link(topic, partition)
-            link.led_at, link.led_epoch = self.cluster.image.version, state.leader_epoch
+            link = route.led[partition] = self.link(route.topic, partition)
+            link.led_epoch = state.leader_epoch
         return link
 
     async def ask_partition(
@@ -158,7 +193,7 @@ class Partitions:
             return
         if partition.leader == self.cluster.node:
             link.come_back()
-        elif looks and any(part.sender is None for part in link.held_batches.unanswered()):
+        elif looks and any(part.producer_id < 0 for part in link.held_batches.unanswered()):
             self.cluster.after(DEPOSED_LOOK_S, self._settle, link, looks - 1)
         else:
             link.leave(partition)
@@ -175,6 +210,7 @@ class Partitions:
     def _end_link(self, key: Key) -> None:
         link = self.links.pop(key, None)
         if link is not None:
+            self._routes_version = -1
             # The answers start further requests, which may make the link of a new topic of this name.
             link.source.close_files()
             link.give_up(NotLeaderOrFollowerError("the partition is gone"))
@@ -184,6 +220,7 @@ class Partitions:
         """Remove this link and close its files."""
         if self.links.get(link.key) is link:
             del self.links[link.key]
+            self._routes_version = -1
             link.source.close_files()
 
     def close(self) -> None:

@@ -1,101 +1,49 @@
 """Produce (0): each partition's batch goes to its leader unchanged; the response waits for all leaders' answers.
 
-Batches stay views of the received frame all the way to the lane's ``sendmsg``. Only a batch's producer and sequence are
-read here. They decide whether the batch may be sent twice (``held_batches``) and which batches must not overtake it
-(``refusals``).
+The batches of a large frame stay views of it all the way to the lane's ``sendmsg``. Only a batch's producer and
+sequence are read here. They decide whether the batch may be sent twice (``held_batches``) and which batches must not
+overtake it (``refusals``).
 """
 
 from __future__ import annotations
 
 import asyncio
-import struct
-from collections.abc import Callable, Iterator
-from typing import Final
+from collections.abc import Iterator
 
 from logeion.wire import errors
-from logeion.wire.apis import (
-    PartitionProduceResponse,
-    ProduceRequest,
-    TopicProduceResponse,
-)
-from logeion.wire.batch import HEADER_SIZE, claims_transaction
+from logeion.wire.apis import ProduceRequest
+from logeion.wire.batch import claims_transaction
+from logeion.wire.quick_produce import IDS_SINCE, Produce, ProducedBatch, ProducedTopic
 
-from ...metadata.image import Topic
 from ...runtime.rights import TOPIC, TRANSACTIONAL_ID, WRITE
 from ..core.pace import paced
 from ..core.requests import Deadline
 from ..port.connection import Exchange
 from .held_batches import Held
-from .partitions import Partitions
-from .produce_call import Part, ProduceCall, Sender
+from .partitions import Partitions, Route
+from .produce_call import Part, ProduceCall
 from .verification import Verification
 
-# The first version that names topics by id.
-IDS_SINCE: Final = 13
 # The batches of a large request that are under way at once. If none is answered for ``STUCK_S``, they wait for a leader
 # or a disk, and as many again are sent.
 WINDOW, STUCK_S = 64, 0.1
 
-# The end of a batch's header: producer id, producer epoch, base sequence and the number of records.
-_HEADER_END: Final[Callable[[bytes | memoryview], tuple[int, int, int, int]]] = struct.Struct(">43xqhiI").unpack_from
 
-
-def _pass_on(
-    partitions: Partitions,
-    call: ProduceCall,
-    topic: Topic,
-    records: bytes | memoryview,
-    count: int,
-    sender: Sender | None,
-    response: PartitionProduceResponse,
-) -> errors.KafkaError | None:
-    """Give this batch to its partition's link, or return the reason why not."""
-    index = response.index
-    link = partitions.led(topic, index)
-    if link is None:
-        return errors.for_code(call.cluster.leader_code(topic.topic_id, index))(f"partition {topic.name}-{index}")
-    if not records:
-        return errors.InvalidRecordError("no record batch: a Produce carries exactly one for each partition")
-    if sender is not None:
-        refusals = call.outcomes.refusals
-        if len(refusals) and refusals.behind(sender.producer, sender.sequence):
-            return errors.NotLeaderOrFollowerError("a batch before this one was refused: send that one first")
-        if claims_transaction(records):
-            if call.verification is None:
-                return errors.TransactionalIdAuthorizationFailedError("a transactional batch needs a transactional id")
-            if sender.sequence == 0:
-                call.verification.expect(sender.producer[1:], (topic.name, index))
-    call.remaining += 1
-    part = Part(call, link.key[0], records, response, sender, count)
-    link.submit(Held(part, sender is not None, call.acks, call.hold_ms))
-    return None
-
-
-def _objection(call: ProduceCall, name: str, topic: Topic | None, by_id: bool) -> errors.KafkaError | None:
-    """The error for all batches of a topic; None if they may be appended."""
-    access = call.cluster.access
-    if access is not None and (topic is not None or not by_id):
-        denial = access.denial(call.exchange.connection.rights, WRITE, TOPIC, name if topic is None else topic.name)
-        if denial is not None:
-            return denial
-    if call.acks not in (-1, 0, 1):
-        return errors.InvalidRequiredAcksError(f"acks must be -1 (all), 0 or 1, not {call.acks}")
-    if topic is None:
-        return (
-            errors.UnknownTopicIdError("no topic has this id")
-            if by_id
-            else errors.UnknownTopicOrPartitionError("there is no such topic")
-        )
-    return (
-        errors.InvalidTopicError(f"{topic.name} is internal: clients may not write to it") if topic.internal else None
-    )
-
-
-def produce(partitions: Partitions, exchange: Exchange, request: ProduceRequest) -> None:
-    """Handler of a small Produce."""
-    call = ProduceCall(partitions.outcomes, exchange, request, partitions.failover_wait_ms)
-    for _ in _submit(partitions, call, request):
-        pass
+def produce(partitions: Partitions, exchange: Exchange, request: Produce | ProduceRequest) -> None:
+    """Handler of a small Produce, which the quick reader or the decoder has read."""
+    if isinstance(request, Produce):
+        call = _begin(partitions, exchange, request)
+        by_id = exchange.header.api_version >= IDS_SINCE
+        for topic in request.responses:
+            name = topic.topic_id if by_id else topic.name
+            route = partitions.route(name, by_id)
+            objection = _objection(call, name, route, by_id)
+            for batch in topic.partition_responses:
+                _submit(partitions, call, name, route, objection, batch)
+    else:
+        call = _begin(partitions, exchange, Produce(request.transactional_id, request.acks, request.timeout_ms))
+        for _ in _submit_decoded(partitions, call, request):
+            pass
     call.part_done()
 
 
@@ -104,14 +52,14 @@ async def produce_in_steps(partitions: Partitions, exchange: Exchange, request: 
 
     A request that is too slow for its time-out sends more batches at once.
     """
-    call = ProduceCall(partitions.outcomes, exchange, request, partitions.failover_wait_ms)
+    call = _begin(partitions, exchange, Produce(request.transactional_id, request.acks, request.timeout_ms))
     progress = call.progress = asyncio.Event()
     loop = call.cluster.loop
     window, due = WINDOW, loop.time()
     try:
         steps = sum([1 + len(topic.partition_data) async for topic in paced(request.topic_data)])
         step_s = Deadline.of_request(request.timeout_ms).share(steps)
-        async for _ in paced(_submit(partitions, call, request)):
+        async for _ in paced(_submit_decoded(partitions, call, request)):
             due += step_s
             if call.remaining > window and loop.time() < due:
                 progress.clear()
@@ -124,37 +72,88 @@ async def produce_in_steps(partitions: Partitions, exchange: Exchange, request: 
         call.part_done()
 
 
-def _submit(partitions: Partitions, call: ProduceCall, request: ProduceRequest) -> Iterator[None]:
-    """Send each batch to its leader, or refuse it. Yields before each topic and each batch."""
-    cluster, exchange = call.cluster, call.exchange
-    if request.transactional_id:
-        call.verification = Verification(
-            cluster.loop, partitions.transactions, request.transactional_id, exchange.header.api_version
-        )
-    by_id = exchange.header.api_version >= IDS_SINCE
-    id_denial = None
-    if cluster.access is not None and request.transactional_id is not None:
-        id_denial = cluster.access.denial(exchange.connection.rights, WRITE, TRANSACTIONAL_ID, request.transactional_id)
+def _submit_decoded(partitions: Partitions, call: ProduceCall, request: ProduceRequest) -> Iterator[None]:
+    """Submit each batch of a request that the decoder has read. Yields before each topic and each batch."""
+    by_id = call.exchange.header.api_version >= IDS_SINCE
     for asked in request.topic_data:
         yield
         name = asked.topic_id if by_id else asked.name
-        topic = cluster.image.topics.get(name) if by_id else cluster.image.topic(name)
-        objection = id_denial or _objection(call, name, topic, by_id)
-        responses: list[PartitionProduceResponse] = []
-        call.response.responses.append(
-            TopicProduceResponse(name=asked.name, topic_id=asked.topic_id, partition_responses=responses)
-        )
+        route = partitions.route(name, by_id)
+        objection = _objection(call, name, route, by_id)
+        call.produce.responses.append(topic := ProducedTopic(asked.name, asked.topic_id))
         for data in asked.partition_data:
             yield
-            response = PartitionProduceResponse(index=data.index)
-            responses.append(response)
-            records, sender, count = data.records or b"", None, 0
-            if len(records) >= HEADER_SIZE:
-                producer, epoch, sequence, count = _HEADER_END(records)
-                if producer >= 0:
-                    sender = Sender(((name, data.index), producer, epoch), sequence)
-            error = objection
-            if error is None and topic is not None:
-                error = _pass_on(partitions, call, topic, records, count, sender, response)
-            if error is not None:
-                call.refused(topic, response, error, sender)
+            topic.partition_responses.append(batch := ProducedBatch(data.index, data.records or b""))
+            _submit(partitions, call, name, partitions.renewed(route), objection, batch)
+
+
+def _begin(partitions: Partitions, exchange: Exchange, request: Produce) -> ProduceCall:
+    call = ProduceCall(partitions.outcomes, exchange, request, partitions.failover_wait_ms)
+    if (transactional_id := request.transactional_id) is not None:
+        cluster, version = call.cluster, exchange.header.api_version
+        if transactional_id:
+            call.verification = Verification(cluster.loop, partitions.transactions, transactional_id, version)
+        if cluster.access is not None:
+            call.denial = cluster.access.denial(exchange.connection.rights, WRITE, TRANSACTIONAL_ID, transactional_id)
+    return call
+
+
+def _objection(call: ProduceCall, name: str, route: Route | None, by_id: bool) -> errors.KafkaError | None:
+    """The error for all batches of a topic; None if they may be appended."""
+    if call.denial is not None:
+        return call.denial
+    access = call.cluster.access
+    if access is not None and (route is not None or not by_id):
+        denial = access.denial(call.exchange.connection.rights, WRITE, TOPIC, name if route is None else route.name)
+        if denial is not None:
+            return denial
+    if not -1 <= call.acks <= 1:
+        return errors.InvalidRequiredAcksError(f"acks must be -1 (all), 0 or 1, not {call.acks}")
+    if route is None:
+        return (
+            errors.UnknownTopicIdError("no topic has this id")
+            if by_id
+            else errors.UnknownTopicOrPartitionError("there is no such topic")
+        )
+    return (
+        errors.InvalidTopicError(f"{route.name} is internal: clients may not write to it") if route.internal else None
+    )
+
+
+def _submit(
+    partitions: Partitions,
+    call: ProduceCall,
+    name: str,
+    route: Route | None,
+    error: errors.KafkaError | None,
+    batch: ProducedBatch,
+) -> None:
+    """Give the batch to its partition's link, or refuse it. ``error`` is its topic's."""
+    part = Part(call, name, None, None, batch) if route is None else Part(call, name, route.topic, route.traffic, batch)
+    call.remaining += 1
+    if error is None and route is not None:
+        error = _pass_on(partitions, route, part)
+    if error is not None:
+        part.failed(error)
+
+
+def _pass_on(partitions: Partitions, route: Route, part: Part) -> errors.KafkaError | None:
+    """Give this batch to its partition's link, or return the reason why not."""
+    call, index = part.call, part.batch.index
+    link = partitions.led(route, index)
+    if link is None:
+        code = call.cluster.leader_code(route.topic.topic_id, index)
+        return errors.for_code(code)(f"partition {route.name}-{index}")
+    if not part.size:
+        return errors.InvalidRecordError("no record batch: a Produce carries exactly one for each partition")
+    if part.producer_id >= 0:
+        refusals = call.outcomes.refusals
+        if len(refusals) and refusals.behind(part.producer, part.sequence):
+            return errors.NotLeaderOrFollowerError("a batch before this one was refused: send that one first")
+        if claims_transaction(part.batch.records):
+            if call.verification is None:
+                return errors.TransactionalIdAuthorizationFailedError("a transactional batch needs a transactional id")
+            if part.sequence == 0:
+                call.verification.expect((part.producer_id, part.producer_epoch), (route.name, index))
+    link.submit(Held(part, part.producer_id >= 0, call.acks, call.hold_ms))
+    return None

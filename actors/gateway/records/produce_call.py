@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Final, final
 
 from logeion.wire import errors
-from logeion.wire.apis import (
-    BatchIndexAndErrorMessage,
-    PartitionProduceResponse,
-    ProduceRequest,
-    ProduceResponse,
-)
+from logeion.wire.apis import BatchIndexAndErrorMessage
+from logeion.wire.batch import HEADER_SIZE
+from logeion.wire.integers import int16_at, int32_at, int64_at, uint32_at
+from logeion.wire.native import mypyc_attr
+from logeion.wire.quick_produce import Produce, ProducedBatch
 
 from ...lanes.lane import LaneError
 from ...lanes.stream import Frame
-from ...messages import Appended, Message, Traffic
+from ...messages import Appended, Message
 from ...metadata.image import Topic
 from ...rules.refused_batches import AGE_S, Producer, Refusals
 from ...runtime.cluster_view import ClusterView
@@ -22,15 +22,18 @@ from ..core.brokers import tell_leader
 from ..core.lane_errors import PARTITION, as_kafka
 from ..core.requests import error_text
 from ..port.connection import Exchange
+from .traffic import Counters
 from .verification import Verification
+
+# In place of the header of a batch that is too short for one: it has no producer.
+_NO_HEADER: Final = b"\xff" * 57 + bytes(4)
 
 
 class Outcomes:
-    """What a gateway keeps of answered batches: the traffic by topic id, and the recent refusals."""
+    """What a gateway keeps of answered batches: the recent refusals."""
 
-    def __init__(self, cluster: ClusterView, traffic: dict[str, Traffic]) -> None:
+    def __init__(self, cluster: ClusterView) -> None:
         self.cluster: ClusterView = cluster
-        self.traffic: dict[str, Traffic] = traffic
         self.refusals: Refusals = Refusals()
         self._aging: asyncio.TimerHandle | None = None
 
@@ -50,102 +53,112 @@ class Outcomes:
             self._aging.cancel()
 
 
-class Sender:
-    """The producer of a batch, and the batch's first sequence number."""
-
-    __slots__ = ("producer", "sequence")
-
-    def __init__(self, producer: Producer, sequence: int) -> None:
-        self.producer: Producer = producer
-        self.sequence: int = sequence
-
-
+@mypyc_attr(acyclic=True)
+@final
 class Part:
-    """One partition's batch, and its part of the response."""
+    """One partition's batch. ``name`` is its topic's name or id, as the client says it.
 
-    __slots__ = ("call", "count", "records", "response", "sender", "size", "topic_id")
+    ``topic`` and ``traffic`` are None if there is no such topic. ``producer_id`` is -1 without a producer.
+    """
 
     def __init__(
-        self,
-        call: ProduceCall,
-        topic_id: str,
-        records: bytes | memoryview,
-        response: PartitionProduceResponse,
-        sender: Sender | None,
-        count: int,
+        self, call: ProduceCall, name: str, topic: Topic | None, traffic: Counters | None, batch: ProducedBatch
     ) -> None:
         self.call: ProduceCall = call
-        self.topic_id: str = topic_id
-        self.records: bytes | memoryview = records
-        self.response: PartitionProduceResponse = response
-        self.sender: Sender | None = sender
-        # The batch's records and bytes are counted at once: its bytes may be gone when the leader answers.
-        self.count: int = count
+        self.name: str = name
+        self.topic: Topic | None = topic
+        self.traffic: Counters | None = traffic
+        self.batch: ProducedBatch = batch
+        # The batch's header is read at once: its bytes may be gone when the leader answers.
+        records = batch.records
         self.size: int = len(records)
+        head = (
+            _NO_HEADER
+            if self.size < HEADER_SIZE
+            else records
+            if isinstance(records, bytes)
+            else bytes(records[:HEADER_SIZE])
+        )
+        self.producer_id: int = int64_at(head, 43)
+        self.producer_epoch: int = int16_at(head, 51)
+        self.sequence: int = int32_at(head, 53)
+        self.count: int = uint32_at(head, 57)
+
+    @property
+    def producer(self) -> Producer:
+        """The batch's producer, as ``Refusals`` knows it."""
+        return (self.name, self.batch.index), self.producer_id, self.producer_epoch
 
     def follows_refusal(self) -> bool:
         """Whether an earlier batch of the same producer was refused."""
-        sender = self.sender
-        return sender is not None and self.call.outcomes.refusals.before(sender.producer, sender.sequence)
+        return self.producer_id >= 0 and self.call.outcomes.refusals.before(self.producer, self.sequence)
 
     def replied(self, reply: Message | LaneError) -> None:
         """Take the leader's answer, or the error of the lane to it."""
         if not isinstance(reply, Appended):
             self.failed(as_kafka(reply, PARTITION))
             return
-        response = self.response
-        response.base_offset = reply.base_offset
-        response.log_append_time_ms = reply.append_time_ms
-        response.log_start_offset = reply.log_start
-        traffic = self.call.outcomes.traffic[self.topic_id]
-        traffic.produces += 1
-        traffic.records_in += self.count
-        traffic.bytes_in += self.size
+        batch, traffic = self.batch, self.traffic
+        batch.base_offset = reply.base_offset
+        batch.log_append_time_ms = reply.append_time_ms
+        batch.log_start_offset = reply.log_start
+        if traffic is not None:
+            traffic.produces += 1
+            traffic.records_in += self.count
+            traffic.bytes_in += self.size
         self.call.part_done()
 
     def failed(self, error: errors.KafkaError) -> None:
-        """Answer an error: this batch is not in the log, or it is unknown whether it is."""
-        self.call.refused(self.call.cluster.image.topic_by_id(self.topic_id), self.response, error, self.sender)
-        self.call.part_done()
+        """Answer an error: this batch is not in the log, or it is unknown whether it is.
+
+        Later batches of the same producer are refused too (``refusals``).
+        """
+        call, batch = self.call, self.batch
+        if self.producer_id >= 0 and error.retriable and call.acks != 0:
+            call.outcomes.note_refusal(self.producer, self.sequence)
+        if self.traffic is not None:
+            self.traffic.produces += 1
+            self.traffic.failed_produces += 1
+        batch.error_code = error.code
+        batch.error_message = error_text(error)
+        batch.record_errors = [
+            BatchIndexAndErrorMessage(batch_index=number, batch_index_error_message=reason)
+            for number, reason in error.records
+        ]
+        batch.base_offset = -1
+        if self.topic is not None and error.code == errors.NotLeaderOrFollowerError.code:
+            partition = call.cluster.image.partition(self.topic.topic_id, batch.index)
+            tell_leader(call.cluster, call.exchange.connection.local, partition, batch, call.produce)
+        call.part_done()
 
 
+@mypyc_attr(acyclic=True)
+@final
 class ProduceCall:
     """One request, answered when every part is done.
 
     ``remaining`` starts at 1, for the handler: otherwise a part that fails at once could end the request too early.
     """
 
-    __slots__ = (
-        "acks",
-        "cluster",
-        "exchange",
-        "frame",
-        "hold_ms",
-        "outcomes",
-        "progress",
-        "remaining",
-        "response",
-        "timeout_ms",
-        "verification",
-    )
-
-    def __init__(self, outcomes: Outcomes, exchange: Exchange, request: ProduceRequest, failover_wait_ms: int) -> None:
+    def __init__(self, outcomes: Outcomes, exchange: Exchange, produce: Produce, failover_wait_ms: int) -> None:
         self.outcomes: Outcomes = outcomes
         self.cluster: ClusterView = outcomes.cluster
         self.exchange: Exchange = exchange
-        self.acks: int = request.acks
-        self.timeout_ms: int = max(request.timeout_ms, 0)
+        self.produce: Produce = produce
+        self.acks: int = produce.acks
+        self.timeout_ms: int = max(produce.timeout_ms, 0)
         self.hold_ms: int = min(self.timeout_ms // 3, failover_wait_ms)
         self.frame: Frame = exchange.frame
-        if not request.acks:
+        if not self.acks:
             # Such a client may close its connection at once, and its batches are appended all the same.
             self.frame.retain()
         self.remaining: int = 1
         # Set whenever a part of a large request is done.
         self.progress: asyncio.Event | None = None
-        self.response: ProduceResponse = ProduceResponse(responses=[])
         # None for a request without a transactional id.
         self.verification: Verification | None = None
+        # The error for all batches, if the client may not use the transactional id.
+        self.denial: errors.KafkaError | None = None
 
     def part_done(self) -> None:
         self.remaining -= 1
@@ -154,34 +167,12 @@ class ProduceCall:
                 self.progress.set()
             return
         if self.acks != 0:
-            self.exchange.answer(self.response)
+            self.exchange.answer(self.produce)
             return
-        codes = {part.error_code for topic in self.response.responses for part in topic.partition_responses} - {0}
+        codes = {batch.error_code for topic in self.produce.responses for batch in topic.partition_responses} - {0}
         self.frame.release()
         self.exchange.drop()
         if codes:
             # With acks=0 there is no response: only a closed connection tells the client of the error, as in Kafka.
             names = ", ".join(errors.for_code(code).name for code in sorted(codes))
             self.exchange.connection.close(f"a produce with acks=0 failed: {names}")
-
-    def refused(
-        self, topic: Topic | None, response: PartitionProduceResponse, error: errors.KafkaError, sender: Sender | None
-    ) -> None:
-        """Answer an error for this partition, and have later batches of the same producer refused (``refusals``)."""
-        if sender is not None and error.retriable and self.acks != 0:
-            self.outcomes.note_refusal(sender.producer, sender.sequence)
-        if topic is not None:
-            traffic = self.outcomes.traffic[topic.topic_id]
-            traffic.produces += 1
-            traffic.failed_produces += 1
-        response.error_code = error.code
-        response.error_message = error_text(error)
-        if error.records:
-            response.record_errors = [
-                BatchIndexAndErrorMessage(batch_index=number, batch_index_error_message=reason)
-                for number, reason in error.records
-            ]
-        response.base_offset = -1
-        if topic is not None and error.code == errors.NotLeaderOrFollowerError.code:
-            partition = topic.partitions.get(response.index)
-            tell_leader(self.cluster, self.exchange.connection.local, partition, response, self.response)

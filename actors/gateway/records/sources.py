@@ -2,7 +2,7 @@
 
 A source knows all that the leader has committed in one of three ways (docs/design/reads.md#watches-and-the-bell). It is
 *live* while the leader tells it each new state and has not rung the bell. Otherwise it reads the leader's state file.
-If that file cannot tell, it asks the leader.
+If that file cannot tell, it asks the leader. A busy leader may defer its file: then only its notices tell.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from enum import Enum
 from typing import Final
 
 from logeion.log.reading.view import Descriptors, LogView
-from logeion.wire.batch import stamped
+from logeion.wire.batch import stamped_copy
 
 from ...lanes.lane import LaneError, LaneTimeout
-from ...messages import Advanced, Message, Watch
+from ...messages import WATCH_NOTICES, Advanced, Message, Watch
 from ...runtime.cluster_view import ClusterView
 from ...storage.bell import BellReader, salt_of, slot_of, stamp_of
 from ...storage.leader_state import StateReader
@@ -46,10 +46,12 @@ class FileStatus(Enum):
 
     UNREAD = "the file must be opened first"
     UNUSABLE = "missing, damaged, or written by an earlier leader"
+    DEFERRED = "the leader does not write its states, because all its answers and notices share one lane"
     VALID = "while the file is unchanged, the source knows all that is committed"
 
 
 UNSUBSCRIBED: Final = Subscription.NONE
+_DEFERRED: Final = FileStatus.DEFERRED
 
 
 class Sources:
@@ -115,6 +117,18 @@ class Source:
         # The newest state that came by a message. While the file is ahead, the subscription may have ended unnoticed.
         self._notified: Advanced | None = None
         self._remote: RemoteView | None = None
+        # The notices since the subscription was last asked for.
+        self._notices = 0
+
+    @property
+    def deferred(self) -> bool:
+        """Whether the last ``look`` has found that the leader defers its state file."""
+        return self._file_status is _DEFERRED
+
+    @property
+    def keeps_tail(self) -> bool:
+        """Whether ``written`` is to be called."""
+        return self.subscription is not UNSUBSCRIBED and self._all.only_gateway
 
     def remote(self, epoch: int) -> RemoteView:
         """The records below the local start of the leader in this epoch."""
@@ -154,9 +168,9 @@ class Source:
 
     def written(self, base: int, count: int, batch: bytes | memoryview) -> None:
         """The link's leader has written this batch of ``count`` records as it came, at this offset."""
-        if self.subscription is not UNSUBSCRIBED and self._all.only_gateway and len(batch) <= BATCH_MAX:
+        if len(batch) <= BATCH_MAX:
             epoch = self.link.epoch
-            self._all.tails.add(self.tail, epoch, base, base + count, b"".join(stamped(batch, base, epoch)))
+            self._all.tails.add(self.tail, epoch, base, base + count, stamped_copy(batch, base, epoch))
 
     def read_tail(self, state: Advanced, offset: int, end: int, limit: int) -> bytes:
         """The batches from ``offset`` up to ``end``; no bytes unless all are in memory, and fit the limit."""
@@ -240,21 +254,24 @@ class Source:
             self._state_file.open(self._all.descriptors.files, self.view.directory)
             self._file_status = FileStatus.UNUSABLE
         try:
-            valid = self._file_status is FileStatus.VALID if self._state_file.unchanged() else self._read_file()
+            if not self._state_file.unchanged():
+                self._read_file()
         except OSError:
             return False
-        notices_come = self.subscription is Subscription.ACTIVE and self._all.bell.works
-        if valid and notices_come and (self.state is self._notified or self.has_rung_state()):
+        active = self.subscription is Subscription.ACTIVE
+        # No answer of a leader that defers its file can overtake a notice.
+        valid = self._file_status is FileStatus.VALID or (self.deferred and active)
+        if valid and active and self._all.bell.works and (self.state is self._notified or self.has_rung_state()):
             self.live = True
             self._all.live.setdefault(self._slot, {})[self] = None
         return valid
 
-    def _read_file(self) -> bool:
+    def _read_file(self) -> None:
         read, known = self._state_file.read(), self.state
         if read is None or read.epoch < self._named:
             self._file_status = FileStatus.UNUSABLE
-            return False
-        self._file_status = FileStatus.VALID
+            return
+        self._file_status = _DEFERRED if self._state_file.deferred else FileStatus.VALID
         if known is None or _newer(read, known):
             self.state = read
             if self.live:
@@ -262,18 +279,23 @@ class Source:
                 self.doubt()
             if known is None:
                 self._cluster.changed()
-        return True
 
     # The subscription -----------------------------------------------------------------------------------------------
 
-    def subscribe(self) -> None:
-        """Have the leader tell each new state, as soon as a leader serves. Only for a source without a subscription."""
+    def watch(self) -> None:
+        """Have the leader tell each new state, as soon as a leader serves. A subscription is renewed before its end."""
+        if self.subscription is UNSUBSCRIBED or self._notices > WATCH_NOTICES // 2:
+            self._subscribe()
+
+    def _subscribe(self) -> None:
         link = self.link
         lane = link.lane
         if lane is None:
             link.need()
             return
-        self.subscription = Subscription.REQUESTED
+        self._notices = 0
+        if self.subscription is UNSUBSCRIBED:
+            self.subscription = Subscription.REQUESTED
         if not self._all.bell.works:
             self._all.bell.open()
 
@@ -289,8 +311,13 @@ class Source:
             else:
                 self.subscription = UNSUBSCRIBED  # a leader that resigns; the next lane wakes the waiters
 
-        watch = Watch(epoch=link.epoch, offset=-1, standing=True, only_gateway=self._all.only_gateway)
+        watch = Watch(epoch=link.epoch, offset=-1, standing=True)
         lane.call(watch, on_reply=on_reply, timeout_s=SUBSCRIBE_S)
+
+    def notice(self, state: Advanced) -> None:
+        """Take a state that the leader has sent unasked."""
+        self._notices += 1
+        self.learn(state)
 
     def learn(self, state: Advanced) -> None:
         """Take a state that the leader has sent, unless a newer one is known; then wake the waiters.

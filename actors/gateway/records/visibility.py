@@ -17,6 +17,7 @@ from ...messages import Advanced
 class Freshness(Enum):
     """How well the gateway knows the log's state."""
 
+    BEHIND = "the leader is busy, and has most likely committed more"
     STALE = "the leader may have committed more"
     CHECKED = "the leader's state file or its answer has told the state since the request came"
     LIVE = "the state is up to date, and a notice or the bell will announce the next one"
@@ -59,6 +60,7 @@ class Watermark(Enum):
 
 
 # The members that nearly each fetch uses. Python 3.11 is slow to find a member in its class.
+BEHIND: Final = Freshness.BEHIND
 STALE: Final = Freshness.STALE
 CHECKED: Final = Freshness.CHECKED
 LIVE: Final = Freshness.LIVE
@@ -76,6 +78,9 @@ def decide(
     """The decision for a fetch at ``offset``. ``epoch`` is the leader epoch in the metadata."""
     if state is None:
         return Action.ASK_LEADER if question is POSSIBLE else Action.AWAIT_LEADER, Watermark.HIDDEN
+    if freshness is BEHIND:
+        # Records would come with a high watermark that a client could take for the log's end.
+        return Action.ASK_LEADER if question is POSSIBLE else Action.AWAIT_RECORDS, Watermark.HIDDEN
     high_watermark = state.high_watermark
     # A new leader does not know yet how far the one before it had acknowledged records (KIP-207).
     if freshness is STALE or state.epoch < epoch or high_watermark < state.epoch_start:

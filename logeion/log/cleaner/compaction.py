@@ -291,7 +291,7 @@ class _Cleaner:
         """The control batch to write; None drops it."""
         state = self._log.producers.get(header.producer_id)
         # Only its markers tell a new replica the epoch of a producer that has no batch in that epoch.
-        fences = state is not None and not state.batches and state.epoch == header.producer_epoch
+        fences = state is not None and not state.recent and state.epoch == header.producer_epoch
         if not self._transactions.ends_any(header) and not fences and header.has_producer:
             if header.delete_horizon_ms is None:
                 dated = partial(rebuilt, b"\1" * min(header.count, 1), self._horizon)
@@ -310,7 +310,7 @@ class _Cleaner:
         if header.producer_id < 0:
             return False
         state = self._log.producers.get(header.producer_id)
-        return state is not None and bool(state.batches) and state.batches[-1].last_offset == header.last_offset
+        return state is not None and bool(state.recent) and state.batches[-1].last_offset == header.last_offset
 
     def _add(self, batch: bytes) -> None:
         header = read_header(batch)

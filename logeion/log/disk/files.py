@@ -11,7 +11,7 @@ import contextlib
 import fcntl
 import os
 import shutil
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
@@ -33,6 +33,9 @@ class Entry(NamedTuple):
 
 class Files:
     """The real disk. Holds no state: one instance serves any number of logs and threads."""
+
+    write_directly: Callable[[int, Data, int], int] | None = None
+    """A write without Python code around it, which an append tries first. ``write_all`` follows if it fails."""
 
     def open(self, path: str, flags: int, mode: int = 0o644) -> int:
         """A descriptor that no child inherits; ``flags`` are ``os.O_*``."""

@@ -18,11 +18,13 @@ from __future__ import annotations
 
 import os
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final, final
 
 import fastcrc
+
+from logeion.wire.native import mypyc_attr
 
 from ..formats import names
 from .files import Files
@@ -32,7 +34,8 @@ MARK_BYTES: Final = 8
 _FIELDS: Final = struct.Struct(">IIqq")
 _CRC_END: Final = MARK_BYTES + 4
 HEADER_BYTES: Final = _CRC_END + _FIELDS.size
-_crc32c: Final = fastcrc.crc32.iscsi
+_crc32c: Final[Callable[[bytes], int]] = fastcrc.crc32.iscsi
+_pack_fields: Final[Callable[[int, int, int, int], bytes]] = _FIELDS.pack
 
 # A log that has grown by more than this since its last sync has its segment synced: large appends are written once.
 ENTRY_BYTES: Final = 64 * 1024
@@ -43,6 +46,7 @@ SHARE = 64
 STEP_BYTES = 256 * 1024
 
 
+@mypyc_attr(acyclic=True)
 @final
 @dataclass(init=False)
 class Entry:
@@ -62,7 +66,7 @@ class Entry:
 
 def encode(mark: bytes, entry: Entry) -> bytes:
     """The entry as the file has it."""
-    rest = _FIELDS.pack(entry.link, len(entry.data), entry.position, entry.end) + entry.data
+    rest = _pack_fields(entry.link, len(entry.data), entry.position, entry.end) + entry.data
     return b"".join((mark, _crc32c(rest).to_bytes(4, "big"), rest))
 
 

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext, suppress
 from struct import Struct
-from typing import final
+from typing import Final, final
 
 from logeion.wire.batch import BatchHeader, verify_crc
 from logeion.wire.errors import CorruptMessageError, StorageError
 from logeion.wire.markers import Marker, read_marker
+from logeion.wire.native import mypyc_attr
 
 from ..formats import index as indexes
 from ..formats.names import INDEX, LOG, SEGMENT_FILES, TIME_INDEX, stem
@@ -21,7 +22,11 @@ from .files import Data
 from .store import DamageError, Store, failed
 from .walk import Walk
 
+_pack_offset: Final[Callable[[int, int], bytes]] = indexes.OFFSET_ENTRY.pack
+_pack_time: Final[Callable[[int, int], bytes]] = indexes.TIME_ENTRY.pack
 
+
+@mypyc_attr(acyclic=True)
 @final
 class Placed:
     """The place of one batch in a segment: its last offset, position, size and newest timestamp."""
@@ -130,7 +135,7 @@ class Segment:
         if self.torn:
             self._cut_back()
         try:
-            written = self.store.files.write_all(self.fd, buffers, self.size)
+            written = self._write(self.fd, buffers, self.size)
         except OSError as error:
             self.torn = True
             try:
@@ -146,9 +151,9 @@ class Segment:
             if batch.max_timestamp > newest[0]:
                 newest = (batch.max_timestamp, batch.last_offset)
             if self.since_index > index_interval:
-                offsets.append(indexes.OFFSET_ENTRY.pack(batch.last_offset - self.base, batch.position))
+                offsets.append(_pack_offset(batch.last_offset - self.base, batch.position))
                 if newest[0] > indexed_time:
-                    times.append(indexes.TIME_ENTRY.pack(newest[0], newest[1] - self.base))
+                    times.append(_pack_time(newest[0], newest[1] - self.base))
                     indexed_time = newest[0]
                 self.since_index = 0
             self.since_index += batch.size
@@ -162,13 +167,25 @@ class Segment:
         if offsets and self._extend(self.index_fd, INDEX, offsets, self.index_count * indexes.OFFSET_ENTRY.size):
             self.index_count += len(offsets)
 
+    def _write(self, fd: int, buffers: list[Data], at: int) -> int:
+        files = self.store.files
+        directly: Callable[[int, Data, int], int] | None = files.write_directly
+        if directly is not None and len(buffers) == 1:
+            size = len(buffers[0])
+            try:
+                if directly(fd, buffers[0], at) == size:
+                    return size
+            except OSError:
+                pass  # ``write_all`` meets the error again, and may find room
+        return files.write_all(fd, buffers, at)
+
     def _cut_back(self) -> None:
         self.store.cut(self.fd, self.name + LOG, self.size)
         self.torn = False
 
     def _extend(self, fd: int, suffix: str, entries: list[bytes], at: int) -> bool:
         try:
-            self.store.files.write_all(fd, [b"".join(entries)], at)
+            self._write(fd, [b"".join(entries)], at)
         except OSError:
             # A start would take the last of the written entries for the newest, also behind a later one.
             with suppress(StorageError):

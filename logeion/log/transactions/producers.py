@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from msgspec.structs import replace
-
 from logeion.wire.batch import TRANSACTIONAL, BatchHeader
 from logeion.wire.errors import (
     InvalidProducerEpochError,
@@ -19,10 +17,10 @@ from logeion.wire.errors import (
 from logeion.wire.markers import Marker
 
 from ..formats import producer_snapshot
-from ..formats.producer_snapshot import MAX_SEQUENCE, REMEMBERED, Producer, ProducerBatch
+from ..formats.producer_snapshot import MAX_SEQUENCE, Producer, ProducerBatch, with_batch
 from ..formats.txn_index import Ended
 
-_UNKNOWN: Final = Producer(-1, (), -1)
+_UNKNOWN: Final = Producer(-1, b"", -1)
 
 
 def next_sequence(sequence: int, by: int = 1) -> int:
@@ -80,13 +78,13 @@ class ProducerStates:
         first = header.base_sequence
         if first < 0:
             return None
-        if header.producer_epoch > known.epoch or not known.batches:
+        if header.producer_epoch > known.epoch or not known.recent:
             if first != 0:
                 raise OutOfOrderSequenceNumberError(
                     f"producer {header.producer_id} began epoch {header.producer_epoch} at sequence {first}, not at 0"
                 )
             return None
-        expected = next_sequence(known.batches[-1].last_sequence)
+        expected = next_sequence(known.last_sequence)
         if first == expected:
             return None
         for batch in known.batches:
@@ -99,17 +97,16 @@ class ProducerStates:
     def note(self, header: BatchHeader, first_offset: int, now_ms: int) -> Producer | None:
         """Remember an appended batch without checking it; returns the state before, for ``restore``."""
         before = self._producers.pop(header.producer_id, None)
-        known = before or _UNKNOWN
+        known = _UNKNOWN if before is None else before
         first, start, delta = header.base_sequence, known.transaction_start, header.last_offset_delta
         if header.attributes & TRANSACTIONAL:
             first = max(first, 0)
             # A batch that compaction has emptied opens nothing: a mirror may never get its marker.
             if start < 0 and header.count:
                 start = self._open[header.producer_id] = first_offset
-        batch = ProducerBatch(first, (first + delta) & MAX_SEQUENCE, first_offset, first_offset + delta)
         epoch = header.producer_epoch
-        batches = (*known.batches[1 - REMEMBERED :], batch) if known.epoch == epoch else (batch,)
-        self._producers[header.producer_id] = Producer(epoch, batches, now_ms, known.coordinator_epoch, start)
+        recent = with_batch(known.recent if known.epoch == epoch else b"", first, first_offset, delta)
+        self._producers[header.producer_id] = Producer(epoch, recent, now_ms, known.coordinator_epoch, start)
         return before
 
     def check_marker(self, header: BatchHeader, marker: Marker | None) -> None:
@@ -127,11 +124,13 @@ class ProducerStates:
         """Remember an appended control batch without checking it; returns the transaction that it ends, if any."""
         producer_id, epoch = header.producer_id, header.producer_epoch
         before = self._producers.pop(producer_id, _UNKNOWN)
-        batches = before.batches if before.epoch == epoch else ()
+        recent = before.recent if before.epoch == epoch else b""
         if marker is None:
-            self._producers[producer_id] = replace(before, epoch=epoch, batches=batches, last_append_ms=now_ms)
+            self._producers[producer_id] = Producer(
+                epoch, recent, now_ms, before.coordinator_epoch, before.transaction_start
+            )
             return None
-        self._producers[producer_id] = Producer(epoch, batches, now_ms, marker.coordinator_epoch)
+        self._producers[producer_id] = Producer(epoch, recent, now_ms, marker.coordinator_epoch)
         start = self._open.pop(producer_id, None)
         if start is None:
             return None

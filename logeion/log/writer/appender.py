@@ -11,9 +11,10 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Final, final
 
-from logeion.wire.batch import CONTROL, BatchHeader, stamped, verify_crc
+from logeion.wire.batch import CONTROL, COPIED_BYTES, BatchHeader, stamped, stamped_copy, verify_crc
 from logeion.wire.errors import CorruptMessageError, KafkaError, LogeionError, StorageError, WireError
 from logeion.wire.markers import Marker, read_marker
+from logeion.wire.native import mypyc_attr
 
 from ..batches.admission import admit
 from ..config import LogConfig
@@ -31,10 +32,10 @@ from .journal_links import JournalLinks
 from .state_files import StateFiles
 from .watermark import Watermark
 
-# Up to this size one copy costs less than a write of several pieces. The journal's entry uses the same copy.
-JOINED_BYTES: Final = 8_192
+_INDEX_ENTRY_BYTES: Final[int] = OFFSET_ENTRY.size
 
 
+@mypyc_attr(acyclic=True, free_list_len=1)
 @final
 @dataclass(init=False)
 class AppendInfo:
@@ -65,6 +66,7 @@ class AppendInfo:
         self.changed = changed
 
 
+@mypyc_attr(acyclic=True, free_list_len=1)
 class _Run:
     """The batches of one write: their bytes, their places, and the producer states to restore if the write fails."""
 
@@ -79,9 +81,8 @@ class _Run:
         self.position: int = position
         self.next_offset: int = next_offset
 
-    def add(self, buffers: list[Data], first: int, header: BatchHeader) -> None:
-        """Add a batch whose first offset is ``first``."""
-        self.buffers += buffers
+    def add(self, first: int, header: BatchHeader) -> None:
+        """Add the batch at the end of ``buffers``, whose first offset is ``first``."""
         last, size = first + header.last_offset_delta, header.size
         self.placed.append(Placed(last, self.position, size, header.max_timestamp))
         self.position += size
@@ -163,7 +164,11 @@ class Appender:
                 run.note_marker(producers, header, marker, first, now_ms)
             elif header.producer_id >= 0:
                 run.undo.append((header.producer_id, producers.note(header, first, now_ms)))
-            run.add(stamped(view, first, self._state.epoch), first, header)
+            if header.size <= COPIED_BYTES:
+                run.buffers.append(stamped_copy(view, first, self._state.epoch))
+            else:
+                run.buffers += stamped(view, first, self._state.epoch)
+            run.add(first, header)
         try:
             self._write(run, config, now_ms)
         except StorageError as error:
@@ -179,7 +184,7 @@ class Appender:
             results[slot] = error
 
     def append_fetched(
-        self, whole: memoryview, headers: list[tuple[int, BatchHeader]], latest: int, config: LogConfig, now_ms: int
+        self, whole: Data, headers: list[tuple[int, BatchHeader]], latest: int, config: LogConfig, now_ms: int
     ) -> None:
         """See ``Log.append_fetched`` and docs/internals/replication.md, F2. ``latest`` is the log's last epoch."""
         segments, producers, state = self._segments, self._producer_state.producers, self._state
@@ -213,7 +218,8 @@ class Appender:
                 elif header.producer_id >= 0:
                     run.undo.append((header.producer_id, producers.note(header, header.base_offset, now_ms)))
                 epochs_changed |= state.epochs.assign(header.leader_epoch, header.base_offset)
-                run.add([whole[at : at + header.size]], header.base_offset, header)
+                run.buffers.append(whole[at : at + header.size])
+                run.add(header.base_offset, header)
             if epochs_changed:
                 state.write_epochs()
             self._write(run, config, now_ms)
@@ -229,7 +235,8 @@ class Appender:
             return
         segments, producer_state = self._segments, self._producer_state
         records = run.next_offset - segments.end
-        if run.position - segments.active.size <= JOINED_BYTES:
+        if len(run.buffers) > 1 and run.position - segments.active.size <= COPIED_BYTES:
+            # One copy costs less than a write of several pieces. The journal's entry uses the same copy.
             run.buffers = [b"".join(run.buffers)]
         if run.ended or producer_state.aborts.surplus:
             written = self._write_with_markers(run, config)
@@ -283,7 +290,7 @@ class Appender:
         # A producer's batch has base offset 0; a batch from the leader already has its final offset.
         if max(run.next_offset, header.base_offset) + header.last_offset_delta - segment.base > MAX_RELATIVE:
             return True
-        if (segment.index_count + len(run.placed) + 1) * OFFSET_ENTRY.size > config.segment_index_bytes:
+        if (segment.index_count + len(run.placed) + 1) * _INDEX_ENTRY_BYTES > config.segment_index_bytes:
             return True
         if segment.size:
             began = segment.first_timestamp()

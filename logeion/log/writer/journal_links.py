@@ -110,6 +110,13 @@ class JournalLinks:
         if self._size <= ENTRY_BYTES:
             self._appended.append(b"".join(buffers))
 
+    def last_append(self, position: int, size: int) -> bytes:
+        """These bytes of the active segment, if they are the last append and wait for their entry; else no bytes."""
+        has_all = self._size <= ENTRY_BYTES and self._position + self._size == self._segments.active.size
+        if has_all and self._appended and position + size == self._segments.active.size:
+            return self._appended[-1] if len(self._appended[-1]) == size else b""
+        return b""
+
     @property
     def fits(self) -> bool:
         """Whether one entry would make the whole log durable."""

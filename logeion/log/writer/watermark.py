@@ -20,7 +20,9 @@ class Watermark:
         self._producer_state = producer_state
         self.offset: int = min(max(offset, segments.local_start), segments.end)
         self._position: tuple[int, int] | None = None
-        self._ends: list[tuple[int, int, int]] = []
+        # The newest batches, which all lie in the segment ``_ends_base``.
+        self._ends: list[Placed] = []
+        self._ends_base = -1
         # Only a leader asks for the watermark's position, and only that question empties ``_ends``.
         self._ends_max = 0
         # A last stable offset, with its position.
@@ -28,10 +30,10 @@ class Watermark:
 
     def note_appended(self, batches: list[Placed]) -> None:
         """These batches were appended to the active segment."""
+        if self._ends_base != self._segments.active.base:
+            self._ends, self._ends_base = [], self._segments.active.base
         if len(self._ends) < self._ends_max:
-            base = self._segments.active.base
-            for batch in batches:
-                self._ends.append((batch.last_offset + 1, base, batch.position + batch.size))
+            self._ends += batches
 
     def advance(self, offset: int) -> bool:
         """See ``Log.advance_high_watermark``."""
@@ -55,13 +57,16 @@ class Watermark:
         """The position of the high watermark. Raises ``StorageError``."""
         if self._position is None:
             self._ends_max = _REMEMBERED_ENDS
-            passed = 0
-            while passed < len(self._ends) and self._ends[passed][0] <= self.offset:
+            ends, passed = self._ends, 0
+            while passed < len(ends) and ends[passed].last_offset < self.offset:
                 passed += 1
-            found = self._ends[passed - 1] if passed else None
-            del self._ends[:passed]
-            if found is not None and found[0] == self.offset:
-                self._position = (found[1], found[2])
+            found = ends[passed - 1] if passed else None
+            if passed == len(ends):
+                ends.clear()
+            else:
+                del ends[:passed]
+            if found is not None and found.last_offset + 1 == self.offset:
+                self._position = (self._ends_base, found.position + found.size)
             else:
                 self._position = self._segments.position_of(self.offset)
         return self._position

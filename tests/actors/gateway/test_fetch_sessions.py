@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from logeion.actors.gateway.records.fetch_sessions import EVICTION_MS, HIGHEST, NAME_MAX, Sessions, Visit
 from logeion.actors.gateway.records.wait_lists import WaitList
 from logeion.wire import apis, errors
+from logeion.wire.quick_fetch import Fetch, Fetched, FetchedPartition, FetchedTopic, fetch_of
 
 Place = tuple[str, int]
 LATER = EVICTION_MS + 1
@@ -24,9 +25,9 @@ def numbers() -> Any:
 
 def request(
     session: tuple[int, int], positions: dict[Place, int], forget: tuple[Place, ...] = (), *, by_id: bool = False
-) -> apis.FetchRequest:
+) -> Fetch:
     name = "topic_id" if by_id else "topic"
-    return apis.FetchRequest(
+    decoded = apis.FetchRequest(
         session_id=session[0],
         session_epoch=session[1],
         topics=[
@@ -35,47 +36,42 @@ def request(
         ],
         forgotten_topics_data=[apis.ForgottenTopic(**{name: topic}, partitions=[number]) for topic, number in forget],
     )
+    return fetch_of(decoded, 13 if by_id else 12)
 
 
-def visited(sessions: Sessions, asked: apis.FetchRequest, by_id: bool, now_ms: int) -> Visit:
+def visited(sessions: Sessions, asked: Fetch, by_id: bool, now_ms: int) -> Visit:
     """The visit as the first attempt of its fetch finds it."""
     visit = sessions.visit(asked, by_id, now_ms)
     visit.renew(0)
     return visit
 
 
-def served(visit: Visit, log: dict[Place, apis.PartitionData], now_ms: int = 0) -> apis.FetchResponse:
+def result_of(partition: int, high_watermark: int, log_start: int = 0) -> FetchedPartition:
+    result = FetchedPartition(partition)
+    result.high_watermark, result.log_start_offset = high_watermark, log_start
+    return result
+
+
+def served(visit: Visit, log: dict[Place, FetchedPartition], now_ms: int = 0) -> Fetched:
     """The answer to this fetch, of a broker that has this to say of each partition."""
-    response = apis.FetchResponse(
-        responses=[
-            apis.FetchableTopicResponse(
-                topic=name,
-                partitions=[
-                    apis.PartitionData(
-                        partition_index=asked.partition,
-                        error_code=log[name, asked.partition].error_code,
-                        high_watermark=log[name, asked.partition].high_watermark,
-                        log_start_offset=log[name, asked.partition].log_start_offset,
-                        records=b"r" if asked.fetch_offset < log[name, asked.partition].high_watermark else b"",
-                    )
-                    for asked in wanted
-                ],
-            )
-            for name, wanted in visit.topics
-        ]
-    )
+    response = Fetched()
+    for name, wanted in visit.topics:
+        response.responses.append(topic := FetchedTopic(name, False))
+        for asked in wanted:
+            known = log[name, asked.partition]
+            topic.partitions.append(result := result_of(asked.partition, known.high_watermark, known.log_start_offset))
+            result.error_code = known.error_code
+            result.records = b"r" if asked.fetch_offset < known.high_watermark else b""
     visit.settle(response, now_ms)
     return response
 
 
-def shown(response: apis.FetchResponse) -> list[Place]:
+def shown(response: Fetched) -> list[Place]:
     return [(topic.topic, partition.partition_index) for topic in response.responses for partition in topic.partitions]
 
 
-def log_of(*places: Place, end: int = 0) -> dict[Place, apis.PartitionData]:
-    return {
-        place: apis.PartitionData(partition_index=place[1], high_watermark=end, log_start_offset=0) for place in places
-    }
+def log_of(*places: Place, end: int = 0) -> dict[Place, FetchedPartition]:
+    return {place: result_of(place[1], end) for place in places}
 
 
 def opened(sessions: Sessions, *places: Place, now_ms: int = 0) -> int:

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
 
 from logeion.actors.gateway.port.load import Load
 from logeion.actors.lanes.buffers import Frame
@@ -31,11 +34,12 @@ def test_whoever_waits_for_room_is_called_once_when_there_is_some() -> None:
     assert called == ["a"] and load.bytes == 0
 
 
+@pytest.mark.plain_build
 def test_a_frame_says_once_that_it_is_not_needed_any_more() -> None:
     ended: list[int] = []
     frame = Frame(memoryview(bytearray(b"scratch")), None)
     frame.retain()
-    frame.on_end = lambda: ended.append(1)
+    frame.owner = SimpleNamespace(frame_ended=lambda: ended.append(1))
     frame.retain()
     frame.release()
     assert ended == []

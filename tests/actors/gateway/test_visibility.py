@@ -45,7 +45,8 @@ def test_no_combination_tells_more_than_is_certain_or_asks_in_vain():
     for case in product(STATES.values(), OFFSETS, [EPOCH], Freshness, Question, Leadership):
         state, offset, _, freshness, question, leadership = case
         action, watermark = decide(*case)
-        assert (action is Action.SEND_RECORDS) == (state is not None and 10 <= offset < 20), case
+        may_send = state is not None and freshness is not Freshness.BEHIND
+        assert (action is Action.SEND_RECORDS) == (may_send and 10 <= offset < 20), case
         if action is Action.OUT_OF_RANGE and offset >= 10:
             assert (offset, question, leadership) == (31, Question.ANSWERED, Leadership.CONFIRMED), case
         if action is Action.IDLE:
@@ -53,5 +54,5 @@ def test_no_combination_tells_more_than_is_certain_or_asks_in_vain():
         if action is Action.ASK_LEADER:
             assert question is Question.POSSIBLE, case
         if watermark is not Watermark.HIDDEN:
-            assert state is LOG and freshness is not Freshness.STALE, case
+            assert state is LOG and freshness in (Freshness.CHECKED, Freshness.LIVE), case
             assert (watermark is Watermark.IF_CONFIRMED) == (leadership is Leadership.UNCONFIRMED), case

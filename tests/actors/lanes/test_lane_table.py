@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any, ClassVar
 
 import pytest
 
@@ -24,6 +22,7 @@ from logeion.actors.lanes.lane import (
 from logeion.actors.lanes.lane_table import LaneTable
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Ping, Pong, StateChanged
+from logeion.actors.runtime.actor_loop import ActorLoop, current_actor
 from tests.actors.lanes.lane_table_world import Actor, World, hello, run, run_by, until
 
 
@@ -169,25 +168,8 @@ def test_an_actor_is_replaced_under_its_name_while_others_dial(tmp_path: Path) -
     run(tmp_path, body)
 
 
-class ActorLoop:
-    """What a worker gives to each of its actors: ``enter`` knows who runs, and runs nothing for one that has ended."""
-
-    running: ClassVar[list[str]] = []
-
-    def __init__(self, name: str, loop: asyncio.AbstractEventLoop) -> None:
-        self.name, self._loop, self.ended = name, loop, False
-
-    def enter(self, callback: Callable[..., None], *arguments: object) -> None:
-        if self.ended:
-            return
-        self.running.append(self.name)
-        try:
-            callback(*arguments)
-        finally:
-            self.running.pop()
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._loop, name)
+def actor_loop(name: str, process: asyncio.AbstractEventLoop) -> ActorLoop:
+    return ActorLoop(process, hello(name), on_exit=pytest.fail, on_error=pytest.fail)
 
 
 def test_callbacks_run_as_the_actor_whose_lane_it_is(tmp_path: Path) -> None:
@@ -195,10 +177,10 @@ def test_callbacks_run_as_the_actor_whose_lane_it_is(tmp_path: Path) -> None:
         ran: list[tuple[str, str]] = []
 
         def note(what: str) -> None:
-            ran.append((what, ActorLoop.running[-1] if ActorLoop.running else "nobody"))
+            ran.append((what, actor.actor if (actor := current_actor()) else "nobody"))
 
-        far: Any = ActorLoop("far", world.far.loop)
-        near: Any = ActorLoop("near", world.near.loop)
+        far = actor_loop("far", world.far.loop)
+        near = actor_loop("near", world.near.loop)
 
         def on_message(lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
             note("message")
@@ -230,7 +212,7 @@ def test_callbacks_run_as_the_actor_whose_lane_it_is(tmp_path: Path) -> None:
 
 def test_an_actor_that_ends_leaves_nothing_open(tmp_path: Path) -> None:
     async def body(world: World) -> None:
-        loop: Any = ActorLoop("crashed", world.far.loop)
+        loop = actor_loop("crashed", world.far.loop)
         crashed = world.actor("partition-1", loop=loop)
         other = world.actor("partition-2")
         back = Actor("node", world.near, tmp_path)

@@ -14,6 +14,7 @@ import pytest
 
 from logeion.actors.messages import Hello, Message, WatchEnded
 from logeion.actors.partition.publisher import NOTICES, Publisher
+from logeion.actors.settings.config import Config, NodeSection
 from logeion.actors.storage.bell import BellReader, slot_of
 from logeion.actors.storage.leader_state import decode
 from logeion.log.disk.files import Files
@@ -23,6 +24,7 @@ from tests.harness.fetch_fakes import open_below, state
 pytestmark = pytest.mark.plain_build
 
 TOPIC = "a" * 32
+TWO_GATEWAYS = pytest.mark.parametrize("world", [2], indirect=True)
 
 
 class Peer:
@@ -35,12 +37,14 @@ class Peer:
 
 
 class World:
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, gateways: int) -> None:
         self.files = Files()
         self.bell_reader = BellReader(Files(), folder, Random(0))
         self.bell_reader.open()
         hello = Hello(actor="partition", kind="partition", node=1, pid=1, topic_id=TOPIC, partition=0)
-        system: Any = SimpleNamespace(files=self.files, chance=Random(1))
+        system: Any = SimpleNamespace(
+            files=self.files, chance=Random(1), config=Config(node=NodeSection(gateways=gateways))
+        )
         self.publisher = Publisher(system, hello, str(folder), folder)
         self.publisher.begin(state(0))
         assert self.rung(), "a gateway may still watch the leader before"
@@ -53,9 +57,9 @@ class World:
         self.publisher.met(lane)
         return lane
 
-    def watcher(self, *, only_gateway: bool = True) -> Any:
+    def watcher(self) -> Any:
         lane = self.meet()
-        self.publisher.watch(lane, only_gateway=only_gateway)
+        self.publisher.watch(lane)
         return lane
 
     def rings_for(self, end: int) -> bool:
@@ -65,8 +69,8 @@ class World:
 
 
 @pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
-    world = World(tmp_path)
+def world(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[World]:
+    world = World(tmp_path, getattr(request, "param", 1))
     yield world
     world.publisher.close()
     world.bell_reader.close()
@@ -84,8 +88,9 @@ def test_the_only_gateway_needs_no_bell_whatever_followers_there_are(world: Worl
     assert not world.rings_for(1) and (gateway.told, follower.told) == ([state(1)], [])
 
 
+@TWO_GATEWAYS
 def test_one_of_several_gateways_is_rung_for_although_no_other_has_a_lane(world: World) -> None:
-    world.watcher(only_gateway=False)
+    world.watcher()
     assert world.rings_for(1) and world.rings_for(2)
 
 
@@ -125,8 +130,9 @@ def test_a_lane_that_opens_after_a_watchers_has_closed_is_rung_for(world: World)
     assert world.rung()
 
 
+@TWO_GATEWAYS
 def test_a_leader_rings_although_its_process_has_no_descriptor_to_spare(world: World, tmp_path: Path) -> None:
-    world.watcher(only_gateway=False)
+    world.watcher()
     most = open_below(tmp_path)
 
     def scarce(path: str, flags: int) -> int:
@@ -139,8 +145,9 @@ def test_a_leader_rings_although_its_process_has_no_descriptor_to_spare(world: W
     assert decode((tmp_path / LEADER_STATE).read_bytes()) == state(2)
 
 
+@TWO_GATEWAYS
 def test_each_gateway_of_the_host_is_told_once_if_the_file_cannot_be_written(world: World) -> None:
-    lanes = [world.watcher(only_gateway=False), world.meet(), world.meet(node=2)]
+    lanes = [world.watcher(), world.meet(), world.meet(node=2)]
     with mock.patch.object(world.files, "pwritev", side_effect=OSError(errno.ENOSPC, "full")):
         assert world.rings_for(1)
     assert [lane.told for lane in lanes] == [[state(1)], [state(1)], []]

@@ -14,6 +14,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
+from logeion.actors.lanes.scopes import running
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.runtime import shared_metadata as module
 from logeion.actors.runtime.shell import Shell
@@ -116,7 +117,7 @@ class Reader(Shell):
         self.topics.start()
 
     def _changed(self) -> None:
-        assert asyncio.get_running_loop() is self.loop and not self.crashes
+        assert running.loop is self.loop and not self.crashes
         self.told.append(self.topics.applied)
 
 

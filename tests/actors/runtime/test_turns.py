@@ -99,9 +99,10 @@ def test_a_callback_has_a_copy_of_its_callers_context(loop):
 
 def test_cancelled_timers_are_freed_behind_one_that_is_not_due(loop):
     loop.call_later(1000, print)
-    timers = [weakref.ref(loop.call_later(2000, print)) for _ in range(200)]
-    for timer in timers:
-        timer().cancel()
+    contexts = []
+    for _ in range(2_000):
+        contexts.append(weakref.ref(context := contextvars.Context()))
+        loop.call_later(2000, print, context=context).cancel()
     loop.call_soon(loop.stop)
     loop.run_forever()
-    assert not any(timer() for timer in timers)
+    assert sum(context() is not None for context in contexts) <= 200

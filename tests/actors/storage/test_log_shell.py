@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from logeion.actors.messages import Configure
 from logeion.actors.runtime.system import System
+from logeion.actors.storage.commits import Commits
 from logeion.actors.storage.shared_syncs import SharedSyncs
 from logeion.actors.storage.shell import LogShell, Shared
 from logeion.actors.storage.syncer import LogSyncer
@@ -53,6 +54,7 @@ async def test_the_last_sync_of_a_log_does_not_hold_up_the_neighbours(tmp_path: 
             super().__init__()
             self.log = open_log(Slow(), tmp_path / "orders-0", flush="os")
             self.syncer = LogSyncer(self.log, system, done=print, fatal=print, syncs=shell.syncs)
+            self.commits = Commits(self.log, system.loop)
             self.close = self.log.close
 
     loop = asyncio.get_running_loop()

@@ -364,44 +364,17 @@ def test_no_crash_point_of_shared_syncs_loses_what_a_log_was_told(together: bool
                 assert list(records_of(log)) == list(range(log.end_offset)), (step, content, names)
 
 
-def produce_together(world, served, value=b"v"):
-    """All append in one turn of the loop; after that no actor has work. The threads do not go on yet."""
-    world.busy = True
-    for replica in served:
-        replica.produce(value)
-    world.busy = False
-    world.system.loop.run()
-
-
-def test_an_idle_loop_syncs_a_few_small_appends_itself(world):
-    served = world.serve(3)
-    quiet(served, world)
-    produce_together(world, served, b"second")
-    assert [replica.ends for replica in served] == [[2]] * 3 and not world.system.pool.given
-    world.disk.crash_host("lost", "lost")
-    assert [records_of(open_log(world.disk, Path(replica.directory)))[1] for replica in served] == [b"second"] * 3
-
-
-@pytest.mark.parametrize(("logs", "size"), [(shared_syncs.LOOP_LOGS + 1, 1), (2, 200)])
-def test_an_idle_loop_leaves_many_or_large_appends_to_threads(world, logs, size, monkeypatch):
-    monkeypatch.setattr("logeion.actors.storage.syncer.SMALL_BYTES", 200)
-    served = world.serve(logs)
-    quiet(served, world)
-    produce_together(world, served, bytes(size))
-    assert not any(replica.ends for replica in served)
-    world.go_on()
-    assert [replica.ends for replica in served] == [[2]] * logs
-
-
 def test_a_slow_disk_holds_up_the_loop_once_and_then_only_threads(world, monkeypatch):
-    served = world.serve(3)
+    served = world.serve(2)
     quiet(served, world)
     loop = world.system.loop
     monkeypatch.setattr(world.disk, "fdatasync", lambda fd: setattr(loop, "now", loop.now + 0.1))
-    produce_together(world, served)
-    assert [replica.ends for replica in served] == [[2], [], []]
+    world.busy = False
+    for replica in served:
+        replica.produce(b"v")
+    assert [replica.ends for replica in served] == [[2], []]
     world.go_on()
-    assert [replica.ends for replica in served] == [[2]] * 3 and not world.syncs.may_sync_in_loop()
+    assert [replica.ends for replica in served] == [[2]] * 2 and not world.syncs.may_sync_in_loop()
     loop.now += 0.1 * SHUN
     assert world.syncs.may_sync_in_loop()
 
@@ -417,5 +390,7 @@ def test_a_sync_that_fails_in_the_loop_ends_its_own_log_alone(world, monkeypatch
         sync(fd)
 
     monkeypatch.setattr(world.disk, "fdatasync", fdatasync)
-    produce_together(world, served)
+    world.busy = False
+    for replica in served:
+        replica.produce(b"v")
     assert [(replica.ends, len(replica.errors)) for replica in served] == [([2], 0), ([], 1), ([2], 0)]

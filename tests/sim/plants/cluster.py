@@ -475,14 +475,14 @@ def older_snapshot(patch: pytest.MonkeyPatch) -> None:
 
 def success_without_answer(patch: pytest.MonkeyPatch) -> None:
     """A produce whose lane closes before the answer counts as done."""
-    honest = Link._on_append
+    honest = Link.on_append
 
     def on_append(self: Link, held: Any, lane: Any, reply: Any) -> None:
         if isinstance(reply, LaneClosed) and (state := self.source.state) and self.held_batches.answered(held):
             held.work.replied(m.Appended(base_offset=state.end, log_start=state.log_start))
         honest(self, held, lane, reply)
 
-    patch.setattr(Link, "_on_append", on_append)
+    patch.setattr(Link, "on_append", on_append)
 
 
 def read_to_the_end(patch: pytest.MonkeyPatch) -> None:
@@ -521,14 +521,14 @@ def tail_to_its_end(patch: pytest.MonkeyPatch) -> None:
 
 def duplicate_in_tail(patch: pytest.MonkeyPatch) -> None:
     """A gateway keeps its own copy of a batch that the log had already, perhaps from an earlier leader."""
-    honest = Link._on_append
+    honest = Link.on_append
 
     def on_append(self: Link, held: Any, lane: Any, reply: Any) -> None:
         if isinstance(reply, m.Appended):
             reply = msgspec.structs.replace(reply, differs=False)
         honest(self, held, lane, reply)
 
-    patch.setattr(Link, "_on_append", on_append)
+    patch.setattr(Link, "on_append", on_append)
 
 
 def never_rung(patch: pytest.MonkeyPatch) -> None:

@@ -65,6 +65,8 @@ class Replica:
         self.sequences: dict[tuple[int, int, int], int] = {}
         self.looked = 0
         self.high_watermark = 0
+        # The watermark with which the next process must begin at least; None: all of ``high_watermark``.
+        self.saved_watermark: int | None = None
         self.log_start = 0
 
 
@@ -352,6 +354,17 @@ class Judge:
                 f"leader {host} of {truth.describe()} deletes up to {offset}, its watermark {high_watermark}"
             )
         truth.trimmed = max(truth.trimmed, offset)
+
+    def defers(self, host: int, truth: Truth, busy: bool) -> None:
+        """While a replica is busy, its state file may have an older watermark."""
+        saved = self.world.hosts[host].disk.watermarks.get(f"{DATA}/{truth.directory}", 0)
+        self.replica(host, truth).saved_watermark = saved if busy else None
+
+    def reopened(self, host: int, truth: Truth) -> None:
+        """A new process has this log."""
+        replica = self.replica(host, truth)
+        if replica.saved_watermark is not None:
+            replica.high_watermark = min(replica.high_watermark, replica.saved_watermark)
 
     def forget(self, host: int, truth: Truth) -> None:
         """The power went, and the watermark is not synced: the next process on this log may know less of it."""

@@ -43,6 +43,8 @@ class HostDisk(Device):
         self.broken: set[tuple[str, str]] = set()
         # Directories whose watermark could not be written, and the process that could not: the next one knows less.
         self.unwritten: dict[str, ProcessFiles] = {}
+        # The high watermark that was last written to each directory's state file.
+        self.watermarks: dict[str, int] = {}
         # Told of a directory that is about to go, or to be called otherwise.
         self.gone: Callable[[str], None] = lambda path: None
 
@@ -135,6 +137,7 @@ class ProcessFiles(MemoryFiles):
         except OSError:
             self.device.unwritten[directory] = self
             raise
+        self.device.watermarks[directory] = int.from_bytes(b"".join(buffers)[12:20], signed=True)
         if self.device.unwritten.get(directory) is self:
             del self.device.unwritten[directory]
         return written

@@ -74,6 +74,10 @@ class SimLane(Lane):
         self._process.says(self, 0, message)
         self.port.call(message, answered, timeout_s, self._joined(payload, on_sent))
 
+    def call_at_once(self, call: Any, message: m.Message, payload: bytes, now: float) -> bool:
+        self.call(message, (payload,), on_reply=call.replied, timeout_s=call.deadline - now)
+        return True
+
     def tell(
         self, message: m.Message, payload: Sequence[Buffer] = (), on_sent: Callable[[], None] | None = None
     ) -> None:
@@ -112,7 +116,7 @@ class SimLane(Lane):
     def _heard(self, port: Port, request: int, message: Any, payload: bytes) -> None:
         self._process.hears(self, request, message, payload)
         # Every other request had come alone.
-        self.on_message(self, request, message, Frame(memoryview(payload), None, alone=request % 2 == 0))
+        self.on_message(self, request, message, Frame(payload, None, alone=request % 2 == 0))
 
     def _over(self, port: Port) -> None:
         on_closed, self.on_closed = self.on_closed, None
@@ -230,7 +234,7 @@ class SimStream:
         while self._in and not self._paused and not self.closed:
             self.frames += 1
             self.last_read = self._loop.time()
-            frame = Frame(memoryview(self._in.popleft()), None)
+            frame = Frame(self._in.popleft(), None)
             self._on_frame(frame)
             frame.handed_over()
 

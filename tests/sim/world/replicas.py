@@ -37,6 +37,7 @@ class LogProcess(ShellProcess):
         self.key = (spec.topic_id, spec.partition)
         self.log: Log | None = None
         self._looked: tuple[int, ...] = ()
+        self._judged = False
         super().__init__(world, on, spec, pid)
 
     @property
@@ -72,6 +73,7 @@ class LogProcess(ShellProcess):
         if log is None or self.shell.serving is None:
             return
         looked = (log.end_offset, log.segment_files.generation, log.high_watermark, log.start_offset, log.local_start)
+        looked += (self.shell.serving.commits.busy,)
         if looked != self._looked:
             self._looked = looked
             self.look(log)
@@ -84,7 +86,11 @@ class LogProcess(ShellProcess):
             judge.started(self.host, truth, log.start_offset)
             leading = self.spec.kind == "partition"
             judge.logged(self.host, truth, leader=self.identity if leading else "", epoch=self.hello.epoch or 0)
+            if not self._judged:
+                self._judged = True
+                judge.reopened(self.host, truth)
             self.judge_watermark(truth, log)
+            judge.defers(self.host, truth, self.shell.serving.commits.busy)
 
     @property
     def reign(self) -> int | None:

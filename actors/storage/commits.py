@@ -1,0 +1,70 @@
+"""Records a log's high watermark, without a write for each step of a busy log.
+
+See docs/design/storage.md#the-state-file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final, final
+
+from logeion.log.log import Log
+
+from ..runtime.actor_scope import ignore
+
+# A log is busy while its high watermark takes so many steps in a period. A timer would cost more than fewer writes.
+BUSY_STEPS: Final = 5
+PERIOD_S: Final = 0.5
+
+
+@final
+class Commits:
+    """Writes ``partition-state`` at each step, but only once a period while ``busy``. ``on_calm`` follows that."""
+
+    def __init__(self, log: Log, loop: asyncio.AbstractEventLoop, on_calm: Callable[[], object] = ignore) -> None:
+        self._log = log
+        self._loop = loop
+        self._on_calm = on_calm
+        # The steps of the present period, and its end while the log is not busy.
+        self._steps = 0
+        self._period_end = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+
+    @property
+    def busy(self) -> bool:
+        return self._timer is not None
+
+    def advance(self, high_watermark: int) -> None:
+        """See ``Log.advance_high_watermark``."""
+        if self._timer is not None:
+            self._steps += self._log.watermark.advance(high_watermark)
+        elif self._log.advance_high_watermark(high_watermark):
+            now = self._loop.time()
+            if now >= self._period_end:
+                self._steps, self._period_end = 0, now + PERIOD_S
+            self._steps += 1
+            if self._steps >= BUSY_STEPS:
+                self._begin_period()
+
+    def close(self) -> None:
+        """Write what is deferred. The log must still have its lock."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer, self._steps = None, 0
+            self._log.state.write()
+
+    def detach(self) -> None:
+        """Drop the references to the ended actor."""
+        self._on_calm, self._timer = ignore, None
+
+    def _begin_period(self) -> None:
+        self._steps, self._timer = 0, self._loop.call_later(PERIOD_S, self._end_period)
+
+    def _end_period(self) -> None:
+        if self._steps < BUSY_STEPS:
+            self.close()
+            self._on_calm()
+        else:
+            self._log.state.write()
+            self._begin_period()
