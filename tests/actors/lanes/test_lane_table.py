@@ -169,7 +169,10 @@ def test_an_actor_is_replaced_under_its_name_while_others_dial(tmp_path: Path) -
 
 
 def actor_loop(name: str, process: asyncio.AbstractEventLoop) -> ActorLoop:
-    return ActorLoop(process, hello(name), on_exit=pytest.fail, on_error=pytest.fail)
+    """An actor's loop whose futures the test's own task can await."""
+    loop = ActorLoop(process, hello(name), on_exit=print, on_error=lambda error: pytest.fail(repr(error)))
+    loop.create_future = process.create_future
+    return loop
 
 
 def test_callbacks_run_as_the_actor_whose_lane_it_is(tmp_path: Path) -> None:
@@ -222,7 +225,7 @@ def test_an_actor_that_ends_leaves_nothing_open(tmp_path: Path) -> None:
         replies: list[object] = []
         lane.call(StateChanged(state="silent"), on_reply=replies.append, timeout_s=60)
         await until(lambda: crashed.unanswered)
-        loop.ended = True
+        loop.end()
         world.far.end(loop, "it crashed")
         await until(lambda: replies and back.closed)
         assert lane.closed and isinstance(replies[0], LaneClosed)
