@@ -205,6 +205,26 @@ def test_actors_get_their_tasks_timers_and_messages_from_the_base() -> None:
     assert found == WITHOUT_BASE
 
 
+# These take asyncio's running loop, unless they are given one.
+TAKES_THE_LOOP = r"asyncio\.(get_running_loop|get_event_loop|Future|Task|ensure_future|wrap_future|gather|shield)"
+
+
+def test_in_a_worker_only_coroutines_take_the_running_loop() -> None:
+    """In a plain callback it is the worker's loop, whose callbacks would outlive the actor."""
+    found = {
+        f"{path}:{getattr(function, 'name', 'lambda')}"
+        for path in sources()
+        if path.parts[0] == "actors" and path.parts[1] not in ("gateway", "node")
+        for function in nodes(path)
+        if isinstance(function, ast.FunctionDef | ast.Lambda)
+        for call in ast.walk(function)
+        if isinstance(call, ast.Call) and re.fullmatch(TAKES_THE_LOOP, ast.unparse(call.func))
+        if not any(keyword.arg == "loop" for keyword in call.keywords)
+    }
+    # Only coroutines call these.
+    assert found == {"actors/lanes/lookups.py:to_node", "actors/mirror/copier.py:__init__"}
+
+
 def imports_of(path: Path) -> set[str]:
     """The dotted names that this file imports."""
     found = set()

@@ -100,6 +100,7 @@ class PartitionShell(LogShell[LeaderService]):
             if not await settle(self.serving):
                 self._tell_log_of_slice()  # allows the journal again
                 return
+            self.serving.commits.close()
         self.system.exit(EXIT_MOVED)
 
     def abandon(self, done: Callable[[], None]) -> None:

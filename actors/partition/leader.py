@@ -534,7 +534,7 @@ class LeaderService:
 
     def _write_deferred(self) -> None:
         if self.publisher.deferred:
-            self.publisher.publish(self._state())
+            self.publisher.catch_up(self._state())
 
     def _state(self) -> Advanced:
         """The log's present state, for gateways."""

@@ -36,7 +36,7 @@ class Publisher:
         # The lanes with a standing watch, and how many notices each still gets.
         self._watchers: dict[Lane, int] = {}
         self._one_gateway = system.config.node.gateways <= 1
-        # Whether the state file is marked as outdated. ``publish`` must then follow each change of the lanes.
+        # Whether the state file is marked as outdated. ``catch_up`` must then follow each change of the lanes.
         self.deferred: bool = False
         # Whether a watch has ended since the last ring for a state. Its gateway may not know that yet.
         self._left = False
@@ -80,7 +80,7 @@ class Publisher:
     def publish(self, state: Advanced, *, to_all: bool = False, busy: bool = False) -> None:
         """Let every gateway know this state. ``to_all``: also those that do not watch get a message.
 
-        ``busy``: further states will follow soon, and then one that is not ``busy``.
+        ``busy``: further states will follow soon, and then ``catch_up``.
         """
         # If one lane carries all answers and all notices, no answer can overtake a notice.
         one_lane = self._one_gateway and len(self._askers) == 1
@@ -104,9 +104,19 @@ class Publisher:
         elif watchers and not one_lane and not self._bell.ring(stamp_of(self._salt, state)):
             self._ring_once()
         if to_all:
-            for lane in self.gateways:
-                if lane not in watchers:
-                    lane.tell(state)
+            self._tell_the_others(state)
+
+    def catch_up(self, state: Advanced) -> None:
+        """Write the deferred file. The state is no new one, so no watch ends, and ``_left`` waits for the next."""
+        written = self._write(state, False)
+        self._ring_once()
+        if not written:
+            self._tell_the_others(state)
+
+    def _tell_the_others(self, state: Advanced) -> None:
+        for lane in self.gateways:
+            if lane not in self._watchers:
+                lane.tell(state)
 
     def _write(self, state: Advanced, deferred: bool) -> bool:
         try:

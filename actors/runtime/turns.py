@@ -120,7 +120,8 @@ class _Turns:
                     ready.append(writer)
         if self._timers:
             now: float = monotonic()
-            while self._timers and self._timers[0][0] <= now:
+            # As in asyncio, a time that is not a number is due. It would otherwise hold up all other timers.
+            while self._timers and not self._timers[0][0] > now:
                 ready.append(heappop(self._timers)[2])
         for _ in range(len(ready)):
             handle = ready.popleft()

@@ -30,6 +30,7 @@ class Commits:
         self._steps = 0
         self._period_end = 0.0
         self._timer: asyncio.TimerHandle | None = None
+        self._closed = False
 
     @property
     def busy(self) -> bool:
@@ -44,15 +45,18 @@ class Commits:
             if now >= self._period_end:
                 self._steps, self._period_end = 0, now + PERIOD_S
             self._steps += 1
-            if self._steps >= BUSY_STEPS:
+            if self._steps >= BUSY_STEPS and not self._closed:
                 self._begin_period()
 
-    def close(self) -> None:
-        """Write what is deferred. The log must still have its lock."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer, self._steps = None, 0
+    def save(self) -> None:
+        """Write the high watermark now, if the log is busy. After a failed cut the log's offsets are not its files'."""
+        if self._timer is not None and self._log.failed is None:
             self._log.state.write()
+
+    def close(self) -> None:
+        """Write what is deferred, and each later step at once. The log must still have its lock."""
+        self._closed = True
+        self._calm()
 
     def detach(self) -> None:
         """Drop the references to the ended actor."""
@@ -63,8 +67,14 @@ class Commits:
 
     def _end_period(self) -> None:
         if self._steps < BUSY_STEPS:
-            self.close()
-            self._on_calm()
+            self._calm()
         else:
-            self._log.state.write()
+            self.save()
             self._begin_period()
+
+    def _calm(self) -> None:
+        if self._timer is not None:
+            self.save()
+            self._timer.cancel()
+            self._timer, self._steps = None, 0
+            self._on_calm()

@@ -318,6 +318,9 @@ class LogShell(Shell, Generic[S]):
         Batches whose sync has not finished are not acknowledged.
         """
         log.error("%s ends: %s", self.spec.actor, error)
+        if self.serving is not None:
+            # A repair must know how far this replica has seen records committed.
+            self.serving.commits.save()
         cause = error.__cause__
         passing = isinstance(cause, OSError) and cause.errno in TRANSIENT
         lost = not passing if self.serving is None else self.serving.lost or not passing

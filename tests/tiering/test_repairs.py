@@ -17,7 +17,7 @@ from msgspec.structs import replace
 import logeion
 from logeion.cli.records import consume
 from logeion.log.formats import names, producer_snapshot
-from logeion.log.formats.producer_snapshot import REMEMBERED, Producer, with_batch
+from logeion.log.formats.producer import REMEMBERED, Producer, with_batch
 from logeion.tiering import objects
 from logeion.tiering.manifest import Manifest, SetAside
 from logeion.tiering.names import ASIDE, Stem

@@ -178,8 +178,12 @@ class FetchCall(WaitingFetch):
         waits = not (enough or must_answer) and cluster.now_ms() < self.deadline_ms
         # No question delays records that are ready to leave.
         may_ask = waits or not (must_answer or reading.size > 0)
-        if may_ask and reading.leaders_to_ask:
-            self._ask_leaders(reading.leaders_to_ask)
+        to_ask = reading.leaders_to_ask
+        if to_ask and not may_ask:
+            # Except that to a leader that defers its file. A slow reader would never get that partition's records.
+            to_ask = [link for link in to_ask if link.source.deferred and link.lane is not None]
+        if to_ask:
+            self._ask_leaders(to_ask)
         elif may_ask and (reading.beyond_end or reading.unconfirmed) and self._needs_quorum(reading):
             self._ask_quorum(max((self.deadline_ms - cluster.now_ms()) / 1000, SHORTEST_CONFIRM_S), False)
         elif waits:

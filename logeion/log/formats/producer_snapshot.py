@@ -1,86 +1,25 @@
-"""What a log remembers of each producer, and its bytes in Kafka's ``.snapshot`` files. Pure.
+"""The state of a log's producers in Kafka's ``.snapshot`` files. Pure.
 
-This module is not compiled: a thread may decode a large snapshot, and the garbage collector skips these structs.
+This module is not compiled: a thread may decode a large snapshot, and a compiled loop would stop all other threads.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Final, NamedTuple, final
+from typing import Final
 
 import fastcrc
 
 from logeion.wire.errors import MalformedError
-from logeion.wire.integers import int32_at
-from logeion.wire.native import mypyc_attr
 
-# Kafka clients have at most five batches in flight, so a retry is one of the last five.
-REMEMBERED: Final = 5
-MAX_SEQUENCE: Final = 2**31 - 1
+from .producer import BATCH, MAX_SEQUENCE, Producer, with_batch
 
 _HEAD = struct.Struct(">hIi")
 _ENTRY = struct.Struct(">qhiqiqiq")
 _CRC_FROM = 6
-_BATCH: Final = struct.Struct(">iiqq")
-_BATCH_BYTES: Final = 24
-_pack_batch: Final[Callable[[int, int, int, int], bytes]] = _BATCH.pack
-
-
-class ProducerBatch(NamedTuple):
-    """One appended batch: its sequences and offsets, both inclusive."""
-
-    first_sequence: int
-    last_sequence: int
-    first_offset: int
-    last_offset: int
-
-
-@mypyc_attr(acyclic=True, free_list_len=1)
-@final
-@dataclass(init=False, slots=True)
-class Producer:
-    """One producer: its epoch, its last batches (oldest first) and when it last appended (milliseconds).
-
-    ``recent`` has the batches as ``with_batch`` packs them: an object for each would be a cache miss in each append. It
-    is empty after a marker that began the epoch. ``coordinator_epoch`` is that of the last marker,
-    ``transaction_start`` the first offset of the open transaction; both are -1 if there is none. Never change a field.
-    """
-
-    epoch: int
-    recent: bytes
-    last_append_ms: int
-    coordinator_epoch: int
-    transaction_start: int
-
-    def __init__(
-        self, epoch: int, recent: bytes, last_append_ms: int, coordinator_epoch: int = -1, transaction_start: int = -1
-    ) -> None:
-        self.epoch = epoch
-        self.recent = recent
-        self.last_append_ms = last_append_ms
-        self.coordinator_epoch = coordinator_epoch
-        self.transaction_start = transaction_start
-
-    @property
-    def batches(self) -> list[ProducerBatch]:
-        return [ProducerBatch(*fields) for fields in _BATCH.iter_unpack(self.recent)]
-
-    @property
-    def last_sequence(self) -> int:
-        """That of the newest batch; -1 without one."""
-        return int32_at(self.recent, len(self.recent) - _BATCH_BYTES + 4) if self.recent else -1
-
-
-def with_batch(recent: bytes, first_sequence: int, first_offset: int, delta: int) -> bytes:
-    """``Producer.recent`` with a further batch, whose last offset lies ``delta`` behind its first."""
-    batch = _pack_batch(first_sequence, (first_sequence + delta) & MAX_SEQUENCE, first_offset, first_offset + delta)
-    return (recent if len(recent) < REMEMBERED * _BATCH_BYTES else recent[_BATCH_BYTES:]) + batch
-
 
 # A snapshot has this in place of the batches of a producer that has none.
-_NO_BATCH: Final = _BATCH.pack(-1, -1, -1, -1)
+_NO_BATCH: Final = BATCH.pack(-1, -1, -1, -1)
 
 
 def encode(producers: dict[int, Producer]) -> bytes:
@@ -92,7 +31,7 @@ def encode(producers: dict[int, Producer]) -> bytes:
     entries = bytearray()
     count = 0
     for producer_id, state in producers.items():
-        for _, last_sequence, first_offset, last_offset in _BATCH.iter_unpack(state.recent or _NO_BATCH):
+        for _, last_sequence, first_offset, last_offset in BATCH.iter_unpack(state.recent or _NO_BATCH):
             entries += _ENTRY.pack(
                 producer_id,
                 state.epoch,

@@ -15,7 +15,7 @@ from ..disk.segment import Segment
 from ..disk.segments import Segments
 from ..disk.store import Store
 from ..formats import names
-from ..formats.producer_snapshot import REMEMBERED
+from ..formats.producer import REMEMBERED
 from ..formats.txn_index import Ended
 from ..transactions.aborts import Aborts
 from ..transactions.producers import ProducerStates

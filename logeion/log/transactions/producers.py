@@ -17,7 +17,7 @@ from logeion.wire.errors import (
 from logeion.wire.markers import Marker
 
 from ..formats import producer_snapshot
-from ..formats.producer_snapshot import MAX_SEQUENCE, Producer, ProducerBatch, with_batch
+from ..formats.producer import MAX_SEQUENCE, Producer, ProducerBatch, with_batch
 from ..formats.txn_index import Ended
 
 _UNKNOWN: Final = Producer(-1, b"", -1)

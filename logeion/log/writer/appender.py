@@ -23,7 +23,7 @@ from ..disk.files import Data
 from ..disk.segment import Placed
 from ..disk.segments import Segments
 from ..formats.index import MAX_RELATIVE, OFFSET_ENTRY
-from ..formats.producer_snapshot import Producer
+from ..formats.producer import Producer
 from ..formats.txn_index import Ended
 from ..restart.durability import Durability
 from ..restart.replay import ProducerStateManager

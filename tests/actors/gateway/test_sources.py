@@ -9,14 +9,15 @@ from unittest import mock
 from unittest.mock import Mock, patch
 
 import pytest
+from msgspec.structs import replace
 
 from logeion.actors.gateway.records import fetch, tails
 from logeion.actors.gateway.records.tails import BATCH_MAX
-from logeion.actors.messages import PartitionRunning, TrimLog
+from logeion.actors.messages import WATCH_NOTICES, PartitionRunning, TrimLog
 from logeion.actors.metadata.image import TopicDeleted
 from logeion.actors.metadata.security import Acl, AclChanged
 from logeion.actors.partition import publisher
-from logeion.actors.storage import bell, leader_state
+from logeion.actors.storage import bell, commits, leader_state
 from logeion.log.disk.files import Files
 from logeion.wire import errors
 from tests.actors.gateway.gateway_world import partition
@@ -136,6 +137,107 @@ def test_a_new_leaders_record_is_seen_before_the_old_leaders_end_is_known(tmp_pa
             assert await reads.end(offset) == offset + 1
 
     on_node(tmp_path, body, gateways=2)
+
+
+# The deferred file
+
+
+async def make_busy(node: Node, gateway: Gateway) -> int:
+    """Let the first leader defer its file for good, until that lacks a record. Returns the log's end."""
+    with mock.patch.object(commits.Commits, "_end_period"):
+        while not node.leaders[0].publisher.deferred:
+            await gateway.produce()
+    return await gateway.produce() + 1
+
+
+@pytest.mark.plain_build
+@pytest.mark.parametrize("wait_ms", [0, HOUR_MS])
+@pytest.mark.parametrize("bell_works", [True, False])
+def test_each_fetch_sees_all_that_a_busy_leader_has_acknowledged(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, wait_ms: int, bell_works: bool
+) -> None:
+    monkeypatch.setattr(publisher, "NOTICES", 2)
+    if not bell_works:
+        monkeypatch.setattr(bell.BellReader, "open", lambda self: None)
+
+    async def body(node: Node, gateway: Gateway) -> None:
+        end = await make_busy(node, gateway)
+        for more in (0, 1, 1, 1, 4, 2, 3):
+            for _ in range(more):
+                end = await gateway.produce() + 1
+            [row] = await gateway.fetch({0: 0}, wait_ms=wait_ms).rows()
+            assert (row.high_watermark, row.records) == (end, node.written()) and gateway.source().deferred
+
+    on_node(tmp_path, body)
+
+
+@pytest.mark.plain_build
+def test_a_slow_reader_gets_a_busy_partition_although_another_always_has_records(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its watch ends between any two fetches."""
+    monkeypatch.setattr(publisher, "NOTICES", 1)
+
+    async def body(node: Node, gateway: Gateway) -> None:
+        await make_busy(node, gateway)
+        await gateway.produce(index=1)
+        for _ in range(2):
+            rows = await gateway.fetch({1: 0, 0: 0}, wait_ms=HOUR_MS).rows()
+            assert [row.records for row in rows] == [node.written(1), node.written(0)]
+            for _ in range(3):
+                await gateway.produce()
+
+    on_node(tmp_path, body, partitions=2)
+
+
+@pytest.mark.plain_build
+@pytest.mark.parametrize("lane_closes", [False, True])
+def test_a_record_of_another_lane_is_seen_after_the_file_was_deferred(tmp_path: Path, lane_closes: bool) -> None:
+    async def body(node: Node, reads: Gateway) -> None:
+        await reads.watch()
+        end = await make_busy(node, reads)
+        reads.hold_notices()
+        if lane_closes:
+            reads.source().link.lane.on_closed = lambda *_: None
+            node.leaders[0].publisher.gateways[0].close()
+            await until(lambda: not node.leaders[0].publisher.deferred)
+        assert await reads.end(end) == end
+        node.gateways.append(other := Gateway(node, 9))
+        # The batches that another node forwards.
+        other.state.cluster.system.hello = replace(other.state.cluster.system.hello, node=2)
+        for offset in range(end, end + 2):
+            await other.produce()
+            assert await reads.end(offset) == offset + 1
+
+    on_node(tmp_path, body)
+
+
+@pytest.mark.plain_build
+def test_a_busy_leader_does_not_rest_and_leaves_a_file_that_tells_all(tmp_path: Path) -> None:
+    async def body(node: Node, gateway: Gateway) -> None:
+        end, leader = await make_busy(node, gateway), node.leaders.pop(0)
+        assert not leader.rest() and not leader.rest()
+        leader.close()
+        assert (tmp_path / f"{NAME}-0" / "leader-state").read_bytes() == leader_state.encode(leader._state())
+        assert (await gateway.fetch({0: end - 1}).rows())[0].records == node.written()[-len(batch()) :]
+
+    on_node(tmp_path, body)
+
+
+@pytest.mark.plain_build
+def test_a_reader_that_keeps_up_renews_its_watch_before_the_end(tmp_path: Path) -> None:
+    async def body(node: Node, gateway: Gateway) -> None:
+        await gateway.watch()
+        await make_busy(node, gateway)
+        with mock.patch.object(gateway.source(), "unsubscribed") as ended:
+            for _ in range(WATCH_NOTICES + 8):
+                offset = await gateway.produce()
+                if offset % 16 == 0:
+                    [row] = await gateway.fetch({0: offset}, wait_ms=HOUR_MS).rows()
+                    assert row.high_watermark == offset + 1
+        assert not ended.called
+
+    on_node(tmp_path, body)
 
 
 # The tail

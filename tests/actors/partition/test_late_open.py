@@ -19,8 +19,11 @@ from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.runtime.specs import LeaderSpec
 from logeion.actors.runtime.system import System
 from logeion.actors.settings.config import Config
-from logeion.actors.storage import openings
+from logeion.actors.storage import commits, openings
 from logeion.actors.storage.openings import Openings
+from logeion.log.disk.store import DamageError
+from logeion.log.formats import names
+from logeion.log.formats.checkpoints import State
 from tests.actors.partition.test_leader import batch
 from tests.harness.async_polling import until
 
@@ -242,3 +245,32 @@ def test_logs_that_are_needed_together_are_opened_a_few_in_each_turn_of_the_loop
         assert list(Counter(opened).values()) == turns
 
     asyncio.run(asyncio.wait_for(run(), 10))
+
+
+@pytest.mark.plain_build
+@pytest.mark.parametrize("end", ["move", "damage", "stop of many"])
+def test_a_busy_leader_that_ends_without_closing_its_log_writes_its_watermark(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
+) -> None:
+    monkeypatch.setattr(moving, "SETTLE_S", 60.0)
+    monkeypatch.setattr(commits, "PERIOD_S", 3_600.0)
+
+    async def body(world: World) -> None:
+        leader, lane = await world.leader(), await world.lane()
+        for _ in range(commits.BUSY_STEPS + 1):
+            await lane.request(m.Append(epoch=3, acks=-1, timeout_ms=60_000), [batch(b"x")], timeout_s=60)
+        log = leader.serving.log
+        assert log.store.decoded(names.STATE, State.decode).high_watermark < log.end_offset
+        if end == "move":
+            leader.move()
+            await until(lambda: leader.system.statuses == [EXIT_MOVED])
+        elif end == "damage":
+            with pytest.raises(Ended):
+                leader.fatal(DamageError("a flipped bit", log.store.directory))
+        else:
+            leader.open_logs = Mock(closing_many=True)
+            await leader.stop()
+        assert log.store.decoded(names.STATE, State.decode).high_watermark == log.end_offset
+        leader.serving.close(clean=False)
+
+    in_world(tmp_path, body)

@@ -9,6 +9,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -17,6 +18,7 @@ from logeion.actors.lanes.lane import Lane, RefusedError, dial, introduce
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.partition.leader import LeaderService
 from logeion.actors.runtime.system import System
+from logeion.actors.runtime.turns import new_loop
 from logeion.log.cleaner.compaction import is_due
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
@@ -289,3 +291,21 @@ async def test_a_fenced_log_ends_the_replica_even_if_a_full_disk_fenced_it(tmp_p
 def test_a_partition_that_could_not_open_its_log_can_be_stopped() -> None:
     shell = object.__new__(PartitionShell)
     asyncio.run(shell.stop())
+
+
+@pytest.mark.plain_build
+def test_the_appends_of_one_turn_are_one_write(tmp_path: Path) -> None:
+    async def body() -> None:
+        async with serving(tmp_path) as (leader, lane, _ended):
+            others = [await dial(leader.loop, tmp_path / "p.sock") for _ in range(2)]
+            for each in (lane, *others):
+                await each.request(m.Watch(epoch=1, offset=-1), timeout_s=60)
+            with mock.patch.object(leader.log, "append_many", wraps=leader.log.append_many) as write:
+                asked = [each.request(append(), [batch(b"x")], timeout_s=60) for each in (lane, *others) * 3]
+                offsets = sorted(reply.base_offset for reply in await asyncio.gather(*asked))
+            assert offsets == [*range(9)] and write.call_count == 1
+            for each in others:
+                each.close()
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        runner.run(body())

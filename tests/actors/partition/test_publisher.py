@@ -16,7 +16,7 @@ from logeion.actors.messages import Hello, Message, WatchEnded
 from logeion.actors.partition.publisher import NOTICES, Publisher
 from logeion.actors.settings.config import Config, NodeSection
 from logeion.actors.storage.bell import BellReader, slot_of
-from logeion.actors.storage.leader_state import decode
+from logeion.actors.storage.leader_state import StateReader, decode
 from logeion.log.disk.files import Files
 from logeion.log.formats.names import LEADER_STATE
 from tests.harness.fetch_fakes import open_below, state
@@ -38,7 +38,7 @@ class Peer:
 
 class World:
     def __init__(self, folder: Path, gateways: int) -> None:
-        self.files = Files()
+        self.files, self.folder = Files(), folder
         self.bell_reader = BellReader(Files(), folder, Random(0))
         self.bell_reader.open()
         hello = Hello(actor="partition", kind="partition", node=1, pid=1, topic_id=TOPIC, partition=0)
@@ -61,6 +61,15 @@ class World:
         lane = self.meet()
         self.publisher.watch(lane)
         return lane
+
+    def file(self) -> tuple[int, bool]:
+        """The high watermark in the state file, and whether it is marked as outdated."""
+        reader = StateReader()
+        reader.open(Files(), str(self.folder))
+        try:
+            return reader.read().high_watermark, reader.deferred
+        finally:
+            reader.close()
 
     def rings_for(self, end: int) -> bool:
         self.rung()
@@ -151,3 +160,55 @@ def test_each_gateway_of_the_host_is_told_once_if_the_file_cannot_be_written(wor
     with mock.patch.object(world.files, "pwritev", side_effect=OSError(errno.ENOSPC, "full")):
         assert world.rings_for(1)
     assert [lane.told for lane in lanes] == [[state(1)], [state(1)], []]
+
+
+# The deferred file
+
+
+def test_a_busy_leader_with_one_lane_marks_its_file_once_and_goes_on_with_its_notices(world: World) -> None:
+    gateway = world.watcher()
+    world.meet("replica", 2)
+    for end in (1, 2, 3):
+        world.publisher.publish(state(end), busy=True)
+        assert world.file() == (1, True) and not world.publisher.unheard
+    assert gateway.told == [state(1), state(2), state(3)] and not world.rung()
+    world.publisher.catch_up(state(3))
+    assert world.file() == (3, False) and world.rung() and len(gateway.told) == 3
+
+
+@pytest.mark.parametrize(
+    ("world", "lanes"),
+    [(2, [("gateway", 1)]), (1, [("gateway", 1), ("queue", 1)]), (1, [("gateway", 2)]), (1, [("queue", 1)]), (1, [])],
+    indirect=["world"],
+)
+def test_no_file_is_deferred_unless_the_only_gateway_has_the_only_lane(world: World, lanes: list[Any]) -> None:
+    for lane in lanes:
+        world.meet(*lane)
+    for end in (1, 2):
+        world.publisher.publish(state(end), busy=True)
+        assert world.file() == (end, False)
+
+
+@pytest.mark.parametrize("lane_closes", [False, True])
+def test_the_bell_rings_for_the_first_missed_state_also_after_the_file_has_caught_up(
+    world: World, lane_closes: bool
+) -> None:
+    """The gateway finds in the file the state that it has, and so goes on trusting its watch."""
+    gateway = world.watcher()
+    for end in range(1, NOTICES + 1):
+        world.publisher.publish(state(end), busy=True)
+    if lane_closes:
+        world.publisher.parted(gateway)
+    world.meet(node=2)
+    world.publisher.catch_up(state(NOTICES))
+    assert world.rings_for(NOTICES + 1)
+
+
+def test_the_gateway_is_told_if_the_deferred_file_cannot_be_written(world: World, tmp_path: Path) -> None:
+    gateway = world.meet()
+    world.publisher.publish(state(1), busy=True)
+    assert world.publisher.unheard
+    with mock.patch.object(world.files, "pwritev", side_effect=OSError(errno.ENOSPC, "full")):
+        world.publisher.catch_up(state(2))
+    assert gateway.told == [state(2)] and world.rung() and not (tmp_path / LEADER_STATE).read_bytes()
+    assert not world.publisher.deferred

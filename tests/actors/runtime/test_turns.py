@@ -10,6 +10,7 @@ import weakref
 
 import pytest
 
+from logeion.actors.lanes.turn_ends import at_turn_end
 from logeion.actors.runtime.turns import new_loop
 
 
@@ -106,3 +107,49 @@ def test_cancelled_timers_are_freed_behind_one_that_is_not_due(loop):
     loop.call_soon(loop.stop)
     loop.run_forever()
     assert sum(context() is not None for context in contexts) <= 200
+
+
+def test_timers_run_in_the_order_of_their_times_also_after_cancelled_ones_were_removed(loop):
+    seen, times = [], [number * 7 % 500 for number in range(500)]
+    for when in times:
+        timer = loop.call_at(-when, seen.append, when)
+        if when % 3:
+            timer.cancel()
+    loop.call_at(1, loop.stop)
+    loop.run_forever()
+    assert seen == [*range(498, -1, -3)]
+
+
+def test_a_timer_that_is_cancelled_in_its_own_turn_does_not_run(loop):
+    seen = []
+    loop.call_at(0, lambda: later.cancel())
+    later = loop.call_at(1, seen.append, "cancelled")
+    loop.call_at(2, loop.stop)
+    loop.run_forever()
+    assert seen == []
+
+
+def test_a_time_that_is_no_number_holds_up_no_timer(loop):
+    seen = []
+    loop.call_later(math.nan, seen.append, "no number")
+    loop.call_at(0, seen.append, "due")
+    loop.call_soon(loop.stop)
+    loop.run_forever()
+    assert sorted(seen) == ["due", "no number"]
+
+
+def test_last_calls_follow_the_callbacks_of_their_turn_and_need_no_event(loop):
+    seen = []
+
+    def last():
+        seen.append("last")
+        (plan if len(seen) < 7 else loop.stop)()
+
+    plan = at_turn_end(loop, last)
+    loop.call_soon(plan)
+    loop.call_soon(seen.append, "soon")
+    loop.call_soon(loop.call_soon, seen.append, "next turn")
+    loop.run_forever()
+    # Two rounds in a turn: a last call that plans itself again starves no socket.
+    assert seen.index("next turn") == (3 if hasattr(loop, "last_calls") else 2)
+    assert seen[:2] == ["soon", "last"] and len(seen) == 7

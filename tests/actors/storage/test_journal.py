@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.actors.storage.journal_syncs import MAX_AGE_S, PAUSE_S
+from logeion.actors.storage.journal_syncs import ENOUGH_LOGS, MAX_AGE_S, PAUSE_S
 from logeion.actors.storage.sync_pace import LATE_S
 from logeion.actors.storage.syncer import JOIN_AFTER, JOIN_PAUSE_S
 from logeion.log.checks.dump import dump
@@ -514,3 +514,58 @@ def test_damage_costs_only_the_entries_that_it_touches(entries, data):
     found = [journal.decode(whole[at : at + size]) for _, at, size in journal.places(mark, whole)]
     intact = [entry for entry in entries if journal.encode(mark, entry) in whole]
     assert [entry for entry in found if entry is not None] == intact and len(intact) >= len(entries) - 1
+
+
+@pytest.mark.parametrize("in_use", [True, False])
+def test_a_log_in_use_joins_the_next_journal_with_the_sync_that_ends_its_last(world, in_use):
+    (replica,) = joined(world, 1)
+    world.system.loop.pass_time(MAX_AGE_S - (JOIN_PAUSE_S / 2 if in_use else 2 * JOIN_PAUSE_S))
+    produce(world, [replica], b"old")
+    first = links(world.disk)
+    world.system.loop.pass_time(JOIN_PAUSE_S / 2 if in_use else 2 * JOIN_PAUSE_S)
+    world.go_on()
+    assert len(links(world.disk)) == in_use and links(world.disk) != first
+    before = world.disk.steps
+    produce(world, [replica], b"new")
+    assert any(".journal" in what for what in world.synced(before)) == in_use
+    assert list(records_of(reopen(after_power_cut(world), replica)).values())[JOINED:] == [b"old", b"new"]
+
+
+@pytest.mark.parametrize("count", [ENOUGH_LOGS - 1, ENOUGH_LOGS])
+def test_enough_logs_wait_for_no_busy_neighbour(world, count):
+    served = joined(world, count)
+    for replica in served:
+        replica.produce()
+    seen = []
+    world.system.loop.call_soon(lambda: seen.append(served[0].ends[-1]))
+    world.go_on()
+    assert seen == [JOINED + (count == ENOUGH_LOGS)] and served[-1].ends[-1] == JOINED + 1
+
+
+@given(st.lists(st.sampled_from(["small", "other", "large", "sync", "cut", "roll"]), max_size=12))
+def test_the_last_append_in_memory_has_the_bytes_of_the_segment(steps):
+    world = SyncWorld()
+    (replica,) = joined(world, 1)
+    log = replica.log
+    for step in ["small", *steps]:
+        if step == "sync":
+            world.go_on()
+        elif step == "cut":
+            log.truncate(max(log.end_offset - 1, 0))
+        elif step == "roll":
+            log.roll()
+        else:
+            replica.produce(bytes(ENTRY_BYTES) if step == "large" else step.encode())
+        end = log.active.size
+        for position in {log.position_of(offset)[1] for offset in range(log.active.base, log.end_offset)}:
+            assert log.links.last_append(position, end - position) in (b"", log.active.read(position, end - position))
+
+
+def test_only_the_whole_last_append_is_kept_for_followers(world):
+    (replica,) = joined(world, 1)
+    log, first = replica.log, replica.log.active.size
+    replica.produce(b"a")
+    size = log.active.size - first
+    replica.produce(b"b")
+    assert log.links.last_append(first + size, size) == log.active.read(first + size, size)
+    assert log.links.last_append(first, size) == log.links.last_append(first, 2 * size) == b""
