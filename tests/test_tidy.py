@@ -183,10 +183,12 @@ BASE = ("actors/component.py", "actors/lanes/", "actors/runtime/")
 # These are on the hot path. They are compiled, or hold a compiled leader's lanes, and so cannot inherit from the base.
 WITHOUT_BASE = {
     "actors/gateway/port/connection.py": {"create_task"},  # a handler's failure ends only its connection
+    "actors/gateway/records/links.py": {"on_message"},
     "actors/partition/early.py": {"on_message"},
     "actors/partition/feeder.py": {"call_later"},
     "actors/partition/leader.py": {"call_later", "on_message"},
     "actors/replica/follower.py": {"on_message"},
+    "actors/storage/commits.py": {"call_later"},
     "actors/storage/journal_syncs.py": {"call_at"},
     "actors/storage/upkeep.py": {"call_later"},
 }
