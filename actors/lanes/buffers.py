@@ -136,15 +136,23 @@ class Frame:
         self.retain()
         return self.view, self.release
 
+    def drop_bytes(self) -> None:
+        """Free the bytes, of which no view is in use. The owner counts the frame until the last ``release``."""
+        self.data = b""
+        self._give_buffer()
+
     def handed_over(self) -> None:
         """The callback is over: a frame that was not retained goes back to the pool."""
         if self._owners == 0:
             self._end()
 
-    def _end(self) -> None:
+    def _give_buffer(self) -> None:
         if self._buffer is not None:
             buffer, self._buffer = self._buffer, None
             pool.give(buffer)
+
+    def _end(self) -> None:
+        self._give_buffer()
         if self.owner is not None:
             owner, self.owner = self.owner, None
             owner.frame_ended()

@@ -45,6 +45,8 @@ CALL_BYTES = 8 * 1024
 # than its bytes. The leaders' answers wait behind the requests of all clients. So do the pings of Node, which kills a
 # process that answers too late.
 TURN_SMALL: Final = 4096
+# After a write has failed, so many turns' reads follow at once. They empty a full socket.
+LAST_READS: Final = 64
 
 _scratch_view: Final = memoryview(bytearray(SCRATCH))
 
@@ -335,8 +337,11 @@ class FrameStream:
 
     def _close_broken(self, reason: str) -> None:
         """A write to an actor that has ended fails while that actor's last answers are still unread."""
-        if self.trusted:
+        for _ in range(LAST_READS if self.trusted else 0):
+            frames = self.frames
             self._on_readable()
+            if self.frames == frames:
+                break
         self.close(reason)
 
     def _flush(self) -> None:

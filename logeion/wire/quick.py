@@ -7,6 +7,7 @@ the generated encoder takes them too.
 
 from __future__ import annotations
 
+import struct
 from abc import abstractmethod
 from typing import Final, final
 
@@ -16,6 +17,8 @@ from .integers import int16_at, int32_at
 from .native import mypyc_attr
 from .varints import uvarint
 
+_STRING_MAX: Final = 0x7FFF
+_FRAME_MAX: Final = 0x7FFFFFFF
 _SHORT_COUNTS: Final = [bytes((count + 1,)) for count in range(127)]
 
 
@@ -33,9 +36,16 @@ class QuickResponse:
 
     __slots__ = ()
 
-    @abstractmethod
     def frame(self, version: int, correlation_id: int) -> list[Buffer] | None:
-        """What ``encode_response`` would return; None unless this is the usual response."""
+        """What ``encode_response`` would return; None unless this is the usual response, and its values fit."""
+        try:
+            return self._frame(version, correlation_id)
+        except (UnusualError, struct.error):
+            return None
+
+    @abstractmethod
+    def _frame(self, version: int, correlation_id: int) -> list[Buffer] | None:
+        """``frame``, but it may raise for a value that does not fit."""
 
 
 @mypyc_attr(acyclic=True, free_list_len=1)
@@ -77,7 +87,7 @@ class Cursor:
 
     def nullable_string(self) -> str | None:
         size = self._compact() if self.flexible else self.int16()
-        if size > 0x7FFF:
+        if size > _STRING_MAX:
             raise UnusualError
         return None if size == -1 else self.take(size).decode()
 
@@ -133,6 +143,8 @@ def topic_bytes(name: str, by_id: bool, flexible: bool) -> bytes:
     if by_id:
         return bytes.fromhex(name)
     text = name.encode()
+    if len(text) > _STRING_MAX:
+        raise UnusualError
     return (count_bytes(len(text), True) if flexible else len(text).to_bytes(2, "big")) + text
 
 
@@ -164,7 +176,10 @@ class Pieces:
 
     def frame(self, correlation_id: int, flexible: bool) -> list[Buffer]:
         """The frame, with its length and its header."""
-        head = ((self._size + 4 + flexible) << 32 | (correlation_id & 0xFFFFFFFF)).to_bytes(8, "big")
+        size = self._size + 4 + flexible
+        if size > _FRAME_MAX:
+            raise UnusualError
+        head = (size << 32 | (correlation_id & 0xFFFFFFFF)).to_bytes(8, "big")
         self._first[0] = head + b"\0" if flexible else head
         if not self._done:
             return [b"".join(self._first)]

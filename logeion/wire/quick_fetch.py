@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from typing import ClassVar, Final, final
 
-from .apis import AbortedTransaction, FetchPartition, FetchRequest, LeaderIdAndEpoch, NodeEndpoint
+from .apis import AbortedTransaction, FetchRequest, LeaderIdAndEpoch, NodeEndpoint
 from .buffers import Buffer
 from .fields import ZERO_UUID
 from .native import mypyc_attr
@@ -71,6 +71,17 @@ class Fetch:
 
 def fetch_of(request: FetchRequest, version: int) -> Fetch:
     """What ``read_fetch`` would make of a request that the generated decoder has read."""
+    steps = fetch_of_in_steps(request, version)
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        fetch: Fetch = end.value
+        return fetch
+
+
+def fetch_of_in_steps(request: FetchRequest, version: int) -> Generator[None, None, Fetch]:
+    """``fetch_of`` as a generator that yields before each topic and each partition."""
     fetch = Fetch(
         request.max_wait_ms,
         request.min_bytes,
@@ -81,16 +92,19 @@ def fetch_of(request: FetchRequest, version: int) -> Fetch:
     )
     by_id = version >= IDS_SINCE
     for topic in request.topics:
-        fetch.topics.append((topic.topic_id if by_id else topic.topic, [_asked(part) for part in topic.partitions]))
-    fetch.forgotten = [
-        (gone.topic_id if by_id else gone.topic, gone.partitions) for gone in request.forgotten_topics_data
-    ]
+        yield
+        asked: list[AskedPartition] = []
+        for part in topic.partitions:
+            yield
+            asked.append(
+                AskedPartition(part.partition, part.current_leader_epoch, part.fetch_offset, part.partition_max_bytes)
+            )
+        fetch.topics.append((topic.topic_id if by_id else topic.topic, asked))
+    for gone in request.forgotten_topics_data:
+        yield
+        fetch.forgotten.append((gone.topic_id if by_id else gone.topic, gone.partitions))
     fetch.rack_id = request.rack_id
     return fetch
-
-
-def _asked(part: FetchPartition) -> AskedPartition:
-    return AskedPartition(part.partition, part.current_leader_epoch, part.fetch_offset, part.partition_max_bytes)
 
 
 def read_fetch(data: bytes, at: int, version: int, elements_max: int) -> Fetch | None:
@@ -168,7 +182,7 @@ class Fetched(QuickResponse):
         self.responses: list[FetchedTopic] = []
         self.node_endpoints: list[NodeEndpoint] = _NO_ENDPOINTS
 
-    def frame(self, version: int, correlation_id: int) -> list[Buffer] | None:
+    def _frame(self, version: int, correlation_id: int) -> list[Buffer] | None:
         if version < RACKS_SINCE or self.node_endpoints:
             return None
         flexible, by_id = version >= FLEXIBLE_SINCE, version >= IDS_SINCE

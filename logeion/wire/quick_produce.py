@@ -22,6 +22,7 @@ IDS_SINCE: Final = 13
 _pack_outcome: Final[Callable[[int, int, int, int, int], bytes]] = struct.Struct(">ihqqq").pack
 _FLEXIBLE_REST: Final = b"\1\0\0"
 _OLD_REST: Final = b"\0\0\0\0\xff\xff"
+_pack_throttle: Final[Callable[[int], bytes]] = struct.Struct(">i").pack
 
 # These lists are replaced, and never changed.
 _NO_ERRORS: Final[list[BatchIndexAndErrorMessage]] = []
@@ -71,7 +72,7 @@ class Produce(QuickResponse):
         self.throttle_time_ms: int = 0
         self.node_endpoints: list[NodeEndpoint] = _NO_ENDPOINTS
 
-    def frame(self, version: int, correlation_id: int) -> list[Buffer] | None:
+    def _frame(self, version: int, correlation_id: int) -> list[Buffer] | None:
         if version < LOG_START_SINCE or self.node_endpoints:
             return None
         flexible, by_id = version >= FLEXIBLE_SINCE, version >= IDS_SINCE
@@ -94,7 +95,7 @@ class Produce(QuickResponse):
                 )
                 pieces.add(rest)
             pieces.add(tags)
-        pieces.add(self.throttle_time_ms.to_bytes(4, "big") if self.throttle_time_ms else b"\0\0\0\0")
+        pieces.add(_pack_throttle(self.throttle_time_ms) if self.throttle_time_ms else b"\0\0\0\0")
         pieces.add(tags)
         return pieces.frame(correlation_id, flexible)
 

@@ -75,3 +75,34 @@ async def test_bytes_and_file_ranges_arrive_as_they_were_written(files: Secrets,
         writer.write([FileRange(file.fileno(), len(content) - 1, 2)])
         await until(lambda: len(closed) == 2)
     assert closed == ["the file ended before the end of a range", "the peer closed the connection"]
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("trusted", [True, False])
+async def test_small_frames_that_fill_the_socket_all_arrive(files: Secrets, trusted: bool) -> None:
+    """The write that finds the socket full is tried again with further bytes. The reader has many records waiting."""
+    chance, loop = random.Random(1), asyncio.get_running_loop()
+    cert, key = map(str, files_of(files.folder, "node"))
+    config = Config(cluster=ClusterSection(cert_file=cert, key_file=key, ca_file=str(files.authority.cert_file)))
+    written, arrived, closed = [], [], []
+    writer, reader = (
+        stream_over(
+            loop,
+            sock,
+            header_size=4,
+            measure=lambda head: 4 + int.from_bytes(head[:4]),
+            on_frame=lambda frame: arrived.append(bytes(frame.view[4:])),
+            on_closed=closed.append,
+            trusted=trusted,
+            socket_buffer=70_000,
+        )
+        for sock in await secured_pair(cluster_context(config, dials=False), cluster_context(config, dials=True))
+    )
+    for _ in range(3):
+        while writer.waiting < 50_000:
+            written.append(chance.randbytes(chance.choice([0, 100, 100, 4_091, 4_092, 4_093, 16_380])))
+            writer.write([len(written[-1]).to_bytes(4), memoryview(written[-1])])
+        await until(lambda: len(arrived) == len(written))
+    assert arrived == written and not closed
+    writer.close("done")
+    reader.close("done")

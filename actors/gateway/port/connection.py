@@ -523,7 +523,7 @@ def _small_request(exchange: Exchange, handler: AsyncHandler | Direct) -> Any:
     if isinstance(handler, Direct) and handler.read is not None and exchange.size < LARGE:
         data = frame.data if isinstance(frame.data, bytes) else frame.data.tobytes()
         if (request := handler.read(data, PREFIX + header.body_at, header.api_version, SMALL)) is not None:
-            frame.data = b""
+            frame.drop_bytes()
             return request
     return decode_small_request(header, frame.view[PREFIX:], SMALL)
 

@@ -19,7 +19,16 @@ from logeion.log.reading.view import ByteRange
 from logeion.wire import errors
 from logeion.wire.apis import FetchRequest
 from logeion.wire.buffers import FileRange
-from logeion.wire.quick_fetch import IDS_SINCE, AskedPartition, Fetch, Fetched, FetchedPartition, FetchedTopic, fetch_of
+from logeion.wire.quick_fetch import (
+    IDS_SINCE,
+    AskedPartition,
+    Fetch,
+    Fetched,
+    FetchedPartition,
+    FetchedTopic,
+    fetch_of,
+    fetch_of_in_steps,
+)
 
 from ...lanes.tasks import spawn
 from ...messages import Advanced
@@ -583,4 +592,4 @@ async def fetch_in_steps(partitions: Partitions, exchange: Exchange, request: Fe
         if named > most:
             exchange.connection.refuse(f"bad Fetch request: {named} partitions; {most} are allowed (limits.partitions)")
             return
-    fetch(partitions, exchange, request)
+    fetch(partitions, exchange, await finished(fetch_of_in_steps(request, exchange.header.api_version)))

@@ -19,7 +19,7 @@ from logeion.actors.messages import Hello, PartitionRunning, leader_socket
 from logeion.actors.metadata.image import MetadataRecord, TopicCreated
 from logeion.actors.partition.leader import LeaderService
 from logeion.actors.runtime.system import System
-from logeion.actors.settings.config import Config, NodeSection
+from logeion.actors.settings.config import AclsSection, Config, NodeSection
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
 from logeion.log.log import Log
@@ -150,10 +150,12 @@ class Gateway:
 class Node:
     """One worker with the leaders of one topic, and gateways."""
 
-    def __init__(self, folder: Path, gateways: int, partitions: int, configs: dict[str, str]) -> None:
+    def __init__(
+        self, folder: Path, gateways: int, partitions: int, configs: dict[str, str], acls: AclsSection | None = None
+    ) -> None:
         self.folder, self.run_dir = folder, folder / "run"
         self.run_dir.mkdir()
-        self.config = Config(node=NodeSection(gateways=gateways))
+        self.config = Config(node=NodeSection(gateways=gateways), acls=acls or AclsSection())
         self.log_config = LogConfig.from_topic({"logeion.flush": "os"} | configs)
         self.worker = processes.LaneTable(asyncio.get_running_loop(), socket_path(self.run_dir, "worker"))
         self.leaders = {index: self.lead(index, EPOCH) for index in range(partitions)}
@@ -192,13 +194,14 @@ def on_node(
     gateways: int = 1,
     partitions: int = 1,
     configs: dict[str, str] | None = None,
+    acls: AclsSection | None = None,
 ) -> None:
     """Run ``body(node, *gateways)``. No callback of the loop may fail."""
 
     async def run() -> None:
         failures: list[dict[str, Any]] = []
         asyncio.get_running_loop().set_exception_handler(lambda _, context: failures.append(context))
-        node = Node(folder, gateways, partitions, configs or {})
+        node = Node(folder, gateways, partitions, configs or {}, acls)
         try:
             await body(node, *node.gateways)
         finally:

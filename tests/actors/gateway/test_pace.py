@@ -18,9 +18,9 @@ from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import RefusedError
 from logeion.actors.runtime.rights import Rights
 from logeion.actors.settings.config import AclsSection, Config
-from logeion.wire.apis import APIS, Api
+from logeion.wire.apis import APIS, Api, FetchPartition, FetchRequest, FetchTopic
 from logeion.wire.codec import RequestHeader
-from logeion.wire.errors import NotCoordinatorError
+from logeion.wire.errors import FetchSessionIdNotFoundError, NotCoordinatorError
 from tests.actors.gateway.gateway_world import RECORDS, Client, World
 from tests.harness.large_messages import arrays, filled, version_of
 
@@ -39,7 +39,7 @@ async def longest_turn(work: Awaitable[Any]) -> int:
 
     def choose(frame: Any, event: str, argument: Any) -> Any:
         name = frame.f_code.co_filename
-        return count if "/actors/gateway/" in name and "/tests/" not in name else None
+        return count if ("/actors/gateway/" in name or "/wire/quick" in name) and "/tests/" not in name else None
 
     asyncio.get_running_loop().time = lambda: lines * pace.STEP_S / STEP_LINES
     task, tracer = asyncio.ensure_future(work), sys.gettrace()
@@ -80,6 +80,18 @@ def test_no_turn_has_a_line_for_each_element(
 
     for path in arrays(api.request, version_of(api)):
         assert asyncio.run(run(path)) < ELEMENTS, path
+
+
+@pytest.mark.asyncio
+@pytest.mark.plain_build
+async def test_a_large_fetch_is_read_in_steps(tmp_path: Path) -> None:
+    gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
+    topic, answers = FetchTopic(partitions=[FetchPartition()] * ELEMENTS), []
+    request = FetchRequest(session_id=5, session_epoch=1, topics=[topic])
+    exchange = SimpleNamespace(header=RequestHeader(1, 12, 1, "c", 0), answer=answers.append)
+    assert await longest_turn(gateway.clients.handlers[1].in_steps(exchange, request)) < ELEMENTS
+    assert [answer.error_code for answer in answers] == [FetchSessionIdNotFoundError.code]
+    gateway.close()
 
 
 @pytest.mark.asyncio

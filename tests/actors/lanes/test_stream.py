@@ -304,6 +304,26 @@ def test_on_sent_is_called_for_everything_when_the_peer_dies_and_close_is_told_l
     run(body)
 
 
+def test_the_last_answers_of_an_actor_that_has_ended_are_read_when_a_write_fails() -> None:
+    async def body() -> None:
+        a, b = socket.socketpair()
+        asker = End(a)
+        # The first read after a large frame that came in pieces is a short one.
+        large = framed(bytes(70_000))
+        b.sendall(large[:100])
+        await until(lambda: asker.pinned)
+        b.sendall(large[100:])
+        await until(lambda: asker.frames)
+        answers = [b"%100d" % number for number in range(100)]
+        b.sendall(b"".join(map(framed, answers)))
+        b.close()
+        asker.stream.write([framed(b"a further request")])
+        await until(lambda: asker.reasons)
+        assert asker.frames[1:] == answers
+
+    run(body)
+
+
 def test_pausing_stops_the_frames_and_the_peer(pair: Pair) -> None:
     async def body() -> None:
         a, b = pair()
