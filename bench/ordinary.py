@@ -6,6 +6,8 @@ follow a plus: `waiting+librdkafka`, `waiting+tls+acls`, `2000+480` (partitions)
 details. With `acls` the nodes authorize each request, and ACLs allow the anonymous clients their topic and groups. That
 holds for a whole run, so all its loads must have the variant. It is not offered for Kafka.
 
+In `transactions`, 8 producers of librdkafka commit transactions of three records. Each counts as one record.
+
 `highest` searches for the highest rate with a p99 under 100 ms. Five rounds bisect rates that are 15 % apart: from
 1,000 to 64,000 records a second, with three nodes from 250 to 16,000. There are as many searches as `--rounds`. The row
 has the figures at the rate that was found, so only its records/s compare like with like.

@@ -51,6 +51,8 @@ class Load:
     tls: bool = False
     librdkafka: bool = False
     acls: bool = False
+    # Whether each producer commits one transaction after the other. Each counts as one record.
+    transactions: bool = False
     # Whether a search chooses the rate of each round.
     searched: bool = False
 
@@ -61,12 +63,15 @@ class Load:
 
 NAMED = {
     "waiting": Load("waiting", 0, producers=64, groups=0, size=200, linger=0),
+    "transactions": Load(
+        "transactions", 0, producers=8, groups=0, size=200, linger=0, librdkafka=True, transactions=True
+    ),
     "highest": Load("highest", 2000, searched=True),
 }
 
 
 def load_named(name: str) -> Load:
-    """`2000` (records a second), `waiting` or `highest`, and any variants: `2000+tls+480`. Raises ValueError."""
+    """`2000` (records a second) or a name of ``NAMED``, and any variants: `2000+tls+480`. Raises ValueError."""
     first, *variants = name.split("+")
     if first not in NAMED and not (first.isdecimal() and int(first)):
         raise ValueError(f"{name}: a load begins with a rate above 0, or with {' or '.join(NAMED)}")
@@ -124,6 +129,7 @@ def ready_clients(load: Load, bootstrap: str, seconds: float, authority: Path | 
     command += [f"--bootstrap={bootstrap}", f"--seconds={seconds}", f"--authority={authority or ''}"]
     for name in ("topic", "partitions", "producers", "groups", "rate", "size", "linger"):
         command.append(f"--{name}={getattr(load, name)}")
+    command += ["--transactions"] * load.transactions
     with subprocess.Popen(command, bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=ROOT) as process:
         try:
             clients = Clients(process, seconds)

@@ -41,7 +41,8 @@ class Services:
         self.failed = 0
         sending = {"enable.idempotence": True, "linger.ms": options.linger, "on_delivery": self.refused}
         sending["delivery.report.only.error"] = bool(options.rate)
-        self.producers = [Producer(self.settings | sending) for _ in range(options.producers)]
+        ids = [{"transactional.id": f"{self.name}-{number}"} for number in range(options.producers)]
+        self.producers = [Producer(self.settings | sending | (own if options.transactions else {})) for own in ids]
 
     def refused(self, error: Any, _: Any) -> None:
         if error:
@@ -71,7 +72,11 @@ class Services:
         """Waits for the groups, and writes empty records to the partitions until each group has read one from each."""
         deadline = time.monotonic() + READY_WITHIN_S
         for number, producer in enumerate(self.producers):
-            producer.produce(self.options.topic, b"", str(number))
+            if self.options.transactions:
+                producer.init_transactions(READY_WITHIN_S)
+                self.commit_one(producer, random.Random(number))
+            else:
+                producer.produce(self.options.topic, b"", str(number))
         while self.unprobed or sum(producer.flush(0) for producer in self.producers):
             if time.monotonic() > deadline or self.failed:
                 sys.exit(f"the groups do not read all partitions: {self.errors[:1]}")
@@ -112,6 +117,25 @@ class Services:
         seconds, failed = time.monotonic() - begin, self.failed + len(sent)
         return self.figures(seconds=seconds, acked=len(self.latencies), failed=failed, unread=0)
 
+    def commit_one(self, producer: Producer, chance: random.Random) -> None:
+        """One transaction of three records."""
+        producer.begin_transaction()
+        for _ in range(3):
+            producer.produce(self.options.topic, bytes(self.options.size), str(chance.getrandbits(63)))
+        producer.commit_transaction(ACKED_WITHIN_S)
+
+    def produce_transactions(self) -> dict[str, Any]:
+        def commit_all(number: int) -> None:
+            chance = random.Random(number)
+            while (began := time.monotonic()) < begin + self.options.seconds:
+                self.commit_one(self.producers[number], chance)
+                self.latencies.append((time.monotonic() - began) * 1000)
+
+        begin = time.monotonic()
+        with ThreadPoolExecutor(len(self.producers)) as threads:
+            list(threads.map(commit_all, range(len(self.producers))))
+        return self.figures(seconds=time.monotonic() - begin, acked=len(self.latencies), failed=self.failed, unread=0)
+
     def produce(self) -> dict[str, Any]:
         options, chance = self.options, random.Random(0)
         moments = sorted(chance.uniform(0, options.seconds) for _ in range(int(options.rate * options.seconds)))
@@ -144,14 +168,16 @@ def main() -> None:
     for name in ("partitions", "producers", "groups", "rate", "size", "linger"):
         parser.add_argument(f"--{name}", type=int, required=True)
     parser.add_argument("--seconds", type=float, required=True)
-    services = Services(parser.parse_args())
+    parser.add_argument("--transactions", action="store_true")
+    services = Services(options := parser.parse_args())
+    waiting = services.produce_transactions if options.transactions else services.produce_waiting
     with ThreadPoolExecutor(len(services.shares) or 1) as threads:
         consumers = threads.map(services.consume, range(len(services.shares)))
         try:
             services.get_ready()
             print("ready", flush=True)
             input()
-            print(json.dumps(services.produce() if services.options.rate else services.produce_waiting()), flush=True)
+            print(json.dumps(services.produce() if options.rate else waiting()), flush=True)
             sys.stdin.read()
         finally:
             services.ended.set()
