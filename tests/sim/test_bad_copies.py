@@ -86,6 +86,8 @@ def acknowledge(stage):
 
 def only_node_3_has_the_last_record():
     stage = Rotting(scrub_ms=0)
+    # The crash of a busy log takes back the last steps of its high watermark.
+    stage.wait(lambda: not stage.follower(3).shell.serving.commits.busy)
     stage.down(3)
     stage.wait(lambda: stage.isr == [1, 2])
     cut_power(stage, (1, 2))
