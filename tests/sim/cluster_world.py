@@ -33,7 +33,9 @@ import msgspec
 
 from bench.harness import results
 from logeion.actors.coordinator import index_actor
+from logeion.actors.gateway.records import sources
 from logeion.actors.kinds import BY_NODE
+from logeion.actors.partition import publisher
 from logeion.log.disk import journal
 from logeion.log.writer import journal_links
 from tests.sim.clients.population import PopulatedWorld
@@ -74,6 +76,8 @@ SHAPES = ((3, 1), (3, 1), (3, 3), (3, 3), (3, 3), (4, 1), (4, 3), (4, 3), (5, 3)
 
 # A seed fills several journals, and has appends that are too large for them.
 SIZES = ((journal, "FULL_BYTES", 4096), (journal, "STEP_BYTES", 1024), (journal_links, "ENTRY_BYTES", 1024))
+# Where clients talk to gateways, watches end and are renewed after so many notices.
+NOTICES = 4
 # What takes longer in real life than a seed has.
 TIMES = ((BY_NODE, "offline_s", 3.0), (index_actor, "FIRST_UPKEEP_S", 0.7))
 
@@ -223,8 +227,15 @@ class ClusterWorld(PopulatedWorld):
 
     def live(self) -> None:
         """From the first process to the last judgement."""
-        with self.patched():
+        with self.patched(), contextlib.ExitStack() as stack:
+            if self._tries_reads:
+                stack.enter_context(mock.patch.object(publisher, "NOTICES", NOTICES))
+                stack.enter_context(mock.patch.object(sources, "WATCH_NOTICES", NOTICES))
             self._live()
+
+    @property
+    def _tries_reads(self) -> bool:
+        return self.kind == "cluster" and self.settings.gateways > 0 and not self.settings.groups
 
     @classmethod
     @contextlib.contextmanager
@@ -263,6 +274,7 @@ class ClusterWorld(PopulatedWorld):
                 self.add_consumer(key)
         faults = hangs.Hangs if self.settings.hangs else starvation.Starvation if self.settings.starves else Faults
         self.faults = faults(self, until, self.pace)
+        self.faults.ambushes.deferred_crash = 0.05 if self._tries_reads else 0.0
         self.faults.begin()
         self.run(until + 1e-6)
         self.run(max(until, self.faults.stops_until) + 1e-6)

@@ -202,6 +202,12 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
         Plant(cluster.not_looked, "I6: .* there is nothing", GATEWAYS),
         Plant(cluster.never_rung, "I6: .* there is nothing", GATEWAYS),
     ],
+    gateways.test_a_fetch_sees_what_a_busy_leader_has_acknowledged_and_not_written_into_its_file: [
+        Plant(cluster.deferred_believed, "I6: .* there is nothing", GATEWAYS),
+    ],
+    gateways.test_a_fetch_sees_what_a_busy_leader_has_acknowledged_on_a_second_lane: [
+        Plant(cluster.deferred_for_two, "I6: .* there is nothing", GATEWAYS),
+    ],
     gateways.test_a_partition_that_sleeps_in_a_fetch_session_is_woken_by_a_record: [
         Plant(cluster.never_woken, "I6: .* there is nothing", GATEWAYS),
     ],

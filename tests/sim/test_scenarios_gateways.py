@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from logeion.actors import messages as m
+from logeion.actors.storage.commits import BUSY_STEPS
 from tests.sim.clients.gateway_clients import GatewaySender
 from tests.sim.clients.gateway_readers import LATEST, GatewayConsumer
 from tests.sim.stage import Stage
@@ -101,6 +103,37 @@ def test_a_fetch_sees_what_another_gateway_has_acknowledged_though_the_leaders_n
     position = reader.fetch(0)
     stage.gateway_judge.heard.judge()
     assert position == 1
+
+
+def defer_the_file(stage: Stage, client: Client) -> None:
+    """Produce until the leader's state file lacks a record."""
+    for _ in range(2 * BUSY_STEPS):
+        client.produce()
+    assert stage.leader().shell.serving.publisher.deferred
+
+
+def test_a_fetch_sees_what_a_busy_leader_has_acknowledged_and_not_written_into_its_file() -> None:
+    stage = Stage(gateways=1)
+    client = Client(stage)
+    defer_the_file(stage, client)
+    client.max_wait_ms = 0
+    assert client.fetch(BUSY_STEPS) == stage.truth.acked
+    defer_the_file(stage, client)
+    restart_the_leader(stage)
+    assert client.fetch(2 * BUSY_STEPS) == stage.truth.acked
+
+
+def test_a_fetch_sees_what_a_busy_leader_has_acknowledged_on_a_second_lane() -> None:
+    stage = Stage(gateways=1)
+    client, leader = Client(stage), stage.leader()
+    client.fetch(0)
+    defer_the_file(stage, client)
+    end = client.fetch(0)
+    stage.hold(leader, client.gateway, 0.2)
+    assert isinstance(stage.append(leader, acks=-1), m.Appended)
+    # As if a gateway of another host had passed the answer on.
+    stage.truth.acked = end + 1
+    assert client.fetch(end) == end + 1
 
 
 def test_a_partition_that_sleeps_in_a_fetch_session_is_woken_by_a_record() -> None:

@@ -25,6 +25,8 @@ class Ambushes:
         self.counts = counts
         self._armed: set[Key] = set()
         self._awaited: set[Key] = set()
+        # The chance that a step of the watermark is the last of a leader that defers its state file.
+        self.deferred_crash = 0.0
 
     def diverged(self, leader: PartitionProcess, lane: Port) -> None:
         """A leader tells a follower where their logs part: it dies of it, and its answer comes when others lead."""
@@ -47,6 +49,12 @@ class Ambushes:
             self._armed.discard(truth.key)
             self._awaited.add(truth.key)
             self.engine.after(0.0, self._inject, number)
+        if self.deferred_crash and self.engine.time < self.until:
+            leader = self.world.leader_of(truth)
+            if leader and leader.shell.serving.publisher.deferred and self.engine.random.random() < self.deferred_crash:
+                self._count("deferred_crash")
+                self.world.note(f"{leader.name} is killed while it defers its state file")
+                self.engine.after(self.engine.random.choice((0.0, 0.01)), leader.kill)
 
     def _inject(self, number: int) -> None:
         host = self.world.hosts[number]

@@ -34,11 +34,13 @@ from logeion.actors.partition.effects import Answer, Effect, Mail, Written
 from logeion.actors.partition.isr import Isr
 from logeion.actors.partition.machine import ACKS_ALL, ACKS_LEADER, Machine
 from logeion.actors.partition.progress import Progress
+from logeion.actors.partition.publisher import Publisher
 from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.replica.machine import Commit, Fetch, ReplicaMachine
 from logeion.actors.runtime.confirmation import Confirmation
 from logeion.actors.storage.bell import Ringer
 from logeion.actors.storage.journal_syncs import JournalSyncs
+from logeion.actors.storage.leader_state import StateReader
 from logeion.log.disk import redo
 from logeion.log.disk.journal import Journal
 from logeion.log.disk.sync import SyncHandle
@@ -534,6 +536,16 @@ def duplicate_in_tail(patch: pytest.MonkeyPatch) -> None:
 def never_rung(patch: pytest.MonkeyPatch) -> None:
     """A leader trusts that its notices arrive before any answer that it gives to others."""
     patch.setattr(Ringer, "ring", lambda self, stamp=0: True)
+
+
+def deferred_believed(patch: pytest.MonkeyPatch) -> None:
+    """A gateway takes a deferred state file for all that is committed."""
+    patch.setattr(StateReader, "deferred", False)
+
+
+def deferred_for_two(patch: pytest.MonkeyPatch) -> None:
+    """A leader goes on deferring its state file although a second lane has opened."""
+    patch.setattr(Publisher, "catch_up", lambda self, state: None)
 
 
 def never_woken(patch: pytest.MonkeyPatch) -> None:

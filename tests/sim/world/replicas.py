@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from logeion.actors import messages as m
-from logeion.actors.messages.exit_codes import EXIT_STORAGE
+from logeion.actors.messages.exit_codes import EXIT_MOVED, EXIT_STORAGE
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.partition.machine import Machine
 from logeion.actors.replica.actor import ReplicaShell
@@ -60,6 +60,10 @@ class LogProcess(ShellProcess):
     def die(self, status: int, *, power: bool = False) -> None:
         if status == EXIT_STORAGE:
             self.world.judge.storage_lost(self.host, self.key, log_failed=True)
+        orderly = status in (0, EXIT_MOVED) and self._judged and not power
+        if orderly and (truth := self.world.judge.truth_of(self.key, self.reign)) is not None:
+            # Only a crash may take back a watermark.
+            self.world.judge.defers(self.host, truth, busy=False)
         super().die(status, power=power)
 
     # The world

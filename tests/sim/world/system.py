@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from logeion.actors.lanes.lane import Lane, LaneClosed, LaneTimeout, OnClosed, OnLane, OnMessage
 from logeion.actors.lanes.multiplexer import HELLO_S
 from logeion.actors.runtime.system import System
+from logeion.actors.settings.config import Config, NodeSection
 from logeion.tiering.stores import ObjectStore
 from tests.sim.world.bucket import SimStore
 from tests.sim.world.lanes import SimLane, SimListener, SimStream
@@ -33,7 +34,8 @@ class SimSystem(System):
     stream = SimStream  # type: ignore[assignment]
 
     def __init__(self, process: AsyncProcess) -> None:
-        super().__init__(process.loop)
+        # A leader must know whether its node has several gateways.
+        super().__init__(process.loop, Config(node=NodeSection(gateways=process.world.settings.gateways)))
         assert process.on is not None and process.files is not None
         self.process = process
         self.on: Host = process.on
