@@ -449,7 +449,8 @@ class _Reading:
                 return False
         elif action is SEND_RECORDS:
             assert state is not None
-            self._take(source, state, asked, result)
+            if watermark is SHOWN or not _regains_watermark(route, asked.partition, state):
+                self._take(source, state, asked, result)
         elif action is Action.OUT_OF_RANGE:
             raise errors.OffsetOutOfRangeError(f"offset {offset} is not in the log")
         elif action is Action.ASK_LEADER:
@@ -545,6 +546,15 @@ class _Reading:
         slices, self.slices = self.slices, []
         for piece in slices:
             piece.release()
+
+
+def _regains_watermark(route: Route, index: int, state: Advanced) -> bool:
+    """Whether one sync will give the only replica the high watermark back that it has lost in a crash.
+
+    Until then records would come with a high watermark that a client could take for the log's end.
+    """
+    partition = route.topic.partitions.get(index)
+    return state.high_watermark < state.epoch_start and partition is not None and len(partition.replicas) == 1
 
 
 def _tell_offsets(result: FetchedPartition, state: Advanced) -> None:

@@ -18,6 +18,7 @@ from logeion.actors.metadata.image import TopicDeleted
 from logeion.actors.metadata.security import Acl, AclChanged
 from logeion.actors.partition import publisher
 from logeion.actors.storage import bell, commits, leader_state
+from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.disk.files import Files
 from logeion.wire import errors
 from tests.actors.gateway.gateway_world import partition
@@ -222,6 +223,26 @@ def test_a_busy_leader_does_not_rest_and_leaves_a_file_that_tells_all(tmp_path: 
         assert (await gateway.fetch({0: end - 1}).rows())[0].records == node.written()[-len(batch()) :]
 
     on_node(tmp_path, body)
+
+
+@pytest.mark.plain_build
+def test_the_only_replica_tells_no_older_watermark_after_a_crash_while_busy(tmp_path: Path) -> None:
+    async def body(node: Node, gateway: Gateway) -> None:
+        gateway.apply(replace(partition(TOPIC, 0), replicas=[1], isr=[1]))
+        end = await make_busy(node, gateway)
+        with mock.patch.object(commits.Commits, "close"):
+            node.leaders[0].close(clean=False)
+        with mock.patch.object(LogSyncer, "sync"):
+            leader = node.leaders[0] = node.lead(0, EPOCH + 1)
+        gateway.dialler.node_said(PartitionRunning(topic_id=TOPIC, partition=0, epoch=EPOCH + 1))
+        assert leader.log.high_watermark < end and await gateway.end(0) == -1
+        reader = gateway.fetch({0: 0}, wait_ms=HOUR_MS)
+        await until(lambda: gateway.state.partitions.parked_fetches)
+        leader.syncer.sync(0, 0)
+        [row] = await reader.rows()
+        assert (row.high_watermark, row.records) == (end, node.written())
+
+    on_node(tmp_path, body, configs={"logeion.flush": "ack"})
 
 
 @pytest.mark.plain_build
