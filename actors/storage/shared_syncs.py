@@ -60,8 +60,11 @@ class Job:
         self.error: StorageError | None = None
 
     def prepare(self) -> bool:
-        """Take a handle for all that is written. False if there is nothing to sync."""
-        return not self.dropped and self.log.prepare(self)
+        """Take a handle for all that is written, unless the job has one. False if there is nothing to sync.
+
+        A job that a late turn leaves to the next has one. A second handle would lack the first one's directories.
+        """
+        return self.handle is not None or (not self.dropped and self.log.prepare(self))
 
     def run(self, *, synced: bool = False) -> None:
         """Wait for the device; ``synced``: the whole file system was synced since the handle was made."""

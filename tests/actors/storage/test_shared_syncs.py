@@ -61,6 +61,20 @@ def test_new_logs_are_durable_by_the_same_call(world: SyncWorld) -> None:
         assert records_of(open_log(world.disk, Path(f"/data/orders-{number}"))) == {0: b"first"}
 
 
+def test_new_logs_that_a_late_turn_leaves_to_the_next_are_durable(world, monkeypatch):
+    monkeypatch.setattr(world.disk, "can_sync_all", lambda path: False)
+    served = world.serve(3)
+    for replica in served:
+        replica.produce(b"first")
+    world.system.loop.run()
+    world.system.loop.pass_time(shared_syncs.LATE_S)
+    world.go_on()
+    assert [replica.ends for replica in served] == [[1]] * 3
+    world.disk.crash_host("lost", "lost")
+    for replica in served:
+        assert records_of(open_log(world.disk, Path(replica.directory))) == {0: b"first"}
+
+
 def test_what_is_written_during_a_sync_is_covered_by_the_next_one(world: SyncWorld) -> None:
     first, second = world.serve(2)
     quiet([first, second], world)
