@@ -35,7 +35,7 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
     with with_users(tmp_path_factory.mktemp("acts"), settings={"registry.port": "0"}) as users:
         users.add("root")
         yield users
-        users.nodes.must_have_no_traceback()
+        assert "Traceback" not in users.nodes.log.read_text()
 
 
 @pytest.fixture(scope="module")

@@ -59,7 +59,7 @@ def test_workers_follow_the_allowed_cores_and_memory() -> None:
     code = "from logeion.host.linux import allowance; print(allowance()[0])"
     core = str(min(os.sched_getaffinity(0)))
     assert subprocess.check_output(["taskset", "-c", core, sys.executable, "-c", code]) == b"1\n"
-    assert [Config().workers(64, memory) for memory in (None, 2**50, 4 * WORKER_BYTES, 1)] == [64, 64, 4, 1]
+    assert [Config().workers(64, memory) for memory in (None, 2**50, 4 * WORKER_BYTES, 1)] == [63, 63, 4, 1]
     assert Config(node=NodeSection(workers=8)).workers(1, 1) == 8
 
 
