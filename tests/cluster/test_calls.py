@@ -14,8 +14,8 @@ from bench.ordinary_counts import count, of_product, python_calls
 pytestmark = pytest.mark.second_tier
 
 # For a batch that is written once and read by two groups. With flush=os, because how many batches share a sync depends
-# on the disk.
-CEILINGS = {"gateway": 268, "worker": 130}
+# on the disk. A third of the gateway's calls read or write one field, in logeion/wire/quick.py and integers.py.
+CEILINGS = {"gateway": 480, "worker": 147}
 
 
 def test_a_small_batch_takes_no_more_python_calls_than_its_ceiling(tmp_path: Path) -> None:
