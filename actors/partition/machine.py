@@ -391,9 +391,12 @@ class Machine:
     def trim_target(self, offset: int) -> int:
         """Where DeleteRecords may move the log's start: -1 is the watermark (KIP-107).
 
-        Raises OffsetOutOfRangeError beyond the watermark.
+        Raises OffsetOutOfRangeError beyond the watermark, but what ``latest`` raises if the leader before this one may
+        have acknowledged the records in between.
         """
         watermark = self.offsets.high_watermark
+        if offset == -1 or watermark < offset <= self.offsets.epoch_start:
+            watermark = self.latest()
         if offset == -1:
             return watermark
         if not 0 <= offset <= watermark:

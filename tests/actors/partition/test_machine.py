@@ -203,6 +203,19 @@ def test_deleting_records_stops_at_the_watermark() -> None:
             machine.trim_target(offset)
 
 
+@pytest.mark.parametrize("offset", [-1, 100])
+def test_deleting_records_is_tried_again_until_a_new_leader_has_the_old_watermark(offset: int) -> None:
+    machine = leader(end=100, synced_end=0, high_watermark=60)
+    machine.start(0.0)
+    with pytest.raises(errors.OffsetNotAvailableError):
+        machine.trim_target(offset)
+    assert machine.trim_target(60) == 60
+    with pytest.raises(errors.OffsetOutOfRangeError):
+        machine.trim_target(101)
+    machine.synced(100, 0.0)
+    assert machine.trim_target(offset) == 100
+
+
 def test_a_topic_that_starts_to_sync_syncs_what_it_has() -> None:
     machine = leader(durable=False)
     append(machine, 0.0, mail("a"))
