@@ -6,6 +6,7 @@ from unittest import mock
 
 from logeion.log.disk import journal
 from tests.sim.stage import Stage
+from tests.sim.world.disk import ProcessFiles
 
 LOG = "/data/t-0"
 
@@ -73,3 +74,13 @@ def test_the_journal_does_not_bring_back_what_a_follower_has_truncated() -> None
     stage.send(producer)
     stage.calm()
     assert stage.said("4:replica/t-0 truncates from 9 to 8")
+
+
+def test_a_small_append_is_written_directly_as_on_a_node() -> None:
+    stage = Stage(nodes=1, voters=1, replicas=1, min_isr=1)
+    producer = stage.producer()
+    with mock.patch.object(
+        ProcessFiles, "write_directly", autospec=True, side_effect=ProcessFiles.write_directly
+    ) as spy:
+        stage.send(producer)
+    assert stage.hosts[1].disk.names[LOG][f"{0:020}.log"].data in [call.args[2] for call in spy.call_args_list]

@@ -142,6 +142,10 @@ class ProcessFiles(MemoryFiles):
             del self.device.unwritten[directory]
         return written
 
+    def write_directly(self, fd: int, data: Data, at: int) -> int:  # type: ignore[override]
+        """An append tries this first, as on a node."""
+        return self.pwritev(fd, [data], at)
+
     def is_cached(self, fd: int, position: int, size: int) -> bool:
         return self.device.chance.random() < 0.9
 
