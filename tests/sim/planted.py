@@ -30,6 +30,7 @@ from tests.sim import test_scenarios_mirrors as moves
 from tests.sim import test_scenarios_queues as jobs
 from tests.sim import test_scenarios_raft as raft
 from tests.sim import test_scenarios_settings as files
+from tests.sim import test_scenarios_starvation as starved
 from tests.sim import test_scenarios_tiering as tiers
 from tests.sim import test_scenarios_transactions as txn
 from tests.sim import test_unclean as unclean
@@ -62,6 +63,7 @@ HUNTED = partial(live, first=9, step=cluster_world.HUNTED)
 GROUPS = partial(live, first=11, step=cluster_world.GROUPS)
 HANGS = partial(live, first=12, step=cluster_world.HANGS)
 GATEWAYS = partial(live, first=15, step=cluster_world.GATEWAYS)
+STARVES = partial(live, first=52, step=cluster_world.STARVES)
 
 
 class Plant(NamedTuple):
@@ -152,6 +154,9 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     ],
     silent.test_a_broker_without_a_vote_leaves_a_voter_that_hangs: [
         Plant(hangs.silent_voter_kept, "silent peer: node 4 lacks", HANGS),
+    ],
+    partial(starved.test_a_starved_worker_is_not_killed, 12.0, 0.0): [
+        Plant(hangs.wait_for_cpu_counted, "needless kill", STARVES),
     ],
     silent.test_a_leader_whose_disk_hangs_is_replaced_and_returns_with_its_disk: [
         Plant(hangs.silent_disk_ignored, "silent peer: .* takes no records", HANGS),

@@ -1,4 +1,4 @@
-"""Bugs that make the cluster wait for a silent peer, for ``planted``: one function a bug."""
+"""Bugs that make the cluster wait for a silent peer, or kill a slow one, for ``planted``: one function a bug."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import pytest
 
 from logeion.actors.controller.observer import Observer
 from logeion.actors.node.disk.watch import DiskWatch
+from logeion.actors.run_time import DISK, RUNNABLE, RunTime
 
 
 def silent_voter_kept(patch: pytest.MonkeyPatch) -> None:
@@ -17,3 +18,13 @@ def silent_voter_kept(patch: pytest.MonkeyPatch) -> None:
 def silent_disk_ignored(patch: pytest.MonkeyPatch) -> None:
     """A node whose disk hangs goes on with its heartbeats."""
     patch.setattr(DiskWatch, "hung", property(lambda self: False, lambda self, hung: None), raising=False)
+
+
+def wait_for_cpu_counted(patch: pytest.MonkeyPatch) -> None:
+    """Time in which a process waits for a CPU counts against its answer to a ping."""
+    honest = RunTime.look
+
+    def look(self: RunTime, now: float, states: str, ticks: int, *, most_s: float) -> bool:
+        return honest(self, now, states.replace(RUNNABLE, DISK), ticks, most_s=most_s)
+
+    patch.setattr(RunTime, "look", look)
