@@ -48,6 +48,12 @@ def test_one_seed_keeps_the_rules_and_is_one_history() -> None:
     assert first.digest() == second.digest()
 
 
+def test_a_watermark_saved_just_before_a_crash_is_no_new_one_after_an_unclean_election() -> None:
+    world = TieringWorld(567)
+    tell(world)
+    assert any("is elected uncleanly" in line for line in world.engine.trace)
+
+
 def test_the_judge_sees_a_cut_off_follower_that_keeps_its_reader(monkeypatch: pytest.MonkeyPatch) -> None:
     """Random worlds are too short for this bug, so it is not in ``planted``."""
     monkeypatch.setattr(Confirmation, "unanswered_s", 0.0)
