@@ -24,7 +24,7 @@ from .kafka import CLIENT_ID, Kafka
 
 READY_S, STOP_S = 30.0, 5.0
 LOG_SHOWN = 20_000
-# Test data need not survive a crash of the machine, so no write waits for the disk. Groups need no setting: they have
+# Test data need not survive a crash of the machine, so no record waits for the disk. Groups need no setting: they have
 # no rebalance delay by default.
 PROFILE = {"LOGEION_STORAGE__FLUSH": "os"}
 # With one Gateway, a test that kills it has the same effect on every machine. The environment may ask for more.
@@ -64,10 +64,13 @@ class Running(Kafka, abc.ABC):
 
     def _end_up(self) -> None:
         tree = self._launcher.terminate()
-        if self._tie >= 0:
-            os.close(self._tie)
-            self._tie = -1
-        await_end(self._launcher.process, STOP_S, tree)
+        try:
+            await_end(self._launcher.process, STOP_S, tree)
+        finally:
+            # The pipe closes last: the command counts its end as a second signal, and then kills its processes.
+            if self._tie >= 0:
+                os.close(self._tie)
+                self._tie = -1
         self._launcher.process = None
 
     def log_text(self, since: int = 0) -> str:

@@ -14,7 +14,8 @@ from kafka import KafkaConsumer
 
 import logeion.testing
 from logeion.host import living
-from logeion.testing import Broker, TopicFactory, running
+from logeion.log.formats.names import CLEAN_SHUTDOWN
+from logeion.testing import Broker, Cluster, TopicFactory, running
 from tests.harness.command import run_logeion
 from tests.harness.polling import until
 
@@ -77,6 +78,20 @@ def test_a_broker_for_unittest_leaves_no_file_and_no_process() -> None:
         assert left(str(folder))
     assert not folder.exists()
     assert left(str(folder)) == []
+
+
+@pytest.mark.parametrize("kind", [Broker, Cluster])
+def test_a_stop_lets_the_logs_close(kind, tmp_path, monkeypatch):
+    monkeypatch.setattr(running, "STOP_S", LIMIT_S)
+    started = kind(tmp_path)
+    started.start()
+    try:
+        started.produce(started.topic(name="orders", replication_factor=1), "teapot")
+        (log,) = tmp_path.rglob("orders-0")
+        assert not (log / CLEAN_SHUTDOWN).exists()
+    finally:
+        started.stop()
+    assert (log / CLEAN_SHUTDOWN).exists()
 
 
 def test_a_stop_that_has_to_kill_returns_when_the_children_have_ended_too(
