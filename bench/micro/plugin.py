@@ -24,6 +24,7 @@ from logeion.testing import Broker, broker, cluster
 ROUNDS = 5
 TESTS = 100
 REQUESTS = 300
+BUDGET_S = 5
 EMPTY = "import pytest\n\n@pytest.mark.parametrize('n', range({count}))\ndef test_it(n{fixtures}):\n    {body}\n"
 
 
@@ -68,14 +69,20 @@ def first_group_record() -> float:
 
 
 def suite(fixtures: str, body: str) -> float:
-    """The seconds that pytest reports for a suite of TESTS tests, including the broker's start."""
+    """The seconds that pytest reports for a suite of TESTS tests, including the broker's start.
+
+    A slow suite also prints its slowest steps and the broker's log.
+    """
     with tempfile.TemporaryDirectory() as folder:
         test = Path(folder) / "test_it.py"
         test.write_text(EMPTY.format(count=TESTS, fixtures=fixtures, body=body))
         command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(test)]
+        command += ["--durations=3", f"--basetemp={folder}/tmp"]
         done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=True)
-    took = re.search(r"passed in ([0-9.]+)s", done.stdout)
-    assert took is not None, done.stdout
+        took = re.search(r"passed in ([0-9.]+)s", done.stdout)
+        assert took is not None, done.stdout
+        if float(took[1]) > BUDGET_S:
+            print(done.stdout, *(log.read_text() for log in Path(folder).rglob("broker.log")), file=sys.stderr)
     return float(took[1])
 
 
@@ -104,7 +111,7 @@ def main() -> None:
     print(f"first record of a group   {first_group_record():6.2f} s   (budget 1)")
     with_topic = suite(", logeion_topic", "logeion_topic()")
     without = suite(", logeion_broker", "pass")
-    print(f"{TESTS} tests, a topic each   {with_topic - without:6.2f} s   added to {without:.2f} s (budget 5)")
+    print(f"{TESTS} tests, a topic each   {with_topic - without:6.2f} s   added to {without:.2f} s (budget {BUDGET_S})")
     median, slow = round_trips()
     print(f"acknowledged record       {median:6.2f} ms  p50 through the proxy, {slow:.2f} ms p99")
 
