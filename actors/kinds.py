@@ -127,7 +127,7 @@ def restart_table() -> str:
     rows = [("what exits", "restarted by", "without a pause", "longest pause", "gives up"), ("---",) * 5]
     for rule in (BY_NODE, VITAL, EXTRA, TREE):
         rows.append((", ".join(f"`{kind.name}`" for kind in _ROWS if kind.restart is rule), *rule.in_words()))
-    rows += [("a job of one mirror", *MIRROR_JOB.in_words()), ("a node of `logeion up -n`", *LOCAL_NODE.in_words())]
+    rows += [("a task of one mirror", *MIRROR_JOB.in_words()), ("a node of `logeion up -n`", *LOCAL_NODE.in_words())]
     return "".join(f"| {' | '.join(row)} |\n" for row in rows)
 
 
