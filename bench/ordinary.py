@@ -8,7 +8,7 @@ holds for a whole run, so all its loads must have the variant. It is not offered
 
 In `transactions`, 8 producers of librdkafka commit transactions of three records. Each counts as one record.
 
-`highest` searches for the highest rate with a p99 under 100 ms. Five rounds bisect rates that are 15 % apart: from
+`highest` searches for the highest rate with a p99 under 100 ms. It bisects rates that are 15 % apart: from
 1,000 to 64,000 records a second, with three nodes from 250 to 16,000. There are as many searches as `--rounds`. The row
 has the figures at the rate that was found, so only its records/s compare like with like.
 
@@ -174,8 +174,8 @@ class Rivals:
 def search(rivals: Rivals, load: Load, seconds: float, number: int) -> dict[str, Round]:
     """One search for the highest rate of each system. The systems alternate."""
     searches = {key: highest_rate.Search(LOWEST_RATE[rivals.nodes]) for key in rivals.clusters}
-    for _ in range(highest_rate.ROUNDS):
-        for key, each in searches.items():
+    while unfinished := {key: each for key, each in searches.items() if each.untried}:
+        for key, each in unfinished.items():
             each.note(rivals.run(key, replace(load, rate=each.rate), seconds, f"search {number} at {each.rate}/s"))
     return {key: each.result() for key, each in searches.items()}
 

@@ -18,11 +18,20 @@ from tests.harness.polling import until
 from tests.harness.tools import ROOT
 
 
-def searched(limit, beyond):
+def searched(limit, beyond, stalled_round=None):
     search = highest_rate.Search(1000)
-    for _ in range(highest_rate.ROUNDS):
-        search.note({"p99 ms": 99.0, "flaw": None} if search.rate <= limit else beyond)
+    while search.untried:
+        carried = search.rate <= limit and len(search.tried) != stalled_round
+        search.note({"p99 ms": 99.0, "flaw": None} if carried else beyond)
+        assert len(search.tried) <= 10
     return search.result()
+
+
+@pytest.mark.parametrize("stalled_round", range(10))
+def test_one_stall_does_not_change_the_result_of_a_search(stalled_round):
+    slow = {"p99 ms": 120.0, "flaw": None}
+    for limit in range(1000, 73_000, 250):
+        assert searched(limit, slow, stalled_round)["records/s"] == searched(limit, slow)["records/s"]
 
 
 @pytest.mark.parametrize("beyond", [{"p99 ms": 100.0, "flaw": None}, {"p99 ms": 5.0, "flaw": "slow"}, {"flaw": "hang"}])

@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import Any
 
 P99_MS = 100
-# So many rounds decide among 31 rates. Each rate is 15 % above the one before, so the last is 64 times the first.
-ROUNDS, FACTOR = 5, 2 ** (1 / 5)
+# So many steps decide among 31 rates. Each rate is 15 % above the one before, so the last is 64 times the first.
+STEPS, FACTOR = 5, 2 ** (1 / 5)
 
 
 class Search:
-    """One search on one system. Offer ``rate`` and call ``note``, ROUNDS times."""
+    """One search on one system. Offer ``rate`` and call ``note``, while a rate is ``untried``."""
 
     def __init__(self, lowest: int) -> None:
-        self.untried = [round(lowest * FACTOR**step) for step in range(2**ROUNDS - 1)]
+        self.untried = [round(lowest * FACTOR**step) for step in range(2**STEPS - 1)]
         self.tried: list[dict[str, Any]] = []
 
     @property
@@ -21,11 +21,18 @@ class Search:
         return self.untried[len(self.untried) // 2]
 
     def note(self, figures: dict[str, Any]) -> None:
-        """Takes the figures of a round at ``rate``. A round that does not count has not carried it."""
+        """Takes the figures of a round at ``rate``. A round that does not count has not carried it.
+
+        A rate must fail twice. One stall of the machine spoils a round's p99, and a bisection never goes back.
+        """
+        is_second = any(earlier["records/s"] == self.rate for earlier in self.tried)
         flaw = figures["flaw"] or (f"a p99 of {figures['p99 ms']:.0f} ms" if figures["p99 ms"] >= P99_MS else None)
         self.tried.append(figures | {"records/s": float(self.rate), "flaw": flaw and f"{flaw}, at {self.rate}/s"})
         middle = len(self.untried) // 2
-        self.untried = self.untried[:middle] if flaw else self.untried[middle + 1 :]
+        if not flaw:
+            del self.untried[: middle + 1]
+        elif is_second:
+            del self.untried[middle:]
 
     def result(self) -> dict[str, Any]:
         """The round of the highest rate that was carried, or else that of the lowest rate with its flaw."""
