@@ -210,8 +210,9 @@ class Command:
         self._stop_signals = 0
         self._fill_at = 0.0
         # A pipe whose other end the starter of this command holds. When the starter ends, even by SIGKILL, the pipe
-        # closes, and that tells the command to stop.
+        # closes, and that tells the command to stop. It counts as no signal, because a second signal kills.
         self._tie = tied_to_fd
+        self._tie_closed = False
         self._held = held
         keep_open(held.tree)
         self._wake_in, self._wake_out = host.wake_pipe()
@@ -279,9 +280,8 @@ class Command:
     def _stopped(self) -> bool:
         """Whether to stop: a signal came, or the starter of this command has closed its pipe."""
         if self._tie is not None and select.select([self._tie], [], [], 0)[0]:
-            self._tie = None
-            self._stop_signals += 1
-        return self._stop_signals > 0
+            self._tie, self._tie_closed = None, True
+        return self._tie_closed or self._stop_signals > 0
 
     # Starting
 

@@ -246,6 +246,7 @@ class _Parent:
         self._children = [_Child(config) for config in configs]
         self._ready_file = options.ready_file
         self._tie = options.tied_to_fd
+        self._tie_closed = False
         self._announce = announce
         self._announced = False
         self._restart = restart
@@ -304,7 +305,7 @@ class _Parent:
 
     def _watch(self) -> StartError | None:
         """Watch the nodes until this command must stop (returns None), or a node cannot run (returns the cause)."""
-        while not self._stop_signals:
+        while not (self._stop_signals or self._tie_closed):
             poll = select.poll()
             poll.register(self._wake_in, select.POLLIN)
             if self._tie is not None:
@@ -332,8 +333,7 @@ class _Parent:
         end means that the starter has ended."""
         numbers = os.read(tie, 256)
         if not numbers:
-            self._tie = None
-            self._stop_signals += 1
+            self._tie, self._tie_closed = None, True
         for child in self._children:
             if child.number in numbers and not child.pid:
                 child.due = time.monotonic()

@@ -247,7 +247,8 @@ class Cluster(Running):
         before = {number: int(self._node(number)["pid"]) for number in (node, *more)}
         for number, pid in before.items():
             self._continue(number)
-            if number not in self._killed:
+            # A single node gets its signal from ``_begin_again``. A second one would kill it.
+            if number not in self._killed and self.count > 1:
                 os.kill(pid, signal.SIGTERM)
         if self.count == 1:
             self._begin_again(timeout_s)

@@ -67,7 +67,6 @@ class Running(Kafka, abc.ABC):
         try:
             await_end(self._launcher.process, STOP_S, tree)
         finally:
-            # The pipe closes last: the command counts its end as a second signal, and then kills its processes.
             if self._tie >= 0:
                 os.close(self._tie)
                 self._tie = -1
@@ -155,10 +154,12 @@ class Broker(Running):
 
     def stop(self) -> None:
         """Shuts the broker down; kills it if that takes 5 s. Returns when all its processes have ended."""
-        super().stop()
-        if self._control is not None:
-            self._control.close()
-            self._control = None
+        try:
+            super().stop()
+        finally:
+            if self._control is not None:
+                self._control.close()
+                self._control = None
         await_end(self._proxy, STOP_S)
         self._proxy = None
 

@@ -13,7 +13,7 @@ import pytest
 from kafka import KafkaConsumer
 
 import logeion.testing
-from logeion.host import living
+from logeion.host import is_stopped, living
 from logeion.log.formats.names import CLEAN_SHUTDOWN
 from logeion.testing import Broker, Cluster, TopicFactory, running
 from tests.harness.command import run_logeion
@@ -92,6 +92,46 @@ def test_a_stop_lets_the_logs_close(kind, tmp_path, monkeypatch):
     finally:
         started.stop()
     assert (log / CLEAN_SHUTDOWN).exists()
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_signal_together_with_the_end_of_the_pipe_lets_the_logs_close(nodes, tmp_path):
+    cluster = Cluster(tmp_path, nodes=nodes)
+    cluster.start()
+    try:
+        cluster.produce(cluster.topic(name="orders", replication_factor=1), "teapot")
+        (log,) = tmp_path.rglob("orders-0")
+        command = cluster._launcher.process
+        command.send_signal(signal.SIGSTOP)
+        until(lambda: is_stopped(command.pid), LIMIT_S)
+        command.terminate()
+        os.close(cluster._tie)
+        cluster._tie = -1
+        command.send_signal(signal.SIGCONT)
+        assert command.wait(LIMIT_S) == 0
+        assert (log / CLEAN_SHUTDOWN).exists()
+    finally:
+        cluster.stop()
+
+
+def test_a_restart_of_the_only_node_lets_the_logs_close(tmp_path, monkeypatch):
+    monkeypatch.setattr(running, "STOP_S", LIMIT_S)
+    cluster = Cluster(tmp_path, nodes=1)
+    cluster.start()
+    try:
+        cluster.produce(cluster.topic(name="orders"), "teapot")
+        (log,) = tmp_path.rglob("orders-0")
+        launch, closed = cluster._launch, []
+
+        def look_and_launch(*arguments):
+            closed.append((log / CLEAN_SHUTDOWN).exists())
+            launch(*arguments)
+
+        monkeypatch.setattr(cluster, "_launch", look_and_launch)
+        cluster.restart(1)
+        assert closed == [True]
+    finally:
+        cluster.stop()
 
 
 def test_a_stop_that_has_to_kill_returns_when_the_children_have_ended_too(
