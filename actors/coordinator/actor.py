@@ -123,7 +123,8 @@ class CoordinatorShell(StateLogShell):
     async def _know_topics(self, machine: GroupMachine) -> None:
         self.topics.start()
         try:
-            await asyncio.wait_for(self.topics.known.wait(), max(0.1, self.start_deadline - self.loop.time()))
+            async with asyncio.timeout(max(0.1, self.start_deadline - self.loop.time())):
+                await self.topics.known.wait()
         except TimeoutError as error:
             raise RequestTimedOutError("the metadata log cannot be followed") from error
         machine.topics = self._configure(machine)

@@ -179,7 +179,8 @@ class IndexShell(CompanionShell):
                 if group not in self._coordinators and await self._line.run(self._is_due(group)):
                     await self._have_upkeep(group)
             try:
-                await asyncio.wait_for(self._look_again.wait(), OFFSETS_CHECK_MS / 1000)
+                async with asyncio.timeout(OFFSETS_CHECK_MS / 1000):
+                    await self._look_again.wait()
             except TimeoutError:
                 continue
 

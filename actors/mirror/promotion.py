@@ -166,7 +166,8 @@ async def forced(service: Mirrors, name: str, deadline: Deadline) -> m.Promotion
     problems, notes = list(running.problems), running.notes
     try:
         async with asyncio.timeout(deadline.left / 3):
-            await asyncio.wait_for(mirror.source.start(), SOURCE_S)
+            async with asyncio.timeout(SOURCE_S):
+                await mirror.source.start()
             source = mirror.source
             # The operator may have paused the mirror to keep the source's later changes out.
             if before.state == mirrors.PAUSED:

@@ -36,7 +36,8 @@ class Waiters:
         waiter = _Waiter(next(self._numbers), lacks, subject, self._loop.create_future())
         self._add(waiter)
         try:
-            await asyncio.wait_for(waiter.future, timeout_s)
+            async with asyncio.timeout(timeout_s):
+                await waiter.future
         except TimeoutError:
             return lacks() is None
         finally:

@@ -47,7 +47,8 @@ class Rule:
     async def wait(self) -> None:
         """Waits for the rule's delay, or until the rule is removed."""
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self.gone.wait(), self.seconds)
+            async with asyncio.timeout(self.seconds):
+                await self.gone.wait()
 
     @property
     def live(self) -> bool:

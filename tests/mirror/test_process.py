@@ -6,6 +6,7 @@ import os
 from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
+import psutil
 import pytest
 
 from logeion import TopicPartition
@@ -55,6 +56,23 @@ def test_the_process_runs_only_while_a_mirror_needs_it_and_outlives_node(pair):
     pair.shows("life", [(COPYING, 2, 0)])
     pair.admin.delete_mirror("life")
     until(lambda: not pair.processes(), 60)
+
+
+def test_a_mirror_that_was_paused_and_deleted_leaves_no_connection_to_its_source(pair):
+    # This one keeps the process alive, and has another source.
+    pair.admin.create_mirror(MirrorDefinition(name="other", source=Source(pair.target.bootstrap)))
+    pair.mirrored("brief")
+    process = psutil.Process(pair.processes()["mirror/1"])
+
+    def connections():
+        peers = (each.raddr for each in process.net_connections() if each.raddr)
+        return [peer for peer in peers if f"{peer.ip}:{peer.port}" == pair.source.bootstrap]
+
+    assert connections()
+    pair.admin.pause_mirror("brief")
+    pair.shows("brief", [(PAUSED, 1, 0)])
+    pair.admin.delete_mirror("brief")
+    until(lambda: not connections(), 30, connections)
 
 
 def test_mirrors_that_cannot_work_say_why_and_hold_up_no_other(pair):

@@ -77,7 +77,8 @@ class NodeLimits(Component):
                 )
             )
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._all_responsive.wait(), ANSWER_S)
+            async with asyncio.timeout(ANSWER_S):
+                await self._all_responsive.wait()
 
     def close(self) -> None:
         """Close the lanes, and refuse the claims that wait."""

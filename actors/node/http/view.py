@@ -46,7 +46,8 @@ class NodeView:
             return ["the schema registry is not running"]
         applied = self._state.applied
         try:
-            return voter_lag(self.node, applied, await asyncio.wait_for(self._quorum(), QUORUM_S))
+            async with asyncio.timeout(QUORUM_S):
+                return voter_lag(self.node, applied, await self._quorum())
         except TimeoutError:
             return ["no leader of the metadata quorum answers"]
 

@@ -107,9 +107,13 @@ async def setting(cluster: Cluster, node: int, key: str) -> str:
 
 async def known_as_cordoned(cluster: Cluster) -> dict[int, bool]:
     """Whether each node is cordoned, without the nodes that are silent. This is for showing, not for plans."""
+
+    async def ask(node: int) -> str:
+        async with asyncio.timeout(cluster.connect_timeout_s):
+            return await setting(cluster, node, CORDONED)
+
     nodes = list(cluster.metadata.brokers)
-    asked = (asyncio.wait_for(setting(cluster, node, CORDONED), cluster.connect_timeout_s) for node in nodes)
-    marks = await asyncio.gather(*asked, return_exceptions=True)
+    marks = await asyncio.gather(*map(ask, nodes), return_exceptions=True)
     # A node that refuses to tell, for lack of a right, runs.
     answers = {node: mark for node, mark in zip(nodes, marks, strict=True) if isinstance(mark, str | KafkaError)}
     return {node: isinstance(mark, str) and bool(mark) for node, mark in answers.items()}

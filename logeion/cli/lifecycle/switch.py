@@ -62,7 +62,8 @@ class Switch:
         # Standard output is kept for the result, which may be JSON.
         process = await asyncio.create_subprocess_shell(line, stdout=sys.__stderr__)
         try:
-            code = await asyncio.wait_for(process.wait(), self._wait_s)
+            async with asyncio.timeout(self._wait_s):
+                code = await process.wait()
         except TimeoutError:
             hint = "the command must end by itself; --wait TIME waits longer"
             raise CliError(f"`{line}` has not ended after {self._wait_s:g} s", hint, TIMEOUT) from None

@@ -34,6 +34,20 @@ async def turn() -> None:
         await asyncio.sleep(0)
 
 
+def test_a_cancellation_that_comes_with_the_change_is_not_lost(tmp_path):
+    async def work(gateway):
+        cluster = gateway.cluster
+        before = cluster.changes
+        waiting = asyncio.ensure_future(cluster.wait_until(lambda: cluster.changes > before, 5))
+        await turn()
+        waiting.cancel()
+        cluster.changed()
+        await turn()
+        assert waiting.cancelled()
+
+    run(tmp_path, work)
+
+
 def test_a_topic_runs_once_each_of_its_leaders_here_has_run(tmp_path: Path) -> None:
     async def work(gateway: GatewayState) -> None:
         running: set[Key] = set()
