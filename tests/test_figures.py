@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import os
 import re
 import subprocess
@@ -81,6 +82,13 @@ def test_the_highest_rate_is_shown_if_the_result_has_it():
         "kafka": [{"records/s": 250.0, "acked": 1, "flaw": "slow"}],
     }
     assert "p99 under 100 ms: records/s | 1,150 | overloaded |" in pages.block("ordinary-3", found)
+
+
+def test_a_load_at_which_kafka_was_not_warm_shows_below_the_table():
+    result = copy.deepcopy(PUBLISHED["ordinary-3"])
+    for turn in result.figures["500"]["kafka"]:
+        turn["JIT %"] = 77.0
+    assert "compiler took 77 %" in pages.block("ordinary-3", {"ordinary-3": result}).replace("\n", " ")
 
 
 @pytest.mark.second_tier

@@ -150,8 +150,10 @@ def disturbances(figures: Sequence[Figure], found: Results) -> Iterator[str]:
         turns = (turn for figure in by_load for case in cases for turn in figure.rounds(found, case))
         return [turn[name] for turn in turns if name in turn]
 
-    if shares := of_all_rounds("JIT %", "kafka"):
-        yield f"Kafka's JIT compiler took {statistics.median(shares):.0f} % of its CPU time."
+    jit = ([turn["JIT %"] for turn in figure.rounds(found, "kafka") if "JIT %" in turn] for figure in by_load)
+    if shares := [statistics.median(of_load) for of_load in jit if of_load]:
+        where = " at the load where it worked most" if len(shares) > 1 else ""
+        yield f"Kafka's JIT compiler took {max(shares):.0f} % of its CPU time{where}."
     if shares := of_all_rounds("long JIT %", "mirrormaker"):
         yield f"MirrorMaker's JIT compiler took {statistics.median(shares):.0f} % of its CPU time."
     if cores := of_all_rounds("others' cores", *CASES):
