@@ -422,6 +422,8 @@ class Cluster:
 async def _shared(task: asyncio.Task[T]) -> T:
     """Like ``asyncio.shield``, which since Python 3.14 logs the task's error if one of its callers was cancelled."""
     await asyncio.wait([task])
+    if task.cancelled():  # by ``close``, which must not cancel the callers too
+        raise ClosedError("the client was closed")
     return task.result()
 
 

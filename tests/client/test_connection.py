@@ -12,8 +12,9 @@ from unittest.mock import Mock
 import pytest
 
 from logeion.client import clock
-from logeion.client.errors import ConnectError, ConnectionLostError, DeadlineError
+from logeion.client.errors import ClosedError, ConnectError, ConnectionLostError, DeadlineError
 from logeion.client.net.addresses import Address
+from logeion.client.net.cluster import Cluster
 from logeion.client.net.connection import API_VERSIONS, JOINED_MAX, THROTTLE_MAX_S, Connection, throttle_s
 from logeion.wire import apis
 from logeion.wire.apis import ApiVersion, ApiVersionsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse
@@ -67,6 +68,25 @@ def with_peer(answers: list[Answer], work: Callable[[Address], Awaitable[None]])
 
 async def opened(address: Address) -> Connection:
     return await Connection.open(address, client_id="t", timeout_s=2.0, learned_from="bootstrap")
+
+
+@pytest.mark.parametrize("answered", [[], [version_answer]], ids=["connecting", "metadata"])
+def test_a_call_that_waits_while_its_client_is_closed_raises_closed_error(answered):
+    asked = asyncio.Event()
+
+    def silence(frame):
+        asked.set()
+        return b""
+
+    async def work(address):
+        cluster = Cluster(str(address))
+        starting = asyncio.create_task(cluster.start())
+        await asked.wait()
+        await cluster.close()
+        await asyncio.wait([starting])
+        assert not starting.cancelled() and isinstance(starting.exception(), ClosedError)
+
+    with_peer([*answered, silence], work)
 
 
 def test_versions_are_the_newest_that_both_speak() -> None:
