@@ -37,6 +37,7 @@ AGAIN_S = 0.1
 SOURCE_S = 3.0
 NAMED_MAX = 5
 FORCE = "use --force to promote it as it is"
+CHANGED = "it was paused or changed during the check; see `logeion mirror describe`"
 
 
 class _NotReady(Exception):
@@ -61,6 +62,8 @@ class Orderly:
             reason = f"the check took too long; allow more time with --timeout, or if the source is lost, {FORCE}"
         except (LogeionError, OSError) as error:
             reason = f"the check failed: {error}; if the source is lost, {FORCE}"
+        if not self._service.runs(self._mirror):
+            reason = CHANGED
         raise PolicyViolationError(f"mirror {name} is not promoted: {reason}")
 
     async def _check(self) -> m.PromotionPrepared:
@@ -125,6 +128,8 @@ class Orderly:
         missing, patience = places, Deadline(self._deadline.left / 3)
         while True:
             ends |= await ends_of(cluster, missing, patience.left, stable=stable)
+            if not self._service.runs(self._mirror):
+                raise _NotReady(CHANGED)
             if not (missing := [place for place in missing if place not in ends]):
                 return ends
             if not patience.left:

@@ -54,6 +54,10 @@ class Mirrors(Component):
             raise RequestTimedOutError(f"mirror {name} has just been promoted")
         return self._running[name][0]
 
+    def runs(self, mirror: LocalMirror) -> bool:
+        """False once a change has replaced or ended it. Its connections then close."""
+        return any(mirror is running for running, _ in self._running.values())
+
     async def describe(self, name: str) -> MirrorDescription:
         """The progress on all nodes. Each answers once it has the metadata that this node has. Raises KafkaError."""
         cluster, others = self.cluster, self.peers.others()

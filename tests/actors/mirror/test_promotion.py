@@ -7,6 +7,7 @@ import pytest
 
 from logeion.actors.gateway.core.requests import Deadline
 from logeion.actors.mirror import promotion
+from logeion.client.errors import ClosedError
 from logeion.wire.errors import PolicyViolationError
 from logeion.wire.mirrors import COPYING, PartitionStatus
 
@@ -15,9 +16,9 @@ from logeion.wire.mirrors import COPYING, PartitionStatus
 def prepare(monkeypatch):
     """Checks a mirror whose source ends at offset 5. ``end`` and ``stable_end`` are the copy's."""
 
-    async def run(end=5, stable_end=5, sync=None, within_s=60):
+    async def run(end=5, stable_end=5, sync=None, within_s=60, runs=True):
         mirror = AsyncMock(sync=Mock(once=AsyncMock(side_effect=sync), problems=[], notes=[], reading={}))
-        service = AsyncMock(named=lambda _: mirror)
+        service = AsyncMock(named=lambda _: mirror, runs=lambda _: runs)
         service.describe.return_value.partitions = [PartitionStatus(topic="t", partition=0, state=COPYING, end=5)]
 
         async def ends_of(cluster, places, _, stable):
@@ -43,6 +44,8 @@ async def hang(**_):
         ({"stable_end": 3}, "open only in the copy, in t-0 from offset 3"),
         ({"end": 0}, "a copy has changed during the check"),
         ({"sync": hang, "within_s": 0.01}, "the check took too long"),
+        ({"runs": False}, "paused or changed during the check"),
+        ({"runs": False, "sync": ClosedError("the client was closed")}, "paused or changed during the check"),
     ],
 )
 async def test_a_promotion_is_refused_with_its_reason(prepare, fault, reason):
