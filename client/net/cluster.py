@@ -305,8 +305,8 @@ class Cluster:
                     trying.add(asyncio.create_task(self._connection(*left.pop())))
                 done, trying = await clock.first_done(trying, PATIENCE_S if left else None)
                 reached = None
-                for task in done:
-                    error = task.exception()
+                # All errors are read before one is raised, because asyncio logs those that nobody has read.
+                for task, error in [(task, task.exception()) for task in done]:
                     if error is None:
                         reached = task.result()
                     elif isinstance(error, ConnectError):

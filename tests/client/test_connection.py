@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import gc
 import socket
 import struct
 from collections.abc import Awaitable, Callable
@@ -87,6 +88,22 @@ def test_a_call_that_waits_while_its_client_is_closed_raises_closed_error(answer
         assert not starting.cancelled() and isinstance(starting.exception(), ClosedError)
 
     with_peer([*answered, silence], work)
+
+
+def test_closing_a_client_that_dials_two_addresses_logs_nothing(caplog):
+    async def work(*silent):
+        cluster = Cluster(",".join(f"127.0.0.1:{sock.getsockname()[1]}" for sock in silent))
+        dialing = asyncio.create_task(cluster.any_connection())
+        while len(cluster._opening) < 2:
+            await clock.sleep(0.01)
+        await cluster.close()
+        with pytest.raises(ClosedError):
+            await dialing
+
+    with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
+        asyncio.run(asyncio.wait_for(work(first, second), 20))
+    gc.collect()
+    assert "the client was closed" not in caplog.text
 
 
 def test_versions_are_the_newest_that_both_speak() -> None:
