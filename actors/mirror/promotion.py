@@ -37,7 +37,7 @@ AGAIN_S = 0.1
 SOURCE_S = 3.0
 NAMED_MAX = 5
 FORCE = "use --force to promote it as it is"
-CHANGED = "it was paused or changed during the check; see `logeion mirror describe`"
+CHANGED = "was paused, changed or promoted during the check; see `logeion mirror describe`"
 
 
 class _NotReady(Exception):
@@ -63,7 +63,7 @@ class Orderly:
         except (LogeionError, OSError) as error:
             reason = f"the check failed: {error}; if the source is lost, {FORCE}"
         if not self._service.runs(self._mirror):
-            reason = CHANGED
+            raise PolicyViolationError(f"mirror {name} {CHANGED}")
         raise PolicyViolationError(f"mirror {name} is not promoted: {reason}")
 
     async def _check(self) -> m.PromotionPrepared:

@@ -20,8 +20,8 @@ SYSTEMS = {
 CASES = SYSTEMS | {
     "plain-ack": "Logeion's plain build, synced",
     "actor": "a partition's leader crashes",
-    "move": "a leader moves to another worker",
-    "worker": "`kill -9` of the only worker, with 100 leaders",
+    "move": "a leader moves to another worker process",
+    "worker": "`kill -9` of the only worker process, with 100 leaders",
     "mirror": "Logeion's mirror",
     "mirrormaker": "MirrorMaker 2",
     "short-history": "short history",

@@ -44,8 +44,8 @@ async def hang(**_):
         ({"stable_end": 3}, "open only in the copy, in t-0 from offset 3"),
         ({"end": 0}, "a copy has changed during the check"),
         ({"sync": hang, "within_s": 0.01}, "the check took too long"),
-        ({"runs": False}, "paused or changed during the check"),
-        ({"runs": False, "sync": ClosedError("the client was closed")}, "paused or changed during the check"),
+        ({"runs": False}, "changed or promoted during the check"),
+        ({"runs": False, "sync": ClosedError("the client was closed")}, "changed or promoted during the check"),
     ],
 )
 async def test_a_promotion_is_refused_with_its_reason(prepare, fault, reason):
