@@ -113,7 +113,10 @@ class MemberProcess:
 
     def story(self) -> str:
         """For a failed test: its last events and what it complained of."""
-        lines = [json.dumps(event) for event in self.events if event["event"] != "record"][-15:]
+        # The last few of each kind, or a flood of commits would hide the one error.
+        kinds = {event["event"] for event in self.events} - {"record"}
+        shown = {id(event) for kind in kinds for event in self.of(kind)[-4:]}
+        lines = [json.dumps(event) for event in self.events if id(event) in shown]
         return "\n".join([*lines, f"{len(self.records)} records", self.errors.read_text(errors="replace")[-2000:]])
 
 
