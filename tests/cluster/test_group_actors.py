@@ -5,13 +5,17 @@ from __future__ import annotations
 import re
 import signal
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
+import confluent_kafka
 import kafka
 import pytest
 from kafka.admin import KafkaAdminClient, NewTopic
 
+from logeion.actors.runtime import signals
 from tests.harness.broker import Broker, running_broker
 from tests.harness.group_offsets import fill
 from tests.harness.members.driver import MemberProcess, until_owned, until_told
@@ -106,6 +110,35 @@ def test_a_group_outlives_the_leader_of_its_offsets_and_everything_else(
         assert after == before, f"the death of {victim} moved partitions\n{broker.tail()}"
     producer.close()
     assert all(event["ok"] for member in members for event in member.of("commit"))
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_an_offset_fetch_outlives_the_leader_of_the_offsets(protocol: str, broker: Broker, admin: Any) -> None:
+    """librdkafka would not ask again after NOT_COORDINATOR, and would never read its partition."""
+    admin.create_topics([NewTopic("t", 1, 1)])
+    with closing(kafka.KafkaProducer(bootstrap_servers=broker.bootstrap)) as producer:
+        for value in (b"read", b"unread"):
+            producer.send("t", value).get(30)
+    commit(broker, "g", "t", 1)
+    log, workers, messages = Mock(), [], []
+    settings = {"bootstrap.servers": broker.bootstrap, "group.id": "g", "group.protocol": protocol}
+    with closing(confluent_kafka.Consumer(settings, debug="protocol", logger=log)) as consumer:
+
+        def stop_workers(*_: Any) -> None:
+            workers.extend(map(broker.process_of, ("partition/__consumer_offsets-0", "coordinator/g")))
+            signals.send(workers, signal.SIGSTOP)
+
+        def has_asked() -> bool:
+            messages.extend(consumer.consume(1, 0.01))
+            return "Sent OffsetFetchRequest" in str(log.mock_calls)
+
+        consumer.subscribe(["t"], on_assign=stop_workers)
+        try:
+            until(has_asked, 30, "the consumer's OffsetFetch")
+            until(broker.serves, 30, "the gateway reads that request, and a later one")
+        finally:
+            signals.send(workers, signal.SIGKILL)
+        assert [(got.error(), got.value()) for got in messages or consumer.consume(1, 30)] == [(None, b"unread")]
 
 
 def test_a_group_outlives_the_gateway(broker: Broker, admin: Any, start: Callable[..., MemberProcess]) -> None:

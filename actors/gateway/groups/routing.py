@@ -21,7 +21,7 @@ from logeion.wire.errors import (
 )
 
 from ... import messages as m
-from ...lanes.lane import Lane, LaneClosed, LaneError, RefusedError, socket_path
+from ...lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, RefusedError, socket_path
 from ...lanes.pool import LanePool
 from ...rules.offsets_topic import OFFSETS_TOPIC, coordinator_socket, index_socket
 from ..core.coordinator_topic import CoordinatorTopic
@@ -41,6 +41,8 @@ START_S = 5.0
 # After this time Node is asked again for the Coordinator, in case Node has restarted meanwhile.
 REMIND_S = 0.5
 RETRY_S = 0.005
+# How long a read that has timed out waits to learn that this node is not cut off.
+CONFIRM_S = 1.0
 # The most unanswered requests on one lane. Joins wait at the Coordinator until all members have joined, so the limit
 # must be larger than a group: otherwise the last member's join would be refused while all others wait for it.
 PARKED_MAX = 50_000
@@ -221,19 +223,31 @@ class Groups(CoordinatorTopic):
 
         A host that was paused or cut off still acts as coordinator, while another one acknowledges commits. So after
         the answer it is confirmed that this node has led the group's partition all the time. Raises ``KafkaError``.
+
+        If this node leads the partition in a new epoch, as after a worker's restart, the offsets are read again.
+        NOT_COORDINATOR would stall librdkafka, which does not repeat an OffsetFetch after that error.
         """
-        began = self._cluster.loop.time()
-        epoch = await self._epoch(message.group, deadline)
-        answer: m.OffsetsFetched
-        if message.member_id is not None and message.member_epoch >= 0:
-            answer = await self.ask(message.group, message, m.OffsetsFetched, deadline.left)
-        else:
-            answer = await self.ask_reader(message.group, message, m.OffsetsFetched, deadline)
-        if not await self._cluster.confirmation.confirm(deadline.left, began=began):
-            raise CoordinatorNotAvailableError("this node cannot confirm that it still coordinates the group")
-        if await self._epoch(message.group, deadline) != epoch:
-            raise NotCoordinatorError("the group's partition has another leader now")
-        return answer
+        while True:
+            began = self._cluster.loop.time()
+            epoch = await self._epoch(message.group, deadline)
+            answer = await self._read_positions(message, deadline)
+            if not await self._cluster.confirmation.confirm(deadline.left, began=began):
+                raise CoordinatorNotAvailableError("this node cannot confirm that it still coordinates the group")
+            if await self._epoch(message.group, deadline) == epoch:
+                return answer
+            if not deadline.left:
+                raise CoordinatorLoadInProgressError("the group's partition has restarted")
+
+    async def _read_positions(self, message: m.FetchOffsets, deadline: Deadline) -> m.OffsetsFetched:
+        """One read. After a timeout the client is told to ask again here, unless this node may be cut off."""
+        try:
+            if message.member_id is not None and message.member_epoch >= 0:
+                return await self.ask(message.group, message, m.OffsetsFetched, deadline.left)
+            return await self.ask_reader(message.group, message, m.OffsetsFetched, deadline)
+        except CoordinatorNotAvailableError as error:
+            if isinstance(error.__cause__, LaneTimeout) and await self._cluster.confirmation.confirm(CONFIRM_S):
+                raise CoordinatorLoadInProgressError("the coordinator did not answer in time") from error
+            raise
 
     async def _epoch(self, group: str, deadline: Deadline) -> int:
         state = self._cluster.image.partition(*await self.home(group, deadline))

@@ -21,9 +21,11 @@ from logeion.actors.gateway.groups.admin import (
     list_groups,
 )
 from logeion.actors.gateway.groups.offsets import offset_commit, offset_delete, offset_fetch
+from logeion.actors.lanes.lane import LaneTimeout
 from logeion.actors.settings.config import GroupsSection
 from logeion.wire import apis, errors
-from tests.actors.gateway.gateway_world import ORDERS, World
+from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, World
+from tests.harness.metadata_records import partition_record
 
 NOWHERE = "f" * 32
 SUBSCRIPTION = b"\0\0\0\0\0\1\0\6orders\xff\xff\xff\xff"
@@ -176,6 +178,44 @@ def test_a_refusal_of_the_coordinator_is_the_clients_code_in_every_answer() -> N
     assert world.call(membership.consumer_group_heartbeat, 68, 1, beat()).error_code == code
     assert world.call(delete_groups, 42, 2, apis.DeleteGroupsRequest(groups_names=["g"])).results[0].error_code == code
     assert world.call(describe_groups, 15, 6, apis.DescribeGroupsRequest(groups=["g"])).groups[0].error_code == code
+
+
+async def offset_across_a_new_epoch(leader: int, seconds: float) -> int:
+    """The group's offset, if this leader begins an epoch during the first read. That read finds 7, the next one 8."""
+    world, offsets = World(), [8, 7]
+
+    async def read(*_: Any) -> m.OffsetsFetched:
+        world.image.apply_all([partition_record(INTERNAL, 0, [1, 2], leader=leader, leader_epoch=4, partition_epoch=2)])
+        return m.OffsetsFetched(offsets=[m.OffsetToCommit(topic="orders", partition=0, offset=offsets.pop())])
+
+    with patch.object(world.groups, "ask_reader", read):
+        return (await world.groups.positions(m.FetchOffsets(group="g"), Deadline(seconds))).offsets[0].offset
+
+
+def test_offsets_are_read_again_if_this_node_leads_their_partition_in_a_new_epoch() -> None:
+    assert asyncio.run(offset_across_a_new_epoch(leader=1, seconds=60)) == 8
+    with pytest.raises(errors.CoordinatorLoadInProgressError):
+        asyncio.run(offset_across_a_new_epoch(leader=1, seconds=0))
+
+
+def test_offsets_are_not_told_if_another_node_leads_their_partition_after_the_read() -> None:
+    with pytest.raises(errors.NotCoordinatorError):
+        asyncio.run(offset_across_a_new_epoch(leader=2, seconds=60))
+
+
+@pytest.mark.parametrize(
+    ("confirmed", "error"),
+    [(True, errors.CoordinatorLoadInProgressError), (False, errors.CoordinatorNotAvailableError)],
+)
+def test_a_late_read_of_offsets_sends_the_client_away_only_if_the_node_may_be_cut_off(confirmed, error) -> None:
+    world, lane = World(), AsyncMock()
+    # On a quiet cluster no confirmation holds until one is asked for.
+    world.confirmation = AsyncMock(confirmed=False, confirm=AsyncMock(return_value=confirmed))
+    lane.request.side_effect = LaneTimeout("no answer")
+    request = apis.OffsetFetchRequest(groups=[apis.OffsetFetchRequestGroup(group_id="g", topics=None)])
+    with patch.object(world.groups, "_lane", return_value=lane):
+        answer, _ = asyncio.run(world.ask(offset_fetch, 9, 9, request))
+    assert answer.groups[0].error_code == error.code
 
 
 @pytest.mark.parametrize("version", range(5))
