@@ -249,7 +249,7 @@ class LogShell(Shell, Generic[S]):
         if self.serving is not None:
             opened = self.serving.log
             self.serving.syncer.allow_journal(slice.journal)
-            opened.keeps_markers = len(slice.isr) < len(slice.replicas)
+            opened.replica_is_behind = len(slice.isr) < len(slice.replicas)
             if len(slice.replicas) > 1:
                 opened.durability.replica = (slice.topic_id, slice.partition)
                 opened.durability.note_held(opened.durable_end)

@@ -244,7 +244,7 @@ TOPIC_CONFIGS: dict[str, TopicConfig] = RARE_CONFIGS | _table(
         LONG,
         "86400000",
         between(*_ANY),
-        "how long a compacted topic keeps tombstones",
+        "how long a compacted topic keeps tombstones; longer while a replica is out of sync",
         "log.cleaner.delete.retention.ms",
     ),
     (

@@ -98,8 +98,8 @@ class Log:
             segments.active.size > 0,
         )
         self.was_clean: bool = found.clean
-        # Whether compaction must keep all markers, because a replica that is out of sync may still need them.
-        self.keeps_markers: bool = False
+        # Whether a replica is out of sync. Compaction then keeps tombstones and markers, which that replica may lack.
+        self.replica_is_behind: bool = False
         # The time that the caller last passed in: the log reads no clock itself.
         self._now_ms = now_ms
         self._last_sync_ms = 0

@@ -95,6 +95,20 @@ def test_tombstones_are_kept_until_their_horizon_has_passed() -> None:
     assert records_of(log) == {2: b"b", 3: b"c", 4: b"d"}
 
 
+def test_tombstones_outlast_their_horizon_while_a_replica_is_out_of_sync() -> None:
+    log = _log(delete_retention_ms=HOUR)
+    append(log, b"a", key=b"x")
+    append(log, None, key=b"x")
+    left = []
+    for hours, behind in (0, True), (2, True), (4, False):
+        log.replica_is_behind = behind
+        append(log, b"b", key=b"y")
+        settle(log)
+        compact(log, NOW + hours * HOUR)
+        left.append(records_of(log))
+    assert left == [{1: None, 2: b"b"}, {1: None, 3: b"b"}, {4: b"b"}]
+
+
 def test_nothing_unsynced_above_the_watermark_or_in_the_active_segment_is_touched() -> None:
     log = _log()
     for number in range(12):

@@ -158,7 +158,7 @@ def test_an_open_transaction_outlives_its_records_and_the_expiry_of_producers() 
 @pytest.mark.parametrize("in_sync", [True, False])
 def test_compaction_drops_aborted_records_and_later_their_marker_if_all_replicas_have_it(in_sync: bool) -> None:
     log = leader(**COMPACTED)
-    log.keeps_markers = not in_sync
+    log.replica_is_behind = not in_sync
     assert [write(log, 1), end(log, 1, True), write(log, 1), end(log, 1, False)] == [0, 1, 2, 3]
     left = []
     for later in (0, 100, 105, 200):

@@ -38,6 +38,6 @@ def test_leader_and_follower_keep_their_markers_while_a_replica_is_out_of_sync()
     away, staying = stage.followers()
     logs = [stage.leader().log, stage.follower(staying).log]
     stage.down(away)
-    stage.wait(lambda: all(log is not None and log.keeps_markers for log in logs))
+    stage.wait(lambda: all(log is not None and log.replica_is_behind for log in logs))
     stage.calm()
-    stage.wait(lambda: not any(log is None or log.keeps_markers for log in logs))
+    stage.wait(lambda: not any(log is None or log.replica_is_behind for log in logs))

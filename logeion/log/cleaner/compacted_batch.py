@@ -36,11 +36,10 @@ def map_keys(latest: OffsetMap, header: BatchHeader, body: memoryview) -> Steps[
 
 
 def thinned(
-    latest: OffsetMap, now_ms: int, new_horizon: int, header: BatchHeader, body: memoryview
+    latest: OffsetMap, expired: bool, new_horizon: int, header: BatchHeader, body: memoryview
 ) -> Steps[bytes | None]:
-    """The batch without its outdated records; None if the batch stays as it is."""
+    """The batch without its outdated records, and without tombstones if it has ``expired``; None if nothing changes."""
     horizon = header.delete_horizon_ms
-    expired = horizon is not None and now_ms > horizon
     kept, tombstones = bytearray(), False
     for page in pages(body, header):
         for delta, _, key, is_tombstone, _, _ in page:

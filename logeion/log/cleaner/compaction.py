@@ -277,7 +277,7 @@ class _Cleaner:
             if header.count and self._transactions.is_aborted(header):
                 kept = emptied(header)
             elif header.count and self._latest.affects(header.base_offset, header.last_offset):
-                thin = partial(thinned, self._latest, self._now_ms, self._horizon)
+                thin = partial(thinned, self._latest, self._has_expired(header), self._horizon)
                 kept = (yield from _decoded(self._log, batch, header, thin)) or batch
             if kept and not read_header(kept).count and not self._is_last_of_producer(header):
                 kept = None
@@ -297,10 +297,15 @@ class _Cleaner:
                 dated = partial(rebuilt, b"\1" * min(header.count, 1), self._horizon)
                 return (yield from _decoded(self._log, batch, header, dated)) or batch
             is_last = header.next_offset == self._stop
-            if self._now_ms > header.delete_horizon_ms and not self._log.keeps_markers and not is_last:
+            if self._has_expired(header) and not is_last:
                 self._last_dropped_marker = header.base_offset
                 return None
         return batch
+
+    def _has_expired(self, header: BatchHeader) -> bool:
+        """Whether the batch's tombstones or marker may go. A replica that missed a tombstone would keep the key."""
+        horizon = header.delete_horizon_ms
+        return horizon is not None and self._now_ms > horizon and not self._log.replica_is_behind
 
     def _is_last_of_producer(self, header: BatchHeader) -> bool:
         """Whether this is the producer's last batch.
