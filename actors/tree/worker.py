@@ -12,6 +12,7 @@ import os
 import resource
 from collections import OrderedDict
 from concurrent.futures import ThreadPoolExecutor
+from functools import cached_property
 
 import msgspec
 
@@ -174,7 +175,6 @@ class WorkerShell(Shell):
         """Start this actor in the process."""
         if self._pool is None:
             self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix="disk")
-            self._syncs = SharedSyncs(self.system, others_busy=self._is_busy)
             LoadMeter(self.loop, self.residents, self.tell_node, Line(self.system.pacer, self.loop).keep_up)
         return Resident(
             spec,
@@ -187,13 +187,22 @@ class WorkerShell(Shell):
             on_hung=self._hangs,
         )
 
+    @cached_property
+    def _syncs(self) -> SharedSyncs:
+        return SharedSyncs(self.system, others_busy=self._is_busy)
+
+    @property
+    def shared(self) -> Shared:
+        """What the logs of this worker share."""
+        return Shared(self._syncs, self._open_logs, self._rounds)
+
     def share_metadata(self, system: System) -> None:
         """Let the actor of this system read the worker's image of the metadata, until ``ended``."""
         system.metadata = self.system.metadata
 
     def _make(self, spec: ActorSpec, system: System) -> Shell:
         self.share_metadata(system)
-        shared = Shared(self._syncs, self._open_logs, self._rounds)
+        shared = self.shared
         match spec:
             case LeaderSpec():
                 # A restarted leader opens its log at once: the last start may have failed at just that.

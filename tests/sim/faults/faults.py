@@ -394,8 +394,13 @@ class Faults:
         if host is None or truth is None or not self.world.may_lose(host, truth):
             return
         kind = self.engine.random.choice(("sync", "write", "read"))
+        # A failed sync of the journal ends all logs that have an entry in it.
+        affected = list(self.world.judge.truths.values()) if kind == "sync" else [truth]
+        if not all(self.world.may_lose(host, other) for other in affected):
+            return
         self.world.note(f"host {host.number}: each {kind} in {truth.directory} fails")
-        self.world.storage_broken(host, truth)
+        for other in affected:
+            self.world.storage_broken(host, other)
         host.disk.broken.add((kind, f"/{truth.directory}/"))
         self.engine.after(self.engine.random.uniform(0.1, 1.0), host.disk.broken.clear)
 

@@ -33,6 +33,8 @@ class HostDisk(Device):
         self.chance = chance
         self.now_ms = now_ms
         self.full = False
+        # A sync of the whole file system hides each sync that is missing, so only some disks offer it.
+        self.has_syncfs = chance.random() < 0.5
         # No sync ends before this time of the world.
         self.hangs_until = 0.0
         # The free bytes that the disk tells of. A disk that is ``full`` fails without notice, as under a quota.
@@ -149,15 +151,23 @@ class ProcessFiles(MemoryFiles):
     def is_cached(self, fd: int, position: int, size: int) -> bool:
         return self.device.chance.random() < 0.9
 
+    def can_sync_all(self, path: str) -> bool:
+        return self.device.has_syncfs
+
     def sync_all(self, path: str) -> None:
-        """A disk that is ``broken`` reports its errors for as long as it is broken, and no longer."""
-        try:
-            super().sync_all(path)
-        finally:
-            self._errors.clear()
-            self.device.changes += 1
-        if any(kind == "sync" for kind, _ in self.device.broken):
+        """On a ``broken`` disk this fails, and leaves the pages dirty. Each file's own sync then tells its result."""
+        self.on_sync()
+        self._change("sync_all", path)
+        device = self.device
+        if any(kind == "sync" for kind, _ in device.broken):
             raise os_error(errno.EIO, path)
+        for directory, names in device.names.items():
+            for inode in names.values():
+                if inode.pending:
+                    inode.sync()
+            if names != device.durable.get(directory):
+                device.changes += 1
+            device.sync_names(directory)
 
     def check_written(self, fd: int) -> None:
         self._check("sync", self.descriptors[fd][1])

@@ -28,6 +28,8 @@ class Engine:
         self.random = random.Random(seed)
         self.time = 0.0
         self.steps = 0
+        # Whether the code that runs now belongs to a thread. Its syncs block no loop.
+        self.in_thread = False
         self.trace: list[str] = []
         self._events: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
         self._order = 0

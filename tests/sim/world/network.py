@@ -104,7 +104,7 @@ class Port:
             return
         else:
             delay = network.delay()
-        leaves = max(network.engine.time, self.process.waits_until)
+        leaves = max(network.engine.time, self.process.container.waits_until)
         arrival = leaves + delay
         if arrival > self._last:
             self._last = arrival
@@ -216,7 +216,7 @@ class Network:
         if not port.local and (port.process.host, port.other.host) in self.blocked:
             return  # it hears by itself, or when the link is up again
         delay = self.local_delay() if port.local else self.delay()
-        leaves = max(engine.time, port.process.waits_until) if port.process.alive else engine.time
+        leaves = max(engine.time, port.process.container.waits_until) if port.process.alive else engine.time
         engine.at(max(leaves + delay, port._last), self._ended, peer)
 
     def _ended(self, peer: Port) -> None:

@@ -38,9 +38,12 @@ class Process:
         self.ticks = 0
         # Set for an actor in a worker.
         self.resident: SimResident | None = None
-        # Whether a system call takes its time, and until when: what comes meanwhile has to wait.
+        # The process of the operating system: the worker of such an actor, else this one.
+        self.container: Process = self
+        # Of a container: whether a system call blocks its loop, until when, and who has steps to take afterwards.
         self.waits = False
         self.waits_until = 0.0
+        self._blocked: dict[Process, None] = {}
         self.died_at = NEVER
         self.ports: dict[Port, None] = {}
         self.files = ProcessFiles(on.disk) if on is not None else None
@@ -53,8 +56,8 @@ class Process:
     def now(self) -> float:
         """This process's monotonic clock."""
         on, time = self.on, self.engine.time
-        if self.waits_until > time:
-            time = self.waits_until
+        if self.container.waits_until > time:
+            time = self.container.waits_until
         # Asked for in most steps: ``Host.now``, without a call.
         return on.shift + time * on.rate if on is not None else time
 
@@ -62,16 +65,23 @@ class Process:
         """One step of this process; one that is stopped takes it when it goes on."""
         if not self.alive:
             return
-        if self.frozen or self.waits or self.starved:
-            self._inbox.append((what, arguments))
+        if self.container.waits:
+            self.container._blocked[self] = None
+        elif not (self.frozen or self.starved):
+            self.step_now(what, arguments)
             return
+        self._inbox.append((what, arguments))
+
+    def step_now(self, what: Callable[..., None], arguments: tuple[Any, ...]) -> None:
+        """Take the step, whatever the process waits for."""
         try:
             what(*arguments)
             if self.alive:
                 self.stepped()
         except Killed:
-            self.world.note(f"{self.name} is killed in the middle of a change")
-            self.die(-9)
+            if self.container.alive:
+                self.world.note(f"{self.name} is killed in the middle of a change")
+                self.container.kill()
         except Violated:
             raise
         except Exception as error:  # whatever it is: the process ends of it, as the real one does
@@ -89,13 +99,18 @@ class Process:
             self.engine.at(self.waits_until, self._go_on)
         elif self.alive:
             self.waits = False
-            self._catch_up()
+            while self._blocked and not self.waits:
+                process = next(iter(self._blocked))
+                del self._blocked[process]
+                process._catch_up()
 
     def _catch_up(self) -> None:
         """Take what has come meanwhile, in its order."""
-        while self._inbox and self.alive and not (self.frozen or self.waits or self.starved):
-            what, arguments = self._inbox.popleft()
-            self.run(what, *arguments)
+        while self._inbox and self.alive and not (self.frozen or self.starved):
+            if self.container.waits:
+                self.container._blocked[self] = None
+                return
+            self.step_now(*self._inbox.popleft())
 
     def failed(self, error: Exception) -> None:
         """An exception nobody caught ends the process; none of the product's may."""
@@ -164,7 +179,7 @@ class Process:
         self.alive = False
         self.died_at = self.engine.time
         self._inbox.clear()
-        if self.files is not None:
+        if self.files is not None and self.resident is None:
             self.files.release()
         ports, self.ports = self.ports, {}
         for port in ports:

@@ -10,8 +10,6 @@ from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.partition.machine import Machine
 from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.replica.machine import Commit, ReplicaMachine, Reset, Truncate
-from logeion.actors.storage.open_logs import OpenLogs
-from logeion.actors.storage.rounds import Rounds
 from logeion.actors.storage.shell import LogShell
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
@@ -38,6 +36,7 @@ class LogProcess(ShellProcess):
         self.log: Log | None = None
         self._looked: tuple[int, ...] = ()
         self._judged = False
+        self._shared = on.process_with(pid).shell.shared
         super().__init__(world, on, spec, pid)
 
     @property
@@ -115,12 +114,6 @@ class _Observed(LogShell[Any]):
 
     process: LogProcess
 
-    async def start(self) -> None:
-        rest_s = self.process.world.settings.rest_s
-        if rest_s:
-            self.open_logs, self.rounds = OpenLogs(1), Rounds(self.loop, rest_s)
-        await super().start()
-
     async def stop(self) -> None:
         await super().stop()
         # The process ends within this step, which may have moved the watermark.
@@ -152,7 +145,7 @@ class PartitionProcess(LogProcess):
 
     def make_shell(self) -> Shell:
         self.bodies: dict[Any, tuple[bytes, int]] = {}
-        shell = _Leader(self.spec, SimSystem(self))
+        shell = _Leader(self.spec, SimSystem(self), self._shared)
         shell.process = self
         return shell
 
@@ -213,7 +206,7 @@ class ReplicaProcess(LogProcess):
 
     def make_shell(self) -> Shell:
         self.late_s = self.world.settings.late_s
-        shell = _Follower(self.spec, SimSystem(self))
+        shell = _Follower(self.spec, SimSystem(self), self._shared)
         shell.process = self
         return shell
 

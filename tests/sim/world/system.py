@@ -6,6 +6,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -42,7 +43,7 @@ class SimSystem(System):
         self.files = process.files
         self.chance = process.engine.random
         # Syncs by a thread take their time while the process goes on: more can happen meanwhile.
-        self.waits_for_disk = self.chance.random() < 0.2
+        self.waits_for_disk = self.chance.random() < 0.5
 
     def secret(self) -> bytes:
         return b""
@@ -73,7 +74,7 @@ class SimSystem(System):
         raise Exited(status)
 
     def threads(self, most: int, name: str) -> Executor:
-        return SimThreads(self.process)
+        return SimThreads(self.process, most)
 
     def object_store(self) -> ObjectStore:
         return SimStore(self.process.world.bucket, self.process)  # type: ignore[attr-defined]
@@ -158,7 +159,7 @@ class SimSystem(System):
             elif not port.open or process.now > until:
                 port.close()
                 opened.set_exception(LaneClosed("no Hello"))
-            elif port.other.frozen or (port.other.waits and port.other.on.hang_s):
+            elif port.other.frozen or (port.other.container.waits and port.other.on.hang_s):
                 port.on_message = lambda *message: early.append(message)
                 process.later(LOOK_AGAIN_S, greeted, port, until)
             else:
@@ -175,48 +176,57 @@ class SimSystem(System):
 
 
 class SimThreads(Executor):
-    """One thread of a process: what it is given takes as long as a sync, and the process goes on meanwhile."""
+    """Up to ``most`` threads of a process. A call takes as long as a sync, and the process goes on meanwhile.
 
-    def __init__(self, process: AsyncProcess) -> None:
+    The call runs in one step, at the end of that time or earlier. So a sync may miss what is written while it lasts.
+    """
+
+    def __init__(self, process: AsyncProcess, most: int) -> None:
         self._process = process
+        self._most = most
         self._waiting: deque[tuple[Future[Any], Callable[[], Any]]] = deque()
-        self._busy = False
+        # What is left to do for each call that has a thread.
+        self._running: dict[Future[Any], Callable[[], None]] = {}
 
     def submit(self, work: Callable[..., Any], /, *arguments: Any, **named: Any) -> Future[Any]:
         future: Future[Any] = Future()
-        self._waiting.append((future, lambda: work(*arguments, **named)))
+        self._waiting.append((future, partial(work, *arguments, **named)))
         self._next()
         return future
 
     def _next(self) -> None:
-        if self._waiting and not self._busy:
-            self._busy = True
-            self._process.later(self._process.world.disk_time(self._process), self._done)
+        process, chance = self._process, self._process.engine.random
+        while self._waiting and len(self._running) < self._most:
+            future, work = self._waiting.popleft()
+            if future.set_running_or_notify_cancel():
+                self._running[future] = partial(self._work, future, work)
+                seconds = process.world.disk_time(process)
+                if chance.random() < 0.5 and not process.on.hang_s:
+                    process.later(seconds * chance.random() ** 2, self._advance, future)
+                process.later(seconds, self._finish, future)
 
-    def _done(self) -> None:
-        self._busy = False
-        if self._waiting:
-            self._work()
+    def _advance(self, future: Future[Any]) -> None:
+        if future in self._running:
+            self._running.pop(future)()
+
+    def _finish(self, future: Future[Any]) -> None:
+        while future in self._running:
+            self._advance(future)
         self._next()
 
-    def _work(self) -> None:
-        future, work = self._waiting.popleft()
-        if not future.set_running_or_notify_cancel():
-            return
-        process = self._process
-        process.in_thread = True
+    def _work(self, future: Future[Any], work: Callable[[], Any]) -> None:
+        engine = self._process.engine
+        engine.in_thread = True
         try:
-            result = work()
+            self._running[future] = partial(future.set_result, work())
         except Exception as error:  # whatever it is: the loop hears of it
-            future.set_exception(error)
-        else:
-            future.set_result(result)
+            self._running[future] = partial(future.set_exception, error)
         finally:
-            process.in_thread = False
+            engine.in_thread = False
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """What is under way comes to its end; with ``wait`` it does so now."""
         if cancel_futures:
             self._waiting.clear()
-        while wait and self._waiting:
-            self._work()
+        while wait and self._running:
+            self._finish(next(iter(self._running)))

@@ -101,7 +101,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     def _turn(self) -> None:
         self._turning = False
         while self._ready and self.process.alive:
-            if self.process.waits:
+            if self.process.container.waits:
                 # For the disk, that is: the rest of the turn comes when it is done.
                 self._turning = True
                 self.process.soon(self._turn)
@@ -174,14 +174,13 @@ class AsyncProcess(Process):
         self.listener: SimListener | None = None
         # For how long a lane that was closed here still hands on what had come.
         self.late_s = 0.0
-        self.in_thread = False
         if self.files is not None:
             self.files.on_sync = self._synced
 
     def _synced(self) -> None:
         """The loop waits for the disk, unless a thread does."""
-        if not self.in_thread:
-            self.wait(self.world.disk_time(self))
+        if not self.engine.in_thread:
+            self.container.wait(self.world.disk_time(self))
 
     def hears(self, lane: SimLane, request: int, message: Any, payload: bytes) -> None:
         """A lane has brought this, which the process has not seen yet."""
@@ -189,12 +188,12 @@ class AsyncProcess(Process):
     def says(self, lane: SimLane, request: int, message: Any) -> None:
         """The process is about to say this; ``request`` 0: it is no answer."""
 
-    def run(self, what: Callable[..., None], *arguments: Any) -> None:
+    def step_now(self, what: Callable[..., None], arguments: tuple[Any, ...]) -> None:
         """One step, in which this process's loop is the running one."""
         before = asyncio._get_running_loop()
         asyncio._set_running_loop(self.loop)
         try:
-            super().run(what, *arguments)
+            Process.step_now(self, what, arguments)
         except Exited as exited:
             if self.alive:
                 self.die(exited.status)

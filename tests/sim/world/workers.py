@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from logeion.actors.lanes.scopes import Scope
 from logeion.actors.runtime.resident import KILLED
+from logeion.actors.storage.open_logs import OpenLogs
+from logeion.actors.storage.rounds import Rounds
 from logeion.actors.tree.worker import WorkerShell
+from tests.sim.world.disk import Killed
 from tests.sim.world.shells import ShellProcess
 from tests.sim.world.system import SimSystem
 
@@ -15,7 +20,7 @@ if TYPE_CHECKING:
     from tests.sim.world.process import Process
 
 
-class SimResident:
+class SimResident(Scope):
     """What the worker has of an actor in it."""
 
     serves = True
@@ -26,22 +31,41 @@ class SimResident:
         self.worker = worker
         self.process: Any = worker.world.make_actor(worker.on, spec, worker.hello.pid)
         self.process.resident = self
+        self.process.container = worker
         self.process.starved = worker.starved
         self.loop = self.process.loop
+        self.loop.scope, self.loop.enter = self, self.enter
         worker.shell.share_metadata(self.process.shell.system)
         worker.on.processes[spec.actor] = self.process
+
+    def enter(self, callback: Callable[..., object], *arguments: Any) -> None:
+        """Call the actor within a step of the worker. A frozen actor is called later, as a paused one is."""
+        process = self.process
+        if process.frozen or process.starved:
+            process.run(callback, *arguments)
+        elif process.alive:
+            process.step_now(callback, arguments)
+            if not self.worker.alive:
+                raise Killed
+
+    call0 = enter
 
     def stop(self) -> None:
         self.process.run(self.process.terminate)
 
     def crash(self) -> None:
-        self.process.die(KILLED)
+        self.process.kill()
 
     def ended(self, status: int) -> None:
-        """The actor has ended by itself, or was killed; the worker hears of it."""
+        """The actor has ended by itself, or was killed. Its files stay open while a shared sync uses them."""
         worker = self.worker
-        if worker.alive:
+
+        def gone() -> None:
+            self.process.files.release()
             worker.run(worker.shell.ended, self, status)
+
+        if worker.alive:
+            worker.step_now(self.process.shell.abandon, (gone,))
 
 
 class _Worker(WorkerShell):
@@ -50,6 +74,10 @@ class _Worker(WorkerShell):
     def make_resident(self, spec: ActorSpec) -> Any:
         return SimResident(self.process, spec)
 
+    def _is_busy(self) -> bool:
+        """Each simulated actor has a loop of its own."""
+        return super()._is_busy() or any(process.alive and process.loop._ready for process in self.process.inside)
+
 
 class WorkerProcess(ShellProcess):
     """It takes its actors along: when it dies, and when it is stopped."""
@@ -57,6 +85,8 @@ class WorkerProcess(ShellProcess):
     def make_shell(self) -> Shell:
         shell = _Worker(self.spec, SimSystem(self), self.tell_supervisor)
         shell.process = self
+        if rest_s := self.world.settings.rest_s:
+            shell._open_logs, shell._rounds = OpenLogs(1), Rounds(self.loop, rest_s)
         return shell
 
     @property
@@ -88,5 +118,6 @@ class WorkerProcess(ShellProcess):
         inside = self.inside if self.alive else []
         super().die(status, power=power)
         for process in inside:
+            process.files.release()
             if process.alive:
                 process.die(KILLED, power=power)

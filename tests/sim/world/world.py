@@ -348,7 +348,7 @@ class World:
     def disk_time(self, process: Process) -> float:
         """How long a sync of this process takes."""
         assert process.on is not None
-        hang_s = process.on.disk.hangs_until - max(self.engine.time, process.waits_until)
+        hang_s = process.on.disk.hangs_until - max(self.engine.time, process.container.waits_until)
         return max(hang_s, 0.0) + self.engine.random.uniform(0.0002, self.settings.slow_disk)
 
     def topic_id_in(self, host: Host, path: str) -> str | None:
