@@ -29,6 +29,7 @@ from tests.actors.gateway.gateway_world import RECORDS, partition
 from tests.actors.lanes.lane_table_world import until
 from tests.harness import waiting_clock
 from tests.harness.fetch_fakes import Request
+from tests.harness.worker_parts import syncs_of
 
 TOPIC, NAME, EPOCH = "c" * 32, "tail", 3
 HOUR_MS = 3_600_000
@@ -167,7 +168,8 @@ class Node:
         )
         log = Log.open(self.folder / f"{NAME}-{index}", self.log_config, now_ms=0, topic_id=TOPIC)
         path = socket_path(self.run_dir, leader_socket(TOPIC, index))
-        return LeaderService(Named(self.config, self.worker, hello), log=log, hello=hello, path=path, fatal=_raise)
+        system = Named(self.config, self.worker, hello)
+        return LeaderService(system, log=log, hello=hello, path=path, fatal=_raise, syncs=syncs_of(system))
 
     def written(self, index: int = 0) -> bytes:
         """The bytes of this partition's log."""

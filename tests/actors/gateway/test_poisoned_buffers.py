@@ -30,6 +30,7 @@ from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.records import Record, batch_records, build_batch
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS
 from tests.harness.async_polling import until
+from tests.harness.worker_parts import syncs_of
 
 PRODUCE, VERSION = 0, 9
 # Below a frame's scratch, around what is pooled, and far above it.
@@ -88,6 +89,7 @@ class Node:
             hello=hello,
             path=socket_path(data_dir, f"partition-{ORDERS}-0"),
             fatal=lambda error: pytest.fail(str(error)),
+            syncs=syncs_of(self.gateway.cluster.system),
         )
         self.dialler = Dialler(self.gateway, data_dir)
         self.dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))

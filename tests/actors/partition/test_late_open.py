@@ -26,6 +26,7 @@ from logeion.log.formats import names
 from logeion.log.formats.checkpoints import State
 from tests.actors.partition.test_leader import batch
 from tests.harness.async_polling import until
+from tests.harness.worker_parts import shared_of
 
 TOPIC = "a" * 32
 
@@ -98,7 +99,7 @@ class World:
         introduce(spec.hello())
         system = OwnSystem(self.loop, Config())
         system.statuses = []
-        leader = Leader(spec, system, openings=self.openings)
+        leader = Leader(spec, system, shared_of(system), self.openings)
         await leader.start()
         return leader
 

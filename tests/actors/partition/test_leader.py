@@ -25,6 +25,7 @@ from logeion.log.disk.files import Files
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 from logeion.wire.records import Record, build_batch
+from tests.harness.worker_parts import syncs_of
 
 TOPIC = "a" * 32
 
@@ -46,7 +47,10 @@ async def serving(
     ended: list[StorageError] = []
     named = {name.replace("_", "."): value for name, value in configs.items()}
     log = Log.open(tmp_path / "t-0", LogConfig.from_topic(named), now_ms=0, topic_id=TOPIC)
-    leader = LeaderService(System(loop), log=log, hello=hello, path=tmp_path / "p.sock", fatal=ended.append)
+    system = System(loop)
+    leader = LeaderService(
+        system, log=log, hello=hello, path=tmp_path / "p.sock", fatal=ended.append, syncs=syncs_of(system)
+    )
     lane = await dial(loop, tmp_path / "p.sock")
     try:
         yield leader, lane, ended

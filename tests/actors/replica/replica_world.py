@@ -20,6 +20,7 @@ from logeion.wire.batch import iter_headers
 from logeion.wire.errors import StorageError
 from logeion.wire.records import Record, build_batch
 from tests.harness import waiting_clock
+from tests.harness.worker_parts import syncs_of
 
 TOPIC = "b" * 32
 
@@ -135,6 +136,7 @@ class World:
             slice=self.slice(node),
             lag_time_max_s=self.settings.lag_time_max_ms / 1000,
             propose=self._propose,
+            syncs=syncs_of(self.system),
         )
         introduce(Hello(actor="gateway/1", kind="gateway", node=node, pid=0))
         self.lane = await dial(self.loop, self.path(node), on_message=lambda *_: None)
@@ -162,6 +164,7 @@ class World:
             slice=self.slice(node),
             settings=self.settings,
             dial=dialled,
+            syncs=syncs_of(self.system),
             fatal=self.ended.append,
         )
         return self.followers[node]

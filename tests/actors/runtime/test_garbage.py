@@ -4,6 +4,7 @@ import asyncio
 import gc
 import re
 import weakref
+from functools import partial
 from unittest.mock import Mock
 
 import msgspec
@@ -19,9 +20,11 @@ from logeion.actors.runtime.garbage import BLOCKS_MIN, GarbageCollector
 from logeion.actors.runtime.resident import Resident
 from logeion.actors.runtime.shell import shell_class
 from logeion.actors.runtime.specs import FollowerSpec
+from logeion.actors.runtime.system import System
 from logeion.actors.storage.shell import LogShell
 from tests.actors.partition.test_leader import TOPIC, append, batch
 from tests.actors.runtime.test_resident import House
+from tests.harness.worker_parts import shared_of
 
 
 class Cycle:
@@ -93,11 +96,11 @@ def test_young_objects_do_not_pile_up_while_old_ones_are_freed(monkeypatch):
     assert loop.call_later.call_args.args == (garbage.COUNT_S, count)
 
 
-def follower(spec, system):
+def follower(spec, system, shared):
     """A follower without a leader, from the spec of a leader."""
     fields = {name: getattr(spec, name) for name in FollowerSpec.__struct_fields__}
     slice = msgspec.structs.replace(spec.slice, leader=-1, replicas=[1, 2])
-    return ReplicaShell(FollowerSpec(**fields | {"kind": "replica", "slice": slice}), system)
+    return ReplicaShell(FollowerSpec(**fields | {"kind": "replica", "slice": slice}), system, shared)
 
 
 @pytest.mark.parametrize("end", [Resident.crash, Resident.stop])
@@ -109,12 +112,14 @@ def test_an_ended_leader_and_follower_are_freed_without_the_collector(tmp_path, 
 
     async def run():
         house = House(tmp_path)
-        leaders = [house.start(str(at), PartitionShell, topic_id=TOPIC, partition=at, epoch=1) for at in (0, 1)]
+        shared = shared_of(System(house.loop))
+        lead, follow = partial(PartitionShell, shared=shared), partial(follower, shared=shared)
+        leaders = [house.start(str(at), lead, topic_id=TOPIC, partition=at, epoch=1) for at in (0, 1)]
         await house.until(lambda: all(leader.serves for leader in leaders))
         lanes = [await dial(house.loop, socket_path(tmp_path / "run", leader_socket(TOPIC, at))) for at in (0, 1)]
         for lane in lanes:
             await lane.request(append(), [batch(b"first")], timeout_s=20)
-        ending = [leaders.pop(0), house.start("2", follower, topic_id=TOPIC, partition=2)]
+        ending = [leaders.pop(0), house.start("2", follow, topic_id=TOPIC, partition=2)]
         await house.until(lambda: ending[1].serves)
         # Compiled classes have no weak references. Any part of a leader or follower would keep the log's store.
         parts = [weakref.ref(part) for actor in ending for part in (actor, actor.shell.serving.log.store)]

@@ -31,7 +31,7 @@ from logeion.actors.runtime.shell import Shell
 from logeion.actors.runtime.system import System
 from logeion.actors.runtime.thespian_traps import formatter
 from logeion.actors.storage.shared_syncs import SharedSyncs
-from logeion.actors.storage.shell import LogShell, Shared
+from logeion.actors.storage.shell import LogShell
 from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.formats.names import RECOVERY_POINT
 from logeion.log.log import Log
@@ -39,6 +39,7 @@ from logeion.log.restart.opening import topic_id_in
 from logeion.wire.errors import StorageError
 from tests.actors.specs import leader_spec
 from tests.harness import async_polling
+from tests.harness.worker_parts import shared_of
 from tests.log.world import append, open_log
 
 
@@ -350,7 +351,7 @@ async def test_the_check_of_a_large_log_does_not_hold_up_the_neighbours(house: H
             await self.serve(lambda log: found.append(log.end_offset))
             self.system.exit(0)
 
-    shell = partial(Checking, shared=Shared(SharedSyncs(System(house.loop))))
+    shell = partial(Checking, shared=shared_of(System(house.loop)))
     house.start("orders-0", shell, topic_id=topic_id_in(log.store.files, str(folder)))
     await house.until(lambda: house.ended)
     assert found == [1]

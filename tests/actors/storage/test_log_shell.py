@@ -13,11 +13,11 @@ from msgspec.structs import replace
 from logeion.actors.messages import Configure
 from logeion.actors.runtime.system import System
 from logeion.actors.storage.commits import Commits
-from logeion.actors.storage.shared_syncs import SharedSyncs
-from logeion.actors.storage.shell import LogShell, Shared
+from logeion.actors.storage.shell import LogShell
 from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.disk.files import Files
 from tests.actors.specs import leader_spec
+from tests.harness.worker_parts import shared_of
 from tests.log.world import append, open_log
 
 
@@ -34,7 +34,8 @@ class Serving:
 @pytest.mark.anyio
 async def test_a_configuration_that_is_known_wakes_no_log(tmp_path: Path) -> None:
     known, other = {"retention.ms": "1000"}, {"retention.ms": "2000"}
-    shell = LogShell[Any](replace(leader_spec(tmp_path), configs=known), System(asyncio.get_running_loop()))
+    system = System(asyncio.get_running_loop())
+    shell = LogShell[Any](replace(leader_spec(tmp_path), configs=known), system, shared_of(system))
     shell.serving = Serving()
     for configs in (known, other, other, known):
         shell.dispatch(None, 0, Configure(configs=configs))
@@ -59,7 +60,7 @@ async def test_the_last_sync_of_a_log_does_not_hold_up_the_neighbours(tmp_path: 
 
     loop = asyncio.get_running_loop()
     system = System(loop)
-    shell = LogShell[Any](leader_spec(tmp_path), system, Shared(SharedSyncs(system)))
+    shell = LogShell[Any](leader_spec(tmp_path), system, shared_of(system))
     shell.serving = Closing()
     shell.serving.log.become_leader(0)
     append(shell.serving.log, b"v")
