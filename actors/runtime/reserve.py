@@ -2,7 +2,7 @@
 
 A start, a deletion and a decision of the Controller each write a few blocks. If the disk has none, the writer cuts a
 piece off this file. The pieces are small, because the program that has filled the disk takes what is left of each.
-A start after a crash also copies the journals into the segments, so the file has a part for each worker's journal.
+A start after a crash also copies the journals into the segments, so the file has a part for each worker's journals.
 The file begins with its full size without these parts. The rest is allocated, or else random, so that no file system
 compresses it.
 """
@@ -48,11 +48,11 @@ def headroom(setting: int, disk_bytes: int) -> int:
 
 
 def for_journal(config: Config, disk_bytes: int) -> int:
-    """The size of a worker's journal at most. All journals together get up to three quarters of the largest file."""
+    """The most that a worker's two journals hold together. All workers get up to three quarters of the largest file."""
     if not config.storage.reserve_bytes:
-        return journal.FULL_BYTES
+        return 2 * journal.FULL_BYTES
     share = headroom(config.storage.reserve_bytes, disk_bytes) * 3 // 8 // config.workers(*_allowance())
-    return min(share, journal.FULL_BYTES) // journal.STEP_BYTES * journal.STEP_BYTES
+    return min(share, 2 * journal.FULL_BYTES) // journal.STEP_BYTES * journal.STEP_BYTES
 
 
 @contextlib.contextmanager

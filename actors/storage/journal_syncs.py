@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import hashlib
 import logging
+import math
 from abc import abstractmethod
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from logeion.log.disk.journal import MARK_BYTES, Entry, Journal, size_for
@@ -18,6 +20,7 @@ from logeion.log.disk.store import failed
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 
+from ..lanes.alarm import Alarm
 from ..runtime import reserve
 from ..runtime.system import System
 from .sync_pace import LATE_S, SyncPace
@@ -34,6 +37,12 @@ LOOP_BYTES: Final = 262_144
 LOOP_WAITS: Final = 4
 # So many logs wait for no further one: their producers can go on while the others append.
 ENOUGH_LOGS: Final = 16
+# The renewals are spread over this share of a journal's size, or of its age. The rest is left for a slow disk.
+RENEWALS_BY = 0.5
+# So many logs are renewed together, so that they share a commit of the file system. A smaller rest comes along.
+RENEWED_TOGETHER = 32
+# A timer may go off so much too early.
+EARLY_S: Final = 0.001
 
 
 class Member:
@@ -55,6 +64,14 @@ class Member:
     def journal_ended(self) -> None:
         """The journal takes no further entries: sync the segment, so that the link can go."""
 
+    @abstractmethod
+    def renew(self) -> None:
+        """Link to the next journal and sync the segment, while entries go on. Then the previous link can go."""
+
+    @abstractmethod
+    def switch(self) -> bool:
+        """Write further entries to the next journal. Returns False if the log is not ready for that."""
+
 
 class JournalSyncs:
     """Keeps the journal of one process, and begins a new one when it is full or old."""
@@ -63,9 +80,19 @@ class JournalSyncs:
         self._system = system
         self._pace = pace
         self._journal: Journal | None = None
-        # A directory that has a link, for the messages of errors.
-        self._directory = ""
-        self._members: dict[Member, None] = {}
+        self._next: Journal | None = None
+        # When the journal began to take entries, and at which size it is full.
+        self._since = 0.0
+        self._full_bytes = 0
+        # A directory that has a link, for the messages of errors, and the data directory.
+        self._directory = self._data_dir = ""
+        self._members: dict[Member, Log] = {}
+        # The members that have entries since their segment's last sync began.
+        self.written: set[Member] = set()
+        # The members that are still to be renewed during this journal, and the journal's size when the next are due.
+        self._to_renew: dict[Member, None] = {}
+        self._due_bytes = 0
+        self._alarm = Alarm(system.loop, self._keep_pace)
         self._waiting: list[Member] = []
         self._planned = False
         self._thread: Executor | None = None
@@ -82,22 +109,46 @@ class JournalSyncs:
             if self._journal is None or self._journal.closed:
                 if self._under_way is not None or system.loop.time() < self._paused_until:
                     return False
-                free, disk_bytes = system.files.space(directory)
-                if not (size := size_for(free, reserve.for_journal(system.config, disk_bytes))):
+                self._data_dir = of.store.parent
+                if not (size := self._size()):
                     return False
-                mark = hashlib.blake2b(system.new_id().encode(), digest_size=MARK_BYTES).digest()
-                self._journal = Journal(system.files, mark, size)
-                system.loop.call_at(system.loop.time() + MAX_AGE_S, self._expire, self._journal)
+                self._journal, self._next = self._new_journal(), None
+                self._since, self._full_bytes = system.loop.time(), size
             of.links.join(self._journal, of.active.base)
-        except (OSError, StorageError) as error:
+        except StorageError as error:
             of.store.warn(f"{directory} is synced without the journal: {error}")
             return False
-        self._members[member], self._directory = None, directory
+        self._members[member], self._directory = of, directory
+        self._to_renew[member] = None
+        self._plan_pace()
         return True
+
+    def link_next(self, of: Log) -> None:
+        """Link this log to the next journal, ahead of a sync of its segment."""
+        if self._next is None or self._next.closed:
+            self._next = self._new_journal()
+        try:
+            of.links.link_next(self._next)
+        except StorageError as error:
+            of.store.warn(f"{of.store.directory} leaves the journal: {error}")
+
+    def _new_journal(self) -> Journal:
+        mark = hashlib.blake2b(self._system.new_id().encode(), digest_size=MARK_BYTES).digest()
+        return Journal(self._system.files, mark)
+
+    def _size(self) -> int:
+        """The full size of a journal that begins now; 0 if there is no room for one."""
+        try:
+            free, disk_bytes = self._system.files.space(self._data_dir)
+        except OSError:
+            return 0
+        return size_for(free, reserve.for_journal(self._system.config, disk_bytes))
 
     def leave(self, member: Member) -> None:
         """The actor of this log ends."""
         self._members.pop(member, None)
+        self._to_renew.pop(member, None)
+        self.written.discard(member)
 
     def is_quick(self) -> bool:
         """Whether the disk is quick, and no sync is under way."""
@@ -128,13 +179,14 @@ class JournalSyncs:
         self._planned = False
         journal, size = self._journal, 0
         taken: list[tuple[Member, Entry]] = []
-        # The logs that find the journal full sync their segments after this turn.
+        # The logs that find the journal full wait for the next one.
         waiting, self._waiting = self._waiting, []
         for member in waiting:
-            if journal is None or size >= journal.room:
+            if journal is None or journal.end + size >= self._full_bytes:
                 self._waiting.append(member)
             elif (entry := member.take_entry()) is not None:
                 taken.append((member, entry))
+                self.written.add(member)
                 size += len(entry.data)
         if journal is None or not taken:
             return
@@ -162,8 +214,8 @@ class JournalSyncs:
         answers = [member.entry_synced(entry, error) for member, entry in taken]
         if error is not None:
             self._give_up(error)
-        elif journal.room <= 0 and journal is self._journal:
-            self._end_journal()
+        elif journal.end >= self._due_bytes:
+            self._keep_pace()
         if self._waiting and not self._planned:
             self._plan(LOOP_WAITS)
         for answer in answers:
@@ -174,14 +226,62 @@ class JournalSyncs:
         self._paused_until = self._system.loop.time() + PAUSE_S
         self._end_journal()
 
-    def _expire(self, journal: Journal) -> None:
-        if journal is self._journal:
-            self._end_journal()
-
     def _end_journal(self) -> None:
-        members, self._members, self._journal = self._members, {}, None
+        """All logs sync their segments now, and their producers wait for that."""
+        members, self._members = self._members, {}
+        self._journal = self._next = None
         self._waiting.clear()
+        self._to_renew.clear()
+        self.written.clear()
         for member in members:
+            member.journal_ended()
+
+    # From one journal to the next
+
+    def _keep_pace(self) -> None:
+        """Renew the logs that are due, or go on to the next journal."""
+        if self._has_reached(1.0):
+            self._switch()
+        while self._to_renew and self._has_reached(self._due_share()):
+            for member in list(islice(self._to_renew, self._group_size())):
+                del self._to_renew[member]
+                member.renew()
+        if self._journal is not None:
+            self._plan_pace()
+
+    def _plan_pace(self) -> None:
+        share = self._due_share()
+        self._due_bytes = math.ceil(share * self._full_bytes)
+        self._alarm.set(self._since + share * MAX_AGE_S)
+
+    def _group_size(self) -> int:
+        return len(self._to_renew) if len(self._to_renew) < 2 * RENEWED_TOGETHER else RENEWED_TOGETHER
+
+    def _due_share(self) -> float:
+        """At which share of the journal's size or age the next renewals are due, or else its end."""
+        if not self._to_renew:
+            return 1.0
+        return RENEWALS_BY * (1 - (len(self._to_renew) - self._group_size()) / len(self._members))
+
+    def _has_reached(self, share: float) -> bool:
+        journal, now = self._journal, self._system.loop.time()
+        return journal is not None and (
+            journal.end >= share * self._full_bytes or now + EARLY_S >= self._since + share * MAX_AGE_S
+        )
+
+    def _switch(self) -> None:
+        """Go on with the next journal, unless a third one would then have records that no segment has."""
+        size = self._size()
+        if self._next is None or not size or any(of.links.needs_previous for of in self._members.values()):
+            self._end_journal()
+            return
+        self._journal, self._next = self._next, None
+        self._since, self._full_bytes = self._system.loop.time(), size
+        left_behind = [member for member in self._members if not member.switch()]
+        for member in left_behind:
+            del self._members[member]
+        self._to_renew = dict.fromkeys(self._members)
+        for member in left_behind:
             member.journal_ended()
 
     # Large turns, and a slow disk

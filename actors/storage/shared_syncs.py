@@ -32,6 +32,9 @@ DIRTY_EACH = 256 * 1024
 # Up to DIRTY_MOST bytes are written anyway, once in CLEAN_AGAIN_S: the following syncs then find fewer dirty pages.
 DIRTY_MOST = 32 * 1024 * 1024
 CLEAN_AGAIN_S = 1.0
+# syncfs also writes several files of each log that has entries in the journal. So many such logs may be written along,
+# or as many as wait.
+WRITTEN_ALONG = 16
 
 
 class Waiting(Protocol):
@@ -92,10 +95,15 @@ class SharedSyncs:
         self.journal: JournalSyncs = JournalSyncs(system, self._pace)
         # For the logs that this process opens.
         self.journals: Journals = Journals()
+        # The logs that use this object.
+        self.logs: set[Waiting] = set()
         self._threads: Executor | None = None
         self._urgent: SyncOrder[Job] = SyncOrder(TURNS, LATE_S)
         # Syncs for which no producer waits may have gigabytes to write: they hold up each other, but no urgent sync.
         self._unhurried: SyncOrder[Job] = SyncOrder(1, LATE_S)
+        # The syncs that let a journal go. They must end in time, so they do not wait for the unhurried ones.
+        self._renewals: SyncOrder[Job] = SyncOrder(TURNS, LATE_S)
+        self._orders = (self._urgent, self._renewals, self._unhurried)
         self._futures: dict[Turn[Job], list[Future[None]]] = {}
         # The jobs that threads have finished and the loop has not collected yet.
         self._done: deque[Job] = deque()
@@ -120,13 +128,22 @@ class SharedSyncs:
         else:
             self._begin()
 
+    def add_renewal(self, job: Job) -> None:
+        """Sync this log with the others that the journal renews now."""
+        self._renewals.waiting.append(job)
+        self._plan()
+
+    def call_soon(self, callback: Callable[[], object]) -> None:
+        """Call this in the next turn of the process's loop, also if the caller's actor ends before."""
+        self._system.loop.call_soon(callback)
+
     def wait(self) -> None:
         """Hold up the loop until no sync is under way, and take note of the results."""
         self.journal.wait()
         threads, self._threads = self._threads, None
         if threads is not None:
             threads.shutdown(wait=True)
-        for turns in (self._urgent, self._unhurried):
+        for turns in self._orders:
             for turn in list(turns.under_way):
                 self._ended(turns, turn)
 
@@ -143,11 +160,12 @@ class SharedSyncs:
         self._begin()
 
     def _begin(self) -> None:
-        for turns in (self._urgent, self._unhurried):
+        for turns in self._orders:
             turn = turns.next(self._system.loop.time())
             if turn is not None:
                 self._start(turns, turn)
         self._alarm.set(self._urgent.deadline)
+        self._alarm.set(self._renewals.deadline)
 
     def _start(self, turns: SyncOrder[Job], turn: Turn[Job]) -> None:
         jobs: list[Job] = []
@@ -156,14 +174,17 @@ class SharedSyncs:
                 jobs.append(job)
         if not jobs:
             turns.under_way.remove(turn)
+            if turns.waiting:
+                self._plan()
             return
         turn.left.extend(jobs)
         if self._threads is None:
-            self._threads = self._system.threads(TURNS * SIDE_BY_SIDE + 1, "sync")
+            self._threads = self._system.threads(2 * TURNS * SIDE_BY_SIDE + 1, "sync")
         submit = self._threads.submit
         handles = [job.handle for job in jobs if job.handle is not None]
-        alone = turns is self._urgent and len(turns.under_way) == 1
+        alone = turns is not self._unhurried and len(turns.under_way) == 1
         if alone and self._can_sync_all(jobs, handles[0].directory) and self._is_worth_it(len(jobs)):
+            self.journal.written.clear()
             futures = [submit(self._sync_all, turn, handles[0].directory)]
         elif len(jobs) == 1 or turns is self._unhurried:
             futures = [submit(self._sync_each, turn)]
@@ -184,6 +205,8 @@ class SharedSyncs:
         return self._reliable[device]
 
     def _is_worth_it(self, logs: int) -> bool:
+        if len(self.journal.written) > max(logs, WRITTEN_ALONG):
+            return False
         dirty = self._files.dirty_bytes()
         if dirty <= logs * DIRTY_EACH:
             return True

@@ -1,6 +1,6 @@
 """Which of the logs that wait for a sync are synced next. Pure: the caller brings the time, and threads do the work.
 
-All waiting logs are taken together, in one *turn*, and a log that comes meanwhile waits for the next one. A turn that
+The waiting logs are taken together, in one *turn*, and a log that comes meanwhile waits for the next one. A turn that
 takes too long may hang on one log for good. Then another thread takes over the logs that the first has not begun.
 """
 
@@ -10,6 +10,9 @@ from collections import deque
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
+
+# A turn takes at most so many of the waiting logs, because the event loop prepares them all at once.
+TURN_LOGS = 256
 
 
 class Turn(Generic[T]):
@@ -61,10 +64,10 @@ class SyncOrder(Generic[T]):
             for late in self.under_way:
                 while (waiter := late.take()) is not None:
                     together.append(waiter)
-        together += self.waiting
+        together += self.waiting[:TURN_LOGS]
         if not together:
             return None
-        self.waiting = []
+        del self.waiting[:TURN_LOGS]
         turn = Turn(together, now)
         self.under_way.append(turn)
         return turn

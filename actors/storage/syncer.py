@@ -32,7 +32,9 @@ SMALL_BYTES = 32_768
 OVERDUE_S = 10.0
 # A log joins the journal after so many small syncs in a row, without a longer pause. For a log that is seldom written a
 # link does not pay.
-JOIN_AFTER, JOIN_PAUSE_S = 3, 2.0
+JOIN_AFTER, JOIN_PAUSE_S = 3, 30.0
+# Among more than MANY_LOGS a log joins sooner, because their syncs together would use up the disk until then.
+MANY_LOGS, JOIN_SOON_AFTER = 100, 1
 
 
 def _nothing() -> None:
@@ -65,7 +67,8 @@ class LogSyncer(Member):
         self._own = syncs is None
         self._syncs = syncs or SharedSyncs(system)
         self._journal = self._syncs.journal
-        # Only one sync runs at a time. The next one covers all that is written meanwhile.
+        self._syncs.logs.add(self)
+        # Only one sync runs at a time, besides a renewal. The next one covers all that is written meanwhile.
         self._waits: Job | None = None
         # The size of the log when the last sync began.
         self._prepared_size = log.size
@@ -77,11 +80,24 @@ class LogSyncer(Member):
         self._asked = False
         self._may_join = False
         self._small_syncs = 0
+        # When the log last had a small sync, or an entry.
+        self._small_at = 0.0
         self._waits_for_journal = False
         # Whether the journal has ended during the sync that runs.
         self._left_journal = False
         # Whether the log joins the next journal with its next sync, because its last one has ended while in use.
         self._rejoins = False
+        # Whether the sync that runs is that of an entry.
+        self._entry_runs = False
+        # Whether the journal has asked for a renewal, which the next sync of the segment brings.
+        self._renewal_due = False
+        # A sync that is made only for that, and whether it runs. Entries go on beside it, but ``_waits`` is held back:
+        # of two syncs of one open file, only one would hear of an error.
+        self._renewal: Job | None = None
+        self._renewal_runs = False
+        self._renewal_began = 0.0
+        # While a thread owns the log: what has to be done afterwards.
+        self._deferred: list[Callable[[], object]] | None = None
         # These are made once, because most syncs end in them.
         self._tell: Callable[[], object] = self._tell_synced
         self._tell_as_actor: Callable[[], object] = partial(scope_of(self._loop).call0, self._tell)
@@ -89,11 +105,13 @@ class LogSyncer(Member):
     @property
     def runs(self) -> bool:
         """Whether a sync of the log is under way."""
-        return self._runs
+        return self._runs or self._renewal_runs
 
     @property
     def overdue(self) -> bool:
         """Whether producers have to wait for a sync that seems to hang."""
+        if self._renewal_runs and self._waits is not None and self._time() > self._renewal_began + OVERDUE_S:
+            return True
         return self._runs and self._log.config.flush == "ack" and self._time() > self._began + OVERDUE_S
 
     @property
@@ -116,10 +134,12 @@ class LogSyncer(Member):
             pass  # a sync that has not begun covers this, too
         elif self._log.links.fits:
             self._add_entry()
-        elif batches > INLINE_BATCHES or size > self._inline_bytes or not self._syncs.may_sync_in_loop():
+        elif batches > INLINE_BATCHES or size > self._inline_bytes or self._renewal_runs:
             self._add(urgent=True)
-        else:
+        elif self._syncs.may_sync_in_loop():
             self._sync_here()
+        else:
+            self._add(urgent=True)
 
     def background(self) -> None:
         """Sync what no producer waits for: records under flush=interval, closed segments, and what is in a journal."""
@@ -140,7 +160,8 @@ class LogSyncer(Member):
             return
         self._forget()
         self._waits = Job(self, urgent=urgent)
-        self._syncs.add(self._waits)
+        if not self._renewal_runs:
+            self._syncs.add(self._waits)
 
     def _add_entry(self) -> None:
         self._forget()
@@ -153,37 +174,80 @@ class LogSyncer(Member):
             self._waits.dropped = True
             self._waits = None
 
+    def suspend(self) -> None:
+        """Leave the log alone until ``resume``, because a thread owns it. A sync that runs goes on."""
+        self._deferred = []
+
+    def resume(self) -> None:
+        """Catch up with what has happened since ``suspend``. The actor is told in a later turn of the loop."""
+        deferred, self._deferred = self._deferred, None
+        for step in deferred or []:
+            step()
+
+    def _tell_later(self, note: Callable[[], Callable[[], object]]) -> None:
+        self._syncs.call_soon(note())
+
+    def _add_again(self, job: Job) -> None:
+        if job is self._renewal:
+            self._syncs.add_renewal(job)
+        else:
+            self._syncs.call_soon(partial(self._syncs.add, job))
+
     # For the shared syncs
 
     def prepare(self, job: Job) -> bool:
         """See ``shared_syncs.Waiting``."""
+        if self._deferred is not None:
+            self._deferred.append(partial(self._add_again, job))
+            return False
+        if job is self._renewal:
+            return self._prepare_renewal(job)
         if job.urgent and self._may_join and self._log.links.journal is None:
             self._join()
         self._waits, self._prepared_size = None, self._log.size
-        try:
-            job.handle = self._log.sync_handle()
-        except StorageError as error:
-            # The device was not asked to sync, so no data is known to be lost, and the next start can use the log.
-            self._loop.call_soon(self._fatal, error)
-            return False
-        if job.handle is None:
-            if job.urgent:
-                self._loop.call_soon(self._answer())
+        if not self._take_handle(job):
             return False
         self._runs, self._began = True, self._time()
         return True
 
+    def _take_handle(self, job: Job) -> bool:
+        """Returns False if there is nothing to sync, or if the actor has to end."""
+        links = self._log.links
+        if self._renewal_due:
+            self._renewal_due = False
+            links.tidy()
+            if links.journal is not None and self._time() <= self._small_at + JOIN_PAUSE_S:
+                self._journal.link_next(self._log)
+            elif job is self._renewal and self._log.durability.stored_end == self._log.end_offset:
+                return False  # a handle would count as a use, and keep an idle log from resting
+        self._journal.written.discard(self)
+        try:
+            make = self._log.sync_handle
+            job.handle = links.keeping_entries(make) if job is self._renewal else make()
+        except StorageError as error:
+            # The device was not asked to sync, so no data is known to be lost, and the next start can use the log.
+            self._loop.call_soon(self._fatal, error)
+            return False
+        if job.handle is None and job.urgent:
+            self._loop.call_soon(self._answer())
+        return job.handle is not None
+
     def _join(self) -> None:
-        small = self._rejoins or 0 < self._log.size - self._prepared_size <= SMALL_BYTES
-        if self._time() > self._began + JOIN_PAUSE_S:
+        if self._time() > self._small_at + JOIN_PAUSE_S:
             self._small_syncs = 0
-        self._small_syncs = self._small_syncs + 1 if small and self._log.config.flush == "ack" else 0
+        if small := 0 < self._log.size - self._prepared_size <= SMALL_BYTES:
+            self._small_at = self._time()
+        self._small_syncs = self._small_syncs + 1 if (small or self._rejoins) and self._log.config.flush == "ack" else 0
         self._rejoins = False
-        if self._small_syncs > JOIN_AFTER and not self._journal.join(self, self._log):
+        enough = JOIN_SOON_AFTER if len(self._syncs.logs) > MANY_LOGS else JOIN_AFTER
+        if self._small_syncs > enough and not self._journal.join(self, self._log):
             self._small_syncs = 0
 
     def note(self, job: Job) -> Callable[[], object]:
         """See ``shared_syncs.Waiting``."""
+        if self._deferred is not None:
+            self._deferred.append(partial(self._tell_later, partial(self.note, job)))
+            return _nothing
         return self._as_actor(self._settle(job))
 
     def _as_actor(self, answer: Callable[[], object]) -> Callable[[], object]:
@@ -198,18 +262,14 @@ class LogSyncer(Member):
             job.handle.discard()
             if job.error is None:
                 self._note_synced(job.handle)
-        return self._go_on(job.error, urgent=job.urgent)
+        return self._renewed(job.error) if job is self._renewal else self._go_on(job.error, urgent=job.urgent)
 
     def _go_on(self, error: StorageError | None, *, urgent: bool) -> Callable[[], object]:
         """A sync has ended: ask for the next one, if one is due. Returns the callback that tells the actor."""
         again, left_journal = self._again, self._left_journal
-        self._runs = self._again = self._left_journal = False
-        if error is not None:
-            self._log.note_sync_failed(error)
-        if self._drained is not None:
-            return self._drained
-        if error is not None:
-            return partial(self._fatal, error)
+        self._runs = self._entry_runs = self._again = self._left_journal = False
+        if error is not None or self._drained is not None:
+            return self._end(error)
         answer = self._answer() if urgent else _nothing
         self._asked |= again
         if again and self._log.links.fits:
@@ -219,7 +279,18 @@ class LogSyncer(Member):
         elif self._log.config.flush == "os" and self._log.unsynced:
             # A segment was closed during this sync, and no further append may come to ask for the next one.
             self._add(urgent=False)
+        self._plan_renewal()
         return answer
+
+    def _end(self, error: StorageError | None) -> Callable[[], object]:
+        """No sync follows, because this one has failed or the actor ends."""
+        if error is not None:
+            self._log.note_sync_failed(error)
+            self._forget()
+        if self._drained is not None:
+            return _nothing if self.runs else self._drained
+        assert error is not None
+        return partial(self._fatal, error)
 
     def _answer(self) -> Callable[[], object]:
         asked, self._asked = self._asked, False
@@ -229,6 +300,7 @@ class LogSyncer(Member):
         self._done(self._log.synced_end)
 
     def _note_synced(self, handle: SyncHandle) -> None:
+        self._log.links.note_linked()
         try:
             self._log.note_synced(handle)
         except StorageError as error:
@@ -241,27 +313,37 @@ class LogSyncer(Member):
         """See ``journal_syncs.Member``."""
         if not self._waits_for_journal:
             return None
+        if self._deferred is not None:
+            self._deferred.append(partial(self._journal.add, self))
+            return None
         if not self._log.links.fits:
             self._add(urgent=True)
             return None
-        self._waits_for_journal, self._runs, self._began = False, True, self._time()
+        self._waits_for_journal, self._runs, self._entry_runs = False, True, True
+        self._began = self._small_at = self._time()
         self._prepared_size = self._log.size
         return self._log.links.entry()
 
     def entry_synced(self, entry: Entry, error: StorageError | None) -> Callable[[], object]:
         """See ``journal_syncs.Member``."""
+        if self._deferred is not None:
+            self._deferred.append(partial(self._tell_later, partial(self.entry_synced, entry, error)))
+            return _nothing
         if error is None:
             self._log.links.note_synced(entry)
         return self._as_actor(self._go_on(error, urgent=True))
 
     def entry_unwritten(self) -> None:
         """See ``journal_syncs.Member``."""
-        self._runs = False
+        self._runs = self._entry_runs = False
         self._add(urgent=True)
 
     def journal_ended(self) -> None:
         """See ``journal_syncs.Member``."""
-        self._rejoins = self._log.links.journal is not None
+        if self._deferred is not None:
+            self._deferred.append(self.journal_ended)
+            return
+        self._rejoins, self._renewal_due = self._log.links.journal is not None, False
         self._log.links.give_up()
         if self._runs or self._log.failed is not None:
             self._left_journal = True
@@ -269,6 +351,45 @@ class LogSyncer(Member):
         if self._waits_for_journal or self._log.links.spent:
             # As urgent, so that one sync serves all logs of the journal.
             self._add(urgent=True)
+
+    # Renewals
+
+    def renew(self) -> None:
+        """See ``journal_syncs.Member``."""
+        self._renewal_due = True
+        self._plan_renewal()
+
+    def switch(self) -> bool:
+        """See ``journal_syncs.Member``."""
+        return self._deferred is None and self._log.links.switch()
+
+    def _plan_renewal(self) -> None:
+        if self._renewal_due and self._renewal is None:
+            self._renewal = Job(self, urgent=False)
+            self._syncs.add_renewal(self._renewal)
+
+    def _prepare_renewal(self, job: Job) -> bool:
+        """If the renewal cannot begin now, it is planned again when the log's present sync ends."""
+        if self._log.links.journal is None or self._log.failed is not None:
+            self._renewal_due = False
+        if self._renewal_due and self._waits is None and (self._entry_runs or not self._runs):
+            if self._log.links.is_clean:
+                self._renewal_runs, self._renewal_began = self._take_handle(job), self._time()
+            elif not self._runs:
+                # The next acknowledgement depends on this sync, so no entry may pass it.
+                self._add(urgent=True)
+        if not self._renewal_runs:
+            self._renewal = None
+        return self._renewal_runs
+
+    def _renewed(self, error: StorageError | None) -> Callable[[], object]:
+        self._renewal, self._renewal_runs = None, False
+        if error is not None or self._drained is not None:
+            return self._end(error)
+        if self._waits is not None:
+            self._syncs.add(self._waits)
+        self._plan_renewal()
+        return _nothing
 
     # The end
 
@@ -280,7 +401,7 @@ class LogSyncer(Member):
         """
         self._drained = drained
         self._stop()
-        if not self._runs:
+        if not self.runs:
             drained()
 
     def detach(self) -> None:
@@ -294,10 +415,11 @@ class LogSyncer(Member):
         """
         self._drained = _nothing
         self._stop()
-        if self._runs or self._own:
+        if self.runs or self._own:
             self._syncs.wait()
 
     def _stop(self) -> None:
         self._forget()
         self._log.links.leave()
         self._journal.leave(self)
+        self._syncs.logs.discard(self)

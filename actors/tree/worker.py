@@ -41,8 +41,8 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # Threads for the disk, which all actors of the worker share.
 THREADS = 16
-# How many logs of a worker have open files. The others rest until they are used.
-OPEN_LOGS = 500
+# How many logs of a worker have open files. The others rest until they are used, and cannot use the journal.
+OPEN_LOGS = 5000
 # A worker with more actors leaves the last sync of small logs to Node, when the node stops.
 MANY = 100
 # So many actors are stopped in one turn of the loop. The deletion of a topic may stop thousands.

@@ -90,30 +90,29 @@ def places(mark: bytes, data: bytes) -> Iterator[tuple[int, int, int]]:
 
 
 def size_for(free: int, limit: int) -> int:
-    """At which size a new journal is full on a disk with so many free bytes; 0 if the disk has no room for one."""
-    return min(FULL_BYTES, limit, free // SHARE) // STEP_BYTES * STEP_BYTES
+    """At which size a new journal is full on a disk with so many free bytes; 0 if the disk has no room for one.
+
+    ``limit`` is for two journals together: the previous one may still have records that no segment has.
+    """
+    return min(min(FULL_BYTES, limit, free // SHARE) // STEP_BYTES * STEP_BYTES, limit // 2)
 
 
 class Journal:
     """The writer's side of one file. The first ``link`` creates the file, and the last ``left`` closes it."""
 
-    def __init__(self, files: Files, mark: bytes, full_bytes: int) -> None:
+    def __init__(self, files: Files, mark: bytes) -> None:
         self.mark: bytes = mark
         # Whether the last log has left. No log can join then, for no link is sure to stay.
         self.closed: bool = False
+        # The position after the last entry.
+        self.end: int = 0
         self._files = files
-        self._full_bytes = full_bytes
         self._fd = -1
         self._paths: dict[int, str] = {}
         self._links = 0
-        self._end = self._size = 0
+        self._size = 0
         # Whether a sync may be using the descriptor.
         self._syncing = False
-
-    @property
-    def room(self) -> int:
-        """After so many further bytes the logs should go on with another journal."""
-        return self._full_bytes - self._end
 
     def link(self, store: Store, segment: int) -> names.Link:
         """Give this log a link for its segment. The link is durable with the directory's next sync.
@@ -143,12 +142,12 @@ class Journal:
     def write(self, entries: list[Entry]) -> None:
         """Append the entries. ``sync`` and ``synced`` must follow, unless this raises ``OSError``."""
         pieces = [b"".join([encode(self.mark, entry) for entry in entries])]
-        end = self._end + len(pieces[0])
+        end = self.end + len(pieces[0])
         size = max(self._size, end + -end % STEP_BYTES)
         if size > self._size:
             pieces.append(bytes(size - end))
-        self._files.write_all(self._fd, pieces, self._end)
-        self._end, self._size, self._syncing = end, size, True
+        self._files.write_all(self._fd, pieces, self.end)
+        self.end, self._size, self._syncing = end, size, True
 
     def sync(self) -> None:
         """Wait for the device; may run in a thread. Raises ``OSError``: the journal must not be written again then."""

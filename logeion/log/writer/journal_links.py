@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from logeion.wire.errors import StorageError
 
@@ -11,14 +11,16 @@ from ..disk.files import Data
 from ..disk.journal import ENTRY_BYTES, Entry, Journal
 from ..disk.segments import Segments
 from ..disk.store import failed
+from ..disk.sync import SyncHandle
 from ..formats import names
 from ..restart.durability import Durability
 
 
 class JournalLinks:
-    """At most one link gets entries, in ``journal``. The others are *spent*, and stay until their segment is synced.
+    """At most one link gets entries, in ``journal``. The log may also have links to the previous and the next journal.
 
-    ``spent`` has the offset up to which each of them may have entries.
+    When the log leaves the journal, its links are *spent*, and stay until their segment is synced. ``spent`` has the
+    offset up to which each of them may have entries.
     """
 
     def __init__(
@@ -34,6 +36,11 @@ class JournalLinks:
         self._link: names.Link | None = None
         # The offset after the last entry of that link.
         self._end = 0
+        # The link to the previous journal, with the offset after its last entry.
+        self._previous: tuple[names.Link, int] | None = None
+        # The link to the next journal, and whether its name is on the device.
+        self._next: tuple[names.Link, Journal] | None = None
+        self._next_durable = False
         # What was appended since the last sync began: from which offset, and at which position. -1: it is not kept.
         self._appended: list[bytes] = []
         self._offset = -1
@@ -44,7 +51,12 @@ class JournalLinks:
     @property
     def all(self) -> list[names.Link]:
         """The links in the log's directory."""
-        return [*self.spent] if self._link is None else [*self.spent, self._link]
+        links = [*self.spent] if self._link is None else [*self.spent, self._link]
+        if self._previous is not None:
+            links.append(self._previous[0])
+        if self._next is not None:
+            links.append(self._next[0])
+        return links
 
     def join(self, journal: Journal, segment: int) -> None:
         """Use this journal for this segment, after the segment's next sync. Raises ``StorageError``."""
@@ -58,10 +70,24 @@ class JournalLinks:
             self.journal.left(self._link)
             self._link = self.journal = None
             self.begin(-1, 0)
+        self._spend_previous()
+        if self._next is not None:
+            (link, journal), self._next = self._next, None
+            self.spent[link] = 0
+            journal.left(link)
+
+    def _spend_previous(self) -> None:
+        if self._previous is not None:
+            (link, end), self._previous = self._previous, None
+            self.spent[link] = end
 
     def give_up(self) -> None:
         """Write no further entries. The link stays until the segment is synced, or if it cannot be removed."""
         self.leave()
+        self.tidy()
+
+    def tidy(self) -> None:
+        """Remove the links that are no longer needed, as far as that is possible."""
         try:
             self.remove_spent(self._durability.stored_end)
         except StorageError as error:
@@ -72,6 +98,8 @@ class JournalLinks:
 
         A power cut may bring a link back until the directory is synced. Raises ``StorageError``.
         """
+        if self._previous is not None and self._previous[1] <= stored_end:
+            self._spend_previous()
         for link in [link for link, end in self.spent.items() if end <= stored_end]:
             path = self._store.path(link.name)
             try:
@@ -97,6 +125,42 @@ class JournalLinks:
         self.spent.clear()
         self._durability.note_all_stored()
 
+    # From one journal to the next
+
+    def link_next(self, journal: Journal) -> None:
+        """Link to the next journal, just before a sync of the segment. Raises ``StorageError``."""
+        if self._link is not None and self._next is None:
+            self._next, self._next_durable = (journal.link(self._store, self._link.segment), journal), False
+
+    def note_linked(self) -> None:
+        """A sync has succeeded that began after the last ``link_next``."""
+        self._next_durable = True
+
+    @property
+    def needs_previous(self) -> bool:
+        """Whether the previous journal has records that the segment on the device may lack."""
+        previous = self._previous
+        return previous is not None and previous[1] > self._durability.stored_end
+
+    def switch(self) -> bool:
+        """Write further entries to the next journal. Returns False if the log has no durable link to it."""
+        if self._next is None or not self._next_durable:
+            return False
+        assert self._link is not None and self.journal is not None
+        self.journal.left(self._link)
+        self._spend_previous()
+        self._previous, self._end = (self._link, self._end), 0
+        self._link, self.journal = self._next
+        self._next = None
+        return True
+
+    def keeping_entries(self, make: Callable[[], SyncHandle | None]) -> SyncHandle | None:
+        """Make the handle of a sync on which the next entry does not depend: that entry still follows the last."""
+        kept = self._appended, self._offset, self._position, self._size
+        handle = make()
+        self._appended, self._offset, self._position, self._size = kept
+        return handle
+
     # Entries
 
     def begin(self, offset: int, position: int) -> None:
@@ -120,9 +184,13 @@ class JournalLinks:
     @property
     def fits(self) -> bool:
         """Whether one entry would make the whole log durable."""
+        return 0 <= self._offset <= self._durability.synced_end and 0 < self._size <= ENTRY_BYTES and self.is_clean
+
+    @property
+    def is_clean(self) -> bool:
+        """Whether the log is in a journal, and nothing but appends to its active segment waits for a sync."""
         durability = self._durability
-        follows = self._link is not None and self._offset == durability.synced_end and 0 < self._size <= ENTRY_BYTES
-        if not follows or self._store.names_dirty or self._segments.unsynced:
+        if self._link is None or self._store.names_dirty or self._segments.unsynced:
             return False
         return durability.doubt is None and durability.failed is None
 

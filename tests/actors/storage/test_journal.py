@@ -54,6 +54,12 @@ def links(disk):
     return sorted(path for path in disk.names if path.endswith(".journal"))
 
 
+def wait(world, seconds):
+    for _ in range(int(seconds * 16)):
+        world.system.loop.pass_time(1 / 16)
+        world.go_on()
+
+
 def reopen(disk, replica, **options):
     return Log.open(replica.directory, replica.log.config, files=disk, now_ms=NOW, **options)
 
@@ -123,7 +129,7 @@ def test_a_full_journal_goes_once_all_its_logs_are_synced_also_idle_ones(world):
     busy, idle, never = joined(world, 3)
     produce(world, [idle])
     first = world.disk.names[links(world.disk)[0]]
-    produce(world, [busy], bytes(30_000), times=journal.FULL_BYTES // 30_000 + 5)
+    produce(world, [busy], bytes(30_000), times=journal.FULL_BYTES * 3 // 2 // 30_000 + 5)
     assert len(first.data) <= journal.FULL_BYTES + journal.STEP_BYTES
     assert first not in world.disk.names.values()
     # No actor is told of a sync that it has not asked for.
@@ -140,13 +146,13 @@ def test_deleted_records_leave_the_journal_within_a_minute_and_the_others_stay_d
     deleted.log.close(clean=False)
     for path in [path for path in world.disk.names if path.startswith(deleted.directory)]:
         world.disk.unlink(path)
-    world.system.loop.pass_time(MAX_AGE_S - LATE_S / 4)
+    wait(world, MAX_AGE_S - LATE_S / 4)
     world.system.waits_for_disk = not syncing
     other.produce(b"stays")
     world.system.loop.run()
-    assert other.syncer.runs == syncing and b"secret" in world.disk.names[links(world.disk)[0]].data
+    assert other.syncer.runs == syncing and any(b"secret" in file.data for file in world.disk.names.values())
     world.system.loop.pass_time(LATE_S / 2)
-    world.go_on()
+    wait(world, MAX_AGE_S / 2 + 1)
     assert world.system.loop.time() < 60 and not any(b"secret" in file.data for file in world.disk.names.values())
     assert records_of(reopen(after_power_cut(world), other))[JOINED] == b"stays"
 
@@ -307,10 +313,10 @@ def test_a_moved_log_is_opened_while_its_old_journal_goes_on(world):
     first, second, stays = joined(world, 3)
     journals = redo.Journals()
     for number, replica in enumerate((first, second), 1):
-        produce(world, [first, second, stays][number - 1 :], bytes(30_000), times=40)
+        produce(world, [first, second, stays][number - 1 :], bytes(20_000), times=40)
         replica.syncer.close()
         replica.log.close(clean=False)
-        world.disk.names[f"{replica.directory}/{names.stem(0)}.log"].data[-40 * 30_000 :] = bytes(40 * 30_000)
+        world.disk.names[f"{replica.directory}/{names.stem(0)}.log"].data[-40 * 20_000 :] = bytes(40 * 20_000)
         assert len(records_of(reopen(world.disk, replica, journals=journals))) == JOINED + 40 * number
 
 
@@ -461,7 +467,7 @@ def test_a_turn_takes_no_more_than_the_journal_has_room_for(world):
     served = joined(world, 40)
     inode = world.disk.names[links(world.disk)[0]]
     produce(world, served, bytes(60_000))
-    assert len(inode.data) == 3 * journal.STEP_BYTES
+    assert len(inode.data) == 2 * journal.STEP_BYTES
     assert [replica.ends[-1] for replica in served] == [JOINED + 1] * 40
 
 
@@ -514,21 +520,6 @@ def test_damage_costs_only_the_entries_that_it_touches(entries, data):
     found = [journal.decode(whole[at : at + size]) for _, at, size in journal.places(mark, whole)]
     intact = [entry for entry in entries if journal.encode(mark, entry) in whole]
     assert [entry for entry in found if entry is not None] == intact and len(intact) >= len(entries) - 1
-
-
-@pytest.mark.parametrize("in_use", [True, False])
-def test_a_log_in_use_joins_the_next_journal_with_the_sync_that_ends_its_last(world, in_use):
-    (replica,) = joined(world, 1)
-    world.system.loop.pass_time(MAX_AGE_S - (JOIN_PAUSE_S / 2 if in_use else 2 * JOIN_PAUSE_S))
-    produce(world, [replica], b"old")
-    first = links(world.disk)
-    world.system.loop.pass_time(JOIN_PAUSE_S / 2 if in_use else 2 * JOIN_PAUSE_S)
-    world.go_on()
-    assert len(links(world.disk)) == in_use and links(world.disk) != first
-    before = world.disk.steps
-    produce(world, [replica], b"new")
-    assert any(".journal" in what for what in world.synced(before)) == in_use
-    assert list(records_of(reopen(after_power_cut(world), replica)).values())[JOINED:] == [b"old", b"new"]
 
 
 @pytest.mark.parametrize("count", [ENOUGH_LOGS - 1, ENOUGH_LOGS])

@@ -38,14 +38,14 @@ class Told(Files):
 
 def test_the_reserve_file_follows_the_partitions_and_the_setting(tmp_path: Path) -> None:
     def filled(setting: int) -> int:
-        for _ in range(3):
+        for _ in range(5):
             reserve.fill(str(tmp_path), settings(setting))
         return (tmp_path / reserve.NAME).stat().st_size
 
-    assert filled(SETTING) == 10 * MIB
+    assert filled(SETTING) == 18 * MIB
     for number in range(64):
         (tmp_path / f"logs-{number}").mkdir()
-    assert [filled(setting) for setting in (SETTING, 2 * MIB, 0)] == [11 * MIB, MIB, 0]
+    assert [filled(setting) for setting in (SETTING, 2 * MIB, 0)] == [19 * MIB, MIB, 0]
     assert not reserve.draw(str(tmp_path))
 
 
