@@ -16,7 +16,7 @@ from ..rules.topic_names import INTERNAL_TOPICS
 from ..runtime.specs import LeaderSpec
 from ..runtime.system import System
 from ..storage.openings import Openings
-from ..storage.shell import ALONE, LogShell, Shared
+from ..storage.shell import LogShell, Shared
 from .early import EarlyMessages
 from .leader import LeaderService, OnAltered
 from .moving import leave_journal, settle
@@ -35,9 +35,7 @@ class PartitionShell(LogShell[LeaderService]):
     _opening: asyncio.Task[None] | None = None
     _full_at = float("-inf")
 
-    def __init__(
-        self, spec: LeaderSpec, system: System, shared: Shared = ALONE, openings: Openings | None = None
-    ) -> None:
+    def __init__(self, spec: LeaderSpec, system: System, shared: Shared, openings: Openings | None = None) -> None:
         super().__init__(spec, system, shared)
         # When the worker opens the log; None: at the start.
         self.openings: Openings | None = openings

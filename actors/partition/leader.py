@@ -114,7 +114,7 @@ class LeaderService:
         slice: Slice | None = None,
         lag_time_max_s: float = 1.5,
         propose: Callable[[AlterPartition, OnAltered], object] = _nobody,
-        syncs: SharedSyncs | None = None,
+        syncs: SharedSyncs,
         early: EarlyMessages | None = None,
         on_full: Callable[[], object] = lambda: None,
         topic: str = "",

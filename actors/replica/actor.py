@@ -10,7 +10,7 @@ from ..rules.topic_names import INTERNAL_TOPICS
 from ..runtime.specs import FollowerSpec
 from ..runtime.system import System
 from ..storage import identity
-from ..storage.shell import ALONE, LogShell, Shared
+from ..storage.shell import LogShell, Shared
 from .finder import Finder, name_of
 from .follower import FollowerService
 
@@ -20,9 +20,7 @@ class ReplicaShell(LogShell[FollowerService]):
 
     spec: FollowerSpec
 
-    def __init__(
-        self, spec: FollowerSpec, system: System, shared: Shared = ALONE, finder: Finder | None = None
-    ) -> None:
+    def __init__(self, spec: FollowerSpec, system: System, shared: Shared, finder: Finder | None = None) -> None:
         super().__init__(spec, system, shared)
         # What the followers of one worker share; None: each dial goes by the cluster port.
         self.finder = finder

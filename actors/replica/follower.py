@@ -98,7 +98,7 @@ class FollowerService:
         dial: DialLeader,
         fatal: Callable[[StorageError], object],
         report: Callable[[LogReport], object],
-        syncs: SharedSyncs | None = None,
+        syncs: SharedSyncs,
         internal: bool = False,
     ) -> None:
         loop = system.loop

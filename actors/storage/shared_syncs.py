@@ -85,10 +85,10 @@ class SharedSyncs:
     """The syncs of the logs of one process; each log has a ``LogSyncer`` with this object.
 
     ``others_busy`` tells whether an actor of this event loop has work to do. If so, the loop never waits for a
-    segment itself. None: the loop has only one log.
+    segment itself.
     """
 
-    def __init__(self, system: System, *, others_busy: Callable[[], bool] | None = None) -> None:
+    def __init__(self, system: System, *, others_busy: Callable[[], bool]) -> None:
         self._system = system
         self._files = system.files
         self._pace = SyncPace(system, others_busy)
@@ -123,10 +123,7 @@ class SharedSyncs:
     def add(self, job: Job) -> None:
         """Sync this log with all others that wait. A log has one job at a time."""
         (self._urgent if job.urgent else self._unhurried).waiting.append(job)
-        if self._pace.shared:
-            self._plan()
-        else:
-            self._begin()
+        self._plan()
 
     def add_renewal(self, job: Job) -> None:
         """Sync this log with the others that the journal renews now."""

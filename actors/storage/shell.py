@@ -111,13 +111,9 @@ def is_large(directory: str) -> bool:
 class Shared(NamedTuple):
     """What the logs of one worker share."""
 
-    syncs: SharedSyncs | None = None
-    open_logs: OpenLogs | None = None
-    rounds: Rounds | None = None
-
-
-# For a log that is alone in its process.
-ALONE = Shared()
+    syncs: SharedSyncs
+    open_logs: OpenLogs
+    rounds: Rounds
 
 
 class LogShell(Shell, Generic[S]):
@@ -129,21 +125,19 @@ class LogShell(Shell, Generic[S]):
     _configs: Configure | None = None
     _slice: Slice | None = None
 
-    def __init__(self, spec: LeaderSpec | FollowerSpec, system: System, shared: Shared = ALONE) -> None:
+    def __init__(self, spec: LeaderSpec | FollowerSpec, system: System, shared: Shared) -> None:
         super().__init__(spec, system)
-        self.syncs: SharedSyncs | None = shared.syncs
-        self.open_logs: OpenLogs | None = shared.open_logs
-        self.rounds: Rounds | None = shared.rounds
+        self.syncs: SharedSyncs = shared.syncs
+        self.open_logs: OpenLogs = shared.open_logs
+        self.rounds: Rounds = shared.rounds
 
     async def serve(self, make: Callable[[Log], S]) -> None:
         """Open the log as soon as its lock is free, and give the log its role. If that fails, the actor ends."""
         try:
             self.serving = make(await self._unlocked())
-            if self.open_logs is not None:
-                self.serving.log.lock.on_wake = self._woken
-                self.open_logs.opened(self.serving)
-            if self.rounds is not None:
-                self.rounds.join(self._visit, self.loop)
+            self.serving.log.lock.on_wake = self._woken
+            self.open_logs.opened(self.serving)
+            self.rounds.join(self._visit, self.loop)
             if self._configs is not None:
                 self.serving.configure(self._configs.configs)
             if self._slice is not None:
@@ -153,12 +147,12 @@ class LogShell(Shell, Generic[S]):
             await self._cannot_start(error)
 
     def _woken(self) -> None:
-        assert self.serving is not None and self.open_logs is not None
+        assert self.serving is not None
         self.open_logs.opened(self.serving)
         self.serving.upkeep.wake()
 
     def _visit(self) -> None:
-        assert self.serving is not None and self.open_logs is not None
+        assert self.serving is not None
         self.serving.upkeep.make_room()
         if self.serving.log.resting:
             self.serving.upkeep.visit()
@@ -179,9 +173,7 @@ class LogShell(Shell, Generic[S]):
         await self._await_rename()
         deadline = self.loop.time() + LOCK_S
         thread: Executor | None = None
-        if self.syncs is not None and (
-            has_to_be_checked(self.system.files, self.spec.directory) or is_large(self.spec.directory)
-        ):
+        if has_to_be_checked(self.system.files, self.spec.directory) or is_large(self.spec.directory):
             # The other actors of the worker go on. If they could not, Node would kill the worker again and again.
             thread = self.system.threads(1, "recovery")
         while True:
@@ -209,7 +201,7 @@ class LogShell(Shell, Generic[S]):
             topic_id=spec.topic_id,
             replicated=replicated,
             tier_id=spec.slice.tier_id,
-            journals=None if self.syncs is None else self.syncs.journals,
+            journals=self.syncs.journals,
         )
         if replicated and found.epochs.latest > spec.slice.leader_epoch:
             # No CRC covers the leader epoch of a batch. This log would win every comparison.
@@ -261,13 +253,13 @@ class LogShell(Shell, Generic[S]):
             self.serving.syncer.drain(drained.set)
             await drained.wait()
             self.serving.commits.close()
-            if self.open_logs is not None and self.open_logs.closing_many and self.serving.log.size <= SMALL:
+            if self.open_logs.closing_many and self.serving.log.size <= SMALL:
                 if self.serving.log.links.spent:
                     # A clean stop leaves no journal behind.
                     await self._sync_beside(self.serving.log)
                     self.serving.log.links.give_up()
                 return  # Node syncs all such logs at once, and the next start reads them quickly without a mark
-            if self.syncs is not None and self.serving.log.config.flush != "ack":
+            if self.serving.log.config.flush != "ack":
                 await self._sync_beside(self.serving.log)
             self._closed()
             self.serving.close()
@@ -299,9 +291,8 @@ class LogShell(Shell, Generic[S]):
         super().detach()
 
     def _closed(self) -> None:
-        if self.rounds is not None:
-            self.rounds.leave(self._visit)
-        if self.serving is not None and self.open_logs is not None:
+        self.rounds.leave(self._visit)
+        if self.serving is not None:
             self.serving.log.lock.on_wake = None
             self.open_logs.closed(self.serving)
 

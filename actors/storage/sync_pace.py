@@ -21,11 +21,10 @@ SHUN: Final = 20
 
 
 class SyncPace:
-    """``others_busy`` tells whether an actor of the loop has work to do. None: the loop has only one log."""
+    """``others_busy`` tells whether an actor of the loop has work to do."""
 
-    def __init__(self, system: System, others_busy: Callable[[], bool] | None) -> None:
-        self.shared: bool = others_busy is not None
-        self.others_busy: Callable[[], bool] = others_busy or (lambda: False)
+    def __init__(self, system: System, others_busy: Callable[[], bool]) -> None:
+        self.others_busy: Callable[[], bool] = others_busy
         self._system = system
         self._time = system.loop.time
         self._slow_until = float("-inf")
@@ -39,6 +38,6 @@ class SyncPace:
         began = self._time()
         result = sync()
         took = self._time() - began
-        if took > LOOP_S and self.shared:
+        if took > LOOP_S:
             self._slow_until = began + SHUN * took
         return result

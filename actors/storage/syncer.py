@@ -44,7 +44,7 @@ def _nothing() -> None:
 class LogSyncer(Member):
     """The syncs of one log. ``done`` gets the synced end, ``fatal`` the error that ends the replica.
 
-    ``syncs`` is shared by all logs of the process; by default the log has its own.
+    ``syncs`` is shared by all logs of the process.
     """
 
     def __init__(
@@ -55,7 +55,7 @@ class LogSyncer(Member):
         done: Callable[[int], object],
         fatal: Callable[[StorageError], object],
         inline_bytes: int = INLINE_BYTES,
-        syncs: SharedSyncs | None = None,
+        syncs: SharedSyncs,
     ) -> None:
         self.device: int = log.store.files.identity(log.active.fd)[0]
         self._log = log
@@ -64,8 +64,7 @@ class LogSyncer(Member):
         self._done = done
         self._fatal = fatal
         self._inline_bytes = inline_bytes
-        self._own = syncs is None
-        self._syncs = syncs or SharedSyncs(system)
+        self._syncs = syncs
         self._journal = self._syncs.journal
         self._syncs.logs.add(self)
         # Only one sync runs at a time, besides a renewal. The next one covers all that is written meanwhile.
@@ -191,7 +190,7 @@ class LogSyncer(Member):
         if job is self._renewal:
             self._syncs.add_renewal(job)
         else:
-            self._syncs.call_soon(partial(self._syncs.add, job))
+            self._syncs.add(job)
 
     # For the shared syncs
 
@@ -411,11 +410,11 @@ class LogSyncer(Member):
     def close(self) -> None:
         """Begin no further sync, and block until the running sync has ended.
 
-        An actor that shares its worker calls ``drain`` first.
+        An actor calls ``drain`` first.
         """
         self._drained = _nothing
         self._stop()
-        if self.runs or self._own:
+        if self.runs:
             self._syncs.wait()
 
     def _stop(self) -> None:

@@ -222,7 +222,7 @@ def fresh(folder: Path, number: int, rounds: int) -> list[list[object]]:
 class Served:
     """A log that answers when a record is durable."""
 
-    def __init__(self, folder: Path, number: int, system: System, syncs: SharedSyncs | None) -> None:
+    def __init__(self, folder: Path, number: int, system: System, syncs: SharedSyncs) -> None:
         self.log = Log.open(folder / f"t-{number}", LogConfig(), now_ms=NOW_MS, topic_id="0" * 32)
         self.log.become_leader(1)
         self.syncer = LogSyncer(self.log, system, done=self._synced, fatal=self._failed, syncs=syncs)
@@ -249,11 +249,11 @@ async def logs(folder: Path, number: int, seconds: float, *, shared: bool) -> li
     microseconds of CPU time a record."""
     system = System(asyncio.get_running_loop())
     system.waits_for_disk = False
-    syncs = SharedSyncs(system, others_busy=lambda: True) if shared else None
+    syncs = SharedSyncs(system, others_busy=lambda: True)
     began = time.perf_counter()
     served, first = [], []
     for which in range(number):
-        served.append(Served(folder, which, system, syncs))
+        served.append(Served(folder, which, system, syncs if shared else SharedSyncs(system, others_busy=lambda: True)))
         first.append(served[-1].produce())
         await asyncio.sleep(0)
     await asyncio.gather(*first)
