@@ -41,24 +41,53 @@ from .tier import restore_snapshot, with_remote_epochs
 
 @dataclass
 class Recovered:
-    """The result of recovery. ``segments`` by base offset; the last one is open for appending."""
+    """The result of recovery."""
 
     segments: SortedDict[int, Segment]
+    """By base offset. The last one is open for appending."""
     next_offset: int
+    """The log's end."""
     synced: int
+    """The recovery point: the segments on the device have all records below it."""
     log_start: int
+    """The first offset that is not deleted. After an interrupted reset it lies above the log's end."""
     state: checkpoints.State | None
+    """The content of ``partition-state``; None if that file is missing or torn."""
     epochs: EpochCache
+    """The leader epochs. Their file may still differ."""
     replayed: Replayed
+    """Producers and transactions as of the log's end."""
     snapshots: list[int]
+    """The offsets of the producer snapshots, ascending."""
+    clean: bool
+    """Whether the log was closed cleanly, and has not changed since."""
+    host_crash: bool
+    """Whether the recovery point is missing or from an earlier boot. This is also true after a clean reboot."""
+    saved_end: int
+    """The offset in ``synced-end``; -1 without that file."""
+    certain: int
+    """The records from this offset on are in doubt: see ``durability``."""
+    floor: int
+    """The records below this offset are only in the object store; -1 unless the log is tiered."""
+    tier: TierState
+    """The saved state of tiering; empty without one."""
+
+
+@dataclass(frozen=True)
+class _Stop:
+    """How the log's last use ended. ``trusted`` is the recovery point, or the first offset without one."""
+
+    point: checkpoints.RecoveryPoint | None
+    trusted: int
+    saved_end: int
     clean: bool
     host_crash: bool
-    # The offset in ``synced-end`` (-1 without the file), and the offset from which on data is in doubt.
-    saved_end: int
-    certain: int
-    # -1 unless the log is tiered.
-    floor: int
-    tier: TierState
+    sync_failed: bool
+
+    @property
+    def may_have_lost_pages(self) -> bool:
+        """Whether writes that were not synced may be missing."""
+        return (self.host_crash or self.sync_failed) and not self.clean
 
 
 @dataclass
@@ -84,6 +113,40 @@ class Recovery:
 
         ``tiered``: the metadata says so. That counts only if the log's own files are lost.
         """
+        listing = self._finish_interrupted(listed)
+        state = self._state()
+        segments, log_start, floor = self._find_segments(listing, state, tier, tiered=tiered)
+        stop = self._read_stop(segments, sync_failed=sync_failed)
+        end = self._find_end(segments, listing, stop)
+        snapshots = self._snapshots_up_to(listing, end)
+        epochs = self._epochs(segments, end, max(stop.trusted, floor) if stop.host_crash and not stop.clean else None)
+        if tier is not None:
+            epochs = with_remote_epochs(epochs, tier, log_start)
+            restore_snapshot(self._store, tier, segments.peekitem(0)[0], snapshots)
+        replayed = replay(self._store, segments, snapshots, end, state.high_watermark if state else 0, self._now_ms)
+        # A crash in a compaction leaves such snapshots, as earlier releases did.
+        drop_merged(self._store, snapshots, segments)
+        return Recovered(
+            segments=segments,
+            next_offset=end,
+            synced=end if stop.clean else min(stop.trusted, end),
+            log_start=log_start,
+            state=state,
+            epochs=epochs,
+            snapshots=snapshots,
+            clean=stop.clean,
+            host_crash=stop.host_crash,
+            saved_end=stop.saved_end,
+            certain=_doubt_begins(segments, stop, end),
+            replayed=replayed,
+            floor=floor,
+            tier=tier or TierState(),
+        )
+
+    # The steps -------------------------------------------------------------------------------------------------------
+
+    def _finish_interrupted(self, listed: list[Entry]) -> _Listing:
+        """Finish the swaps of a compaction, and remove temporary files. Returns what the directory has then."""
         store = self._store
         listing = self._look(listed)
         if listing.swaps:
@@ -92,8 +155,14 @@ class Recovery:
             listing = self._look(store.list())
         for name in listing.leftovers:
             store.unlink(name)
+        return listing
+
+    def _find_segments(
+        self, listing: _Listing, state: checkpoints.State | None, tier: TierState | None, *, tiered: bool
+    ) -> tuple[SortedDict[int, Segment], int, int]:
+        """The segments, the log start and the floor. A log without a segment gets an empty one."""
+        store = self._store
         start_checkpoint = self._log_start()
-        state = self._state()
         starts = tier_file.starts(tier, state)
         if starts is not None:
             self._drop_below(listing, starts[1])
@@ -109,60 +178,39 @@ class Recovery:
         if first > max(log_start, floor):
             path = store.path(names.stem(max(log_start, floor)) + names.LOG)
             raise DamageError(f"{path} is missing, and the store may lack its records: restore it from a replica", path)
+        return segments, log_start, floor
+
+    def _read_stop(self, segments: SortedDict[int, Segment], *, sync_failed: bool) -> _Stop:
         point = self._recovery_point()
-        last: Segment = segments.peekitem(-1)[1]
-        clean = self._clean(last)
-        host_crash = point is None or point.boot_id != self._boot_id
-        trusted = point.offset if point is not None else segments.peekitem(0)[0]
-        saved_end = self._synced_end()
-        if (host_crash or sync_failed) and not clean:
-            if not host_crash or last.base < trusted:
+        return _Stop(
+            point=point,
+            trusted=point.offset if point is not None else segments.peekitem(0)[0],
+            saved_end=self._synced_end(),
+            clean=self._clean(segments.peekitem(-1)[1]),
+            host_crash=point is None or point.boot_id != self._boot_id,
+            sync_failed=sync_failed,
+        )
+
+    def _find_end(self, segments: SortedDict[int, Segment], listing: _Listing, stop: _Stop) -> int:
+        """Truncate what a crash has torn, and open the last segment. Returns the log's end."""
+        if stop.may_have_lost_pages:
+            if not stop.host_crash or segments.peekitem(-1)[0] < stop.trusted:
                 self._drop_failed_roll(segments)
-            check_from = trusted if host_crash else max(trusted, saved_end)
-            next_offset = self._check_all(segments, check_from, rolled=point is not None)
+            check_from = stop.trusted if stop.host_crash else max(stop.trusted, stop.saved_end)
+            end = self._check_all(segments, check_from, rolled=stop.point is not None)
         else:
-            next_offset = self._check_tail(segments, listing)
-        last = segments.peekitem(-1)[1]
+            end = self._check_tail(segments, listing)
+        last: Segment = segments.peekitem(-1)[1]
         if last.fd < 0:
             last.open_for_append()
-        snapshots = [base for base in listing.snapshots if base <= next_offset]
-        for base in listing.snapshots:
-            if base > next_offset:
-                store.unlink(names.stem(base) + names.SNAPSHOT)
-        suspect_from = max(trusted, floor) if host_crash and not clean else None
-        if point is None or point.boot_id == self._boot_id:
-            # ``synced-end`` is missing if an older release wrote the log, or if Logeion has never opened it. Then only
-            # data above the recovery point of a log that was not closed cleanly is in doubt.
-            assumed = next_offset if clean or point is None else trusted
-            certain = min(saved_end if saved_end >= 0 else assumed, next_offset)
-        else:
-            certain = next_offset
-        if sync_failed:
-            # The failed sync may have lost any page of its segments, for example if they were just copied here.
-            certain = min(certain, segments.peekitem(max(segments.bisect_right(trusted) - 1, 0))[0])
-        epochs = self._epochs(segments, next_offset, suspect_from)
-        if tier is not None:
-            epochs = with_remote_epochs(epochs, tier, log_start)
-            restore_snapshot(store, tier, first, snapshots)
-        replayed = replay(store, segments, snapshots, next_offset, state.high_watermark if state else 0, self._now_ms)
-        # A crash in a compaction leaves such snapshots, as earlier releases did. The replay has checked the newest one.
-        drop_merged(store, snapshots, segments)
-        return Recovered(
-            segments=segments,
-            next_offset=next_offset,
-            synced=next_offset if clean else min(trusted, next_offset),
-            log_start=log_start,
-            state=state,
-            epochs=epochs,
-            snapshots=snapshots,
-            clean=clean,
-            host_crash=host_crash,
-            saved_end=saved_end,
-            certain=certain,
-            replayed=replayed,
-            floor=floor,
-            tier=tier or TierState(),
-        )
+        return end
+
+    def _snapshots_up_to(self, listing: _Listing, end: int) -> list[int]:
+        """Remove the producer snapshots above the log's end. Returns the others."""
+        for offset in listing.snapshots:
+            if offset > end:
+                self._store.unlink(names.stem(offset) + names.SNAPSHOT)
+        return [offset for offset in listing.snapshots if offset <= end]
 
     # The directory -------------------------------------------------------------------------------------------------
 
@@ -403,6 +451,20 @@ class Recovery:
             if epoch > cache.latest and start < next_offset:
                 cache.assign(epoch, start)
         return cache
+
+
+def _doubt_begins(segments: SortedDict[int, Segment], stop: _Stop, end: int) -> int:
+    """See ``Recovered.certain``."""
+    certain = end
+    if stop.point is None or not stop.host_crash:
+        # ``synced-end`` is missing if an older release wrote the log, or if Logeion has never opened it. Then only
+        # data above the recovery point of a log that was not closed cleanly is in doubt.
+        assumed = end if stop.clean or stop.point is None else stop.trusted
+        certain = min(stop.saved_end if stop.saved_end >= 0 else assumed, end)
+    if stop.sync_failed:
+        # The failed sync may have lost any page of its segments, for example if they were just copied here.
+        certain = min(certain, segments.peekitem(max(segments.bisect_right(stop.trusted) - 1, 0))[0])
+    return certain
 
 
 def walk_tail(store: Store, last: Segment, on_batch: Callable[[BatchHeader], None]) -> Walk | None:
