@@ -15,7 +15,7 @@ from ..core.pace import paced
 from ..core.requests import Deadline, each
 from ..port.connection import Exchange
 from ..transactions.routing import Transactions
-from .leader_requests import ask_partition, led_partition
+from .leader_requests import ask_partition, ask_with_watermark, led_partition, patience_within
 from .links import check_client_epoch
 from .partitions import Partitions
 
@@ -31,6 +31,7 @@ async def delete_records(
 ) -> apis.DeleteRecordsResponse:
     """Handler of DeleteRecords: answers each partition's new log start once that is on disk; offset -1 deletes all."""
     deadline = Deadline.of_request(request.timeout_ms)
+    patience = patience_within(deadline)
 
     async def trim(which: tuple[str, int, int]) -> apis.DeleteRecordsPartitionResult:
         name, index, offset = which
@@ -41,13 +42,14 @@ async def delete_records(
             config = LogConfig.from_topic(cluster.image.topic_configs(name))
             if config.compact and not config.delete:
                 raise errors.PolicyViolationError(f"{name} has cleanup.policy=compact: its records cannot be deleted")
-            trimmed = await ask_partition(
+            trimmed = await ask_with_watermark(
                 partitions,
                 topic.topic_id,
                 index,
                 lambda epoch: m.TrimLog(epoch=epoch, offset=offset),
                 m.LogTrimmed,
                 deadline,
+                patience,
             )
         except errors.KafkaError as error:
             return apis.DeleteRecordsPartitionResult(partition_index=index, low_watermark=-1, error_code=error.code)

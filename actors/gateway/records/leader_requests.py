@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
 
 from logeion.wire.buffers import Buffer
-from logeion.wire.errors import UnknownTopicOrPartitionError, for_code
+from logeion.wire.errors import OffsetNotAvailableError, UnknownTopicOrPartitionError, for_code
 
 from ...lanes.lane import LaneError
 from ...messages import Message
@@ -14,6 +15,11 @@ from ...runtime.cluster_view import ClusterView
 from ..core.lane_errors import PARTITION, Reply, as_kafka, checked
 from ..core.requests import Deadline
 from .partitions import Partitions
+
+# How long requests wait for a new leader's high watermark, from the first of them on. A partition whose followers stay
+# away must not delay every later request, and with it the other partitions of that request.
+WATERMARK_S = 10.0
+ASK_AGAIN_S = 0.05
 
 
 def led_partition(cluster: ClusterView, name: str, index: int) -> tuple[Topic, PartitionChanged]:
@@ -41,3 +47,36 @@ async def ask_partition(
     except LaneError as error:
         raise as_kafka(error, PARTITION) from error
     return checked(reply, expected)
+
+
+async def ask_with_watermark(
+    partitions: Partitions,
+    topic_id: str,
+    partition: int,
+    make: Callable[[int], Message],
+    expected: type[Reply],
+    deadline: Deadline,
+    patience: Deadline,
+) -> Reply:
+    """``ask_partition`` that waits until ``patience`` ends for a new leader to know its high watermark.
+
+    librdkafka does not retry after OFFSET_NOT_AVAILABLE. The wait is here, because a leader that holds back its answer
+    is suspected of hanging.
+    """
+    while True:
+        try:
+            return await ask_partition(partitions, topic_id, partition, make, expected, deadline)
+        except OffsetNotAvailableError:
+            link, now = partitions.links.get((topic_id, partition)), partitions.cluster.loop.time()
+            if link is None:
+                raise
+            if link.watermark_wait[0] != link.epoch:
+                link.watermark_wait = (link.epoch, now + WATERMARK_S)
+            if now >= link.watermark_wait[1] or not patience.left:
+                raise
+        await asyncio.sleep(ASK_AGAIN_S)
+
+
+def patience_within(deadline: Deadline) -> Deadline:
+    """Until when one request waits for high watermarks. The client must still get the other partitions' results."""
+    return Deadline(min(deadline.left / 2, WATERMARK_S))

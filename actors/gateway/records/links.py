@@ -66,6 +66,8 @@ class Link(LeaderLane):
         self._on_ended = on_ended
         # The epoch in which the image last named this host as the leader.
         self.led_epoch: int = -1
+        # A leader epoch, and until when requests wait for the high watermark to reach its start.
+        self.watermark_wait: tuple[int, float] = (-1, 0.0)
         self.source: Source = Source(self, view, sources)
         self.held_batches: HeldBatches[Part] = HeldBatches()
         self._forward: Forward | None = None

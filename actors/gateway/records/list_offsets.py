@@ -12,7 +12,7 @@ from ..core.pace import paced
 from ..core.requests import Deadline, each
 from ..port.connection import Exchange
 from .fetch import READ_COMMITTED
-from .leader_requests import ask_partition
+from .leader_requests import ask_with_watermark, patience_within
 from .links import check_client_epoch
 from .partitions import Partitions
 
@@ -36,11 +36,13 @@ async def list_offsets(
     """Handler of ListOffsets. With ``read_committed`` the log ends at its last stable offset."""
     deadline = Deadline.of_request(request.timeout_ms or DEFAULT_MS)
     version, began = exchange.header.api_version, cluster.loop.time()
+    # A probe asks for the partition's health as it is now.
+    patience = Deadline(0.0) if request.replica_id == apis.PROBE_REPLICA_ID else patience_within(deadline)
 
     async def find(item: tuple[Topic | None, apis.ListOffsetsPartition]) -> apis.ListOffsetsPartitionResponse:
         topic, asked = item
         try:
-            found = await _find(cluster, partitions, topic, asked, version, deadline, began, request)
+            found = await _find(cluster, partitions, topic, asked, version, deadline, patience, began, request)
         except errors.KafkaError as error:
             code = error.code
             if code == errors.OffsetNotAvailableError.code and version < NOT_AVAILABLE_SINCE:
@@ -76,6 +78,7 @@ async def _find(
     asked: apis.ListOffsetsPartition,
     version: int,
     deadline: Deadline,
+    patience: Deadline,
     began: float,
     request: apis.ListOffsetsRequest,
 ) -> OffsetFound:
@@ -108,4 +111,6 @@ async def _find(
         read_committed, probe = request.isolation_level == READ_COMMITTED, request.replica_id == apis.PROBE_REPLICA_ID
         return FindOffset(epoch=epoch, timestamp=timestamp, read_committed=read_committed, probe=probe)
 
-    return await ask_partition(partitions, topic.topic_id, asked.partition_index, message, OffsetFound, deadline)
+    return await ask_with_watermark(
+        partitions, topic.topic_id, asked.partition_index, message, OffsetFound, deadline, patience
+    )
