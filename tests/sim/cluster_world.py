@@ -47,6 +47,7 @@ from tests.sim.world.configs import differing_files
 from tests.sim.world.engine import Violated
 from tests.sim.world.network import Port
 from tests.sim.world.replicas import PartitionProcess, ReplicaProcess
+from tests.sim.world.storage import constants_of, with_storage
 from tests.sim.world.world import Settings
 
 # A shorter run is a trial, and is not published.
@@ -88,6 +89,10 @@ class Crashed(AssertionError):
 
 def drawn(seed: int) -> Settings:
     """What this seed's cluster is like."""
+    return with_storage(seed, _cluster_of(seed))
+
+
+def _cluster_of(seed: int) -> Settings:
     if seed % UNCLEAN == CLASS:
         return Settings(**unclean.drawn(seed))  # type: ignore[arg-type]
     chance = random.Random(seed * 7919 + 1)
@@ -102,13 +107,14 @@ def drawn(seed: int) -> Settings:
             rebalance_s=chance.choice((0.0, 0.2)),
             fetch_bytes=chance.choice((16_384, 256)),
             slow_disk=chance.choice((0.002, 0.05)),
+            partitions=chance.choice((1, 2, 2)),
             seesaw=True,
             late_s=chance.choice((0.0, 1.0)),
         )
     if seed % BAD_DISK == 6:
         return Settings(
             voters=chance.choice((1, 3, 3)),
-            partitions=chance.choice((1, 1, 2)),
+            partitions=chance.choice((1, 2, 2)),
             segment_bytes=chance.choice((1_048_576, 1024)),
             fetch_bytes=chance.choice((16_384, 256)),
             slow_disk=chance.choice((0.002, 0.05)),
@@ -144,6 +150,7 @@ def drawn(seed: int) -> Settings:
             raft_bytes=chance.choice((1_048_576, 400)),
             # Voters whose patience is nearly the same stand soon, and against each other.
             patience=chance.choice((2.0, 1.05)),
+            partitions=chance.choice((1, 2)),
             moves_voters=True,
         )
     if seed % GROUPS == 11:
@@ -166,7 +173,7 @@ def drawn(seed: int) -> Settings:
         nodes=nodes,
         voters=voters,
         replicas=chance.choice((3, 3, 3, 2)),
-        partitions=chance.choice((1, 1, 2)),
+        partitions=chance.choice((1, 2, 2, 2, 2, 3)),
         min_isr=min_isr,
         flush=chance.choice(("ack", "ack", "ack", "os")),
         segment_bytes=chance.choice((1_048_576, 1_048_576, 1024)),
@@ -228,6 +235,8 @@ class ClusterWorld(PopulatedWorld):
     def live(self) -> None:
         """From the first process to the last judgement."""
         with self.patched(), contextlib.ExitStack() as stack:
+            for constant in constants_of(self.settings):
+                stack.enter_context(mock.patch.object(*constant))
             if self._tries_reads:
                 stack.enter_context(mock.patch.object(publisher, "NOTICES", NOTICES))
                 stack.enter_context(mock.patch.object(sources, "WATCH_NOTICES", NOTICES))
@@ -257,10 +266,15 @@ class ClusterWorld(PopulatedWorld):
         until = self.engine.time + self.faulty_s
         if self.groups is not None:
             self.groups.begin(until)
-        for key in self.keys() if self.groups is None else ():
+        for number, key in enumerate(self.keys() if self.groups is None else ()):
             if self.settings.hangs or self.settings.starves:
                 # These worlds are long, so they have few records. Some partitions are idle when the hang begins.
                 self.add_producer(key, pace=chance.choice((0.4, 3.0)), until=until)
+                continue
+            if number:
+                # Further partitions share journals and syncs with the first. Fewer clients are enough for that.
+                self.add_producer(key, pace=chance.choice((0.03, 0.1, 0.3)), until=until)
+                self.add_consumer(key)
                 continue
             if self.settings.seesaw or self.settings.hunted:
                 for _ in range(3 if self.settings.seesaw else 1):

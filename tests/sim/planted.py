@@ -137,6 +137,9 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     copies.test_the_member_that_returns_first_with_a_rolled_back_disk_waits_for_the_other: [
         Plant(cluster.logs_not_compared, NOT_DURABLE, BAD_DISK),
     ],
+    disks.test_the_logs_of_a_worker_share_a_journal_and_all_survive_a_power_cut: [
+        Plant(cluster.second_entry_dropped, NOT_DURABLE),
+    ],
     disks.test_a_failed_sync_of_a_segment_acknowledges_nothing: [
         Plant(cluster.sync_retried, NOT_DURABLE),
     ],

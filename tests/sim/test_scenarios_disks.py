@@ -5,7 +5,7 @@ from __future__ import annotations
 from unittest import mock
 
 from logeion.log.disk import journal
-from tests.sim.stage import Stage
+from tests.sim.stage import FAR, Stage
 from tests.sim.world.disk import ProcessFiles
 
 LOG = "/data/t-0"
@@ -28,6 +28,19 @@ def test_what_only_the_journal_has_on_the_device_survives_a_power_cut() -> None:
     segment = stage.hosts[1].disk.names[LOG][f"{0:020}.log"]
     assert len(segment.synced) < len(segment.data)
     segment.pending.clear()
+    stage.down(1, power=True)
+    stage.calm()
+
+
+def test_the_logs_of_a_worker_share_a_journal_and_all_survive_a_power_cut() -> None:
+    stage = Stage(nodes=1, voters=1, replicas=1, min_isr=1, workers=1, partitions=3, quick_disk=0.01, slow_disk=0.02)
+    producers = [stage.add_producer(key, pace=FAR, until=0.0) for key in stage.judge.truths]
+    for _ in range(10):
+        for producer in producers:
+            stage.give(producer)
+        stage.wait(lambda: not any(producer.waiting for producer in producers))
+    logs = [stage.hosts[1].disk.names[f"/data/t-{partition}"] for partition in range(3)]
+    assert set.intersection(*(set(log.values()) for log in logs))
     stage.down(1, power=True)
     stage.calm()
 

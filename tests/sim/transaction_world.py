@@ -23,6 +23,7 @@ from tests.sim.transaction_judge import TransactionJudge
 from tests.sim.world.coordinators import CoordinatorProcess
 from tests.sim.world.replicas import PartitionProcess
 from tests.sim.world.shells import ShellProcess
+from tests.sim.world.storage import with_storage
 from tests.sim.world.world import Settings
 
 if TYPE_CHECKING:
@@ -43,12 +44,11 @@ def drawn(seed: int, shapes: tuple[tuple[int, int, int], ...] = SHAPES) -> Setti
     """What this seed's cluster is like."""
     nodes, replicas, voters = shapes[seed % len(shapes)]
     chance = random.Random(seed * 7919 + 2)
-    return Settings(
+    settings = Settings(
         nodes=nodes,
         replicas=replicas,
         voters=voters,
         min_isr=max(replicas - 1, 1),
-        workers=chance.choice((1, 2)),
         partitions=2,
         gateways=1,
         segment_bytes=chance.choice((1_048_576, 1024)),
@@ -57,6 +57,7 @@ def drawn(seed: int, shapes: tuple[tuple[int, int, int], ...] = SHAPES) -> Setti
         session_s=0.6,
         election_s=0.6,
     )
+    return with_storage(seed, settings)
 
 
 class Faulty(ShellProcess):

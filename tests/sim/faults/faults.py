@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from logeion.actors import messages as m
@@ -11,6 +12,7 @@ from tests.sim.faults.bad_disk import BadDisk
 from tests.sim.faults.recreation import Recreation
 from tests.sim.faults.unclean import Losses
 from tests.sim.faults.voters import VoterFaults
+from tests.sim.world.disk import ProcessFiles
 from tests.sim.world.network import Port
 from tests.sim.world.nodes import NodeProcess
 from tests.sim.world.process import Process
@@ -48,6 +50,7 @@ class Faults:
             (1, self.freeze_host),
             (2, self.kill_tree),
             (3, self.power_cut),
+            (4, self.power_cut_in_change),
             (1, self.stop_all),
             (2, self.isolate),
             (2, self.cut_pair),
@@ -69,6 +72,7 @@ class Faults:
             kinds = [
                 (2, self.kill_leader),
                 (4, self.kill_tree),
+                (3, self.power_cut_in_change),
                 (6, self.elect),
                 (3, self.cut_leader),
                 (1, self.freeze),
@@ -270,8 +274,21 @@ class Faults:
 
     def kill_in_change(self) -> None:
         process = self.leader() if self.engine.random.random() < 0.5 else self.actor()
-        if process is not None and process.files is not None:
-            process.files.kill_in = self.engine.random.randint(0, 8)
+        if process is not None:
+            self._kill_in_change(process)
+
+    def power_cut_in_change(self) -> None:
+        """The power goes between two operations of one step. Only that shows a wrong order of syncs."""
+        if (process := self.actor()) is not None:
+            self._kill_in_change(process).after_kill = partial(self.power_cut, process.on)
+
+    def _kill_in_change(self, process: Process) -> ProcessFiles:
+        """The change is one of this actor's, or of its worker's journal. Appends would crowd out the rarer changes."""
+        chance = self.engine.random
+        files = (process.container if chance.random() < 0.25 else process).files
+        assert files is not None
+        files.kill_in, files.counts_writes = chance.randint(0, 8), chance.random() < 0.5
+        return files
 
     def freeze(self) -> None:
         host = self.a_host()

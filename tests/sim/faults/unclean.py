@@ -48,8 +48,7 @@ def drawn(seed: int) -> dict[str, object]:
         "moves_min_isr": chance.random() < 0.2,
         "unclean": chance.choice(("on", "switched", "asked")),
     }
-    if not stays:
-        found["partitions"] = chance.choice((1, 1, 2))
+    found["partitions"] = chance.choice((1, 2, 2))
     return found
 
 
@@ -79,6 +78,7 @@ class Losses:
             (1, faults.freeze_host),
             (1, faults.kill_tree),
             (1, faults.power_cut),
+            (1, faults.power_cut_in_change),
             (1, faults.cut_leader),
             (1, faults.isolate),
             (1, faults.heal_links),

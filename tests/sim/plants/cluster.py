@@ -415,6 +415,12 @@ def journal_not_synced(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Journal, "sync", lambda self: None)
 
 
+def second_entry_dropped(patch: pytest.MonkeyPatch) -> None:
+    """Of the logs that share a sync, only the first gets its entry into the journal."""
+    honest = Journal.write
+    patch.setattr(Journal, "write", lambda self, entries: honest(self, entries[:1]))
+
+
 def journal_failure_ignored(patch: pytest.MonkeyPatch) -> None:
     """A failed sync of the journal counts like one that has succeeded."""
     honest = JournalSyncs._sync

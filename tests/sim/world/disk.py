@@ -8,11 +8,12 @@ from __future__ import annotations
 import errno
 import random
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from logeion.actors.storage import bell
 from logeion.log.disk.files import Data
 from logeion.log.formats.names import LEADER_STATE, LOCK, STATE
-from tests.harness.disk import Change, Crash, Device, Inode, MemoryFiles, apply, os_error, torn
+from tests.harness.disk import ROOT, SECTOR, Change, Crash, Device, Inode, MemoryFiles, Names, apply, os_error, torn
 
 _STATE = f"/{STATE}"
 # Memory that processes of a host share, rather than storage: no start reads it, and no disk stands in its way.
@@ -23,6 +24,10 @@ NAMING = frozenset(("create", "rename", "link", "unlink", "sync_dir", "mkdir"))
 
 class Killed(Crash, SystemExit):
     """The process was killed in the middle of a change. As a ``SystemExit``, it is kept by no Task."""
+
+    def __init__(self, then: Callable[[], None] = lambda: None) -> None:
+        super().__init__()
+        self.then = then
 
 
 class HostDisk(Device):
@@ -49,33 +54,67 @@ class HostDisk(Device):
         self.watermarks: dict[str, int] = {}
         # Told of a directory that is about to go, or to be called otherwise.
         self.gone: Callable[[str], None] = lambda path: None
+        # Directories that were made, renamed or removed since the last sync of the root, and how to undo that.
+        self._undo: list[tuple[str, Callable[[], None]]] = []
 
     def lose_power(self) -> None:
         """All processes must have been killed."""
         self.changes += 1
-        known = [path for path in self.names if path in self.durable]
-        left = {path: self.names[path] if self.chance.random() < 0.3 else self.durable[path] for path in known}
-        self.cut_power(left, self._arrived)
+        undo, self._undo = self._undo, []
+        for _, step in reversed(undo[self._kept_of(len(undo)) :]):
+            step()
+        self.cut_power({path: self._names_left(path) for path in self.names}, self._arrived)
+
+    def _kept_of(self, changes: int) -> int:
+        """A directory's changes reach the device in their order, as on ext4 and XFS: none, the first ones, or all."""
+        return self.chance.choice((0, self.chance.randint(0, changes), changes)) if changes else 0
+
+    def _names_left(self, path: str) -> Names:
+        names, changes = dict(self.durable.get(path, {})), self.pending.get(path, [])
+        for change in changes[: self._kept_of(len(changes))]:
+            names.update(change)
+        return {name: inode for name, inode in names.items() if inode is not None}
 
     def _arrived(self, inode: Inode) -> Sequence[Change]:
-        """Mostly nothing; else any beginning, a torn write, zeroes where blocks never came, or all."""
-        what = self.chance.random()
-        if what < 0.25:
-            return inode.pending[: self.chance.randint(0, len(inode.pending))]
-        if what < 0.45:
-            return torn(inode.pending[:1])
-        if what < 0.55 and len(inode.data) > len(inode.synced):
+        """Nothing, any beginning, a torn write, zeroes where blocks never came, some sectors, or all."""
+        what, pending = self.chance.random(), inode.pending
+        if what < 0.2:
+            return pending[: self.chance.randint(0, len(pending))]
+        if what < 0.35:
+            return torn(pending[: self.chance.randint(1, len(pending))])
+        if what < 0.45 and len(inode.data) > len(inode.synced):
             return [(len(inode.data), None)]
-        return inode.pending if what < 0.65 else []
+        if what < 0.6:
+            sectors = [at for at in range(0, len(inode.data), SECTOR) if self.chance.random() < 0.5]
+            cuts = [change for change in pending if change[1] is None]
+            return [*cuts, *((at, bytes(inode.data[at : at + SECTOR])) for at in sectors)]
+        return pending if what < 0.7 else []
 
-    def move(self, source: str, target: str) -> bool:
-        """Rename a directory, for good; False when there is none."""
-        if source not in self.names:
-            return False
+    def sync_names(self, path: str) -> None:
+        super().sync_names(path)
+        if path == ROOT:
+            self._undo.clear()
+
+    def made(self, path: str) -> None:
+        """A process has made this directory."""
+        self._undo.append((path, partial(self._move, path, None)))
+
+    def move(self, source: str, target: str | None) -> None:
+        """A process renames a directory, or (None) removes it."""
+        self.gone(source)
+        if target is None:
+            removed = [(tree, tree[source]) for tree in (self.names, self.durable, self.pending) if source in tree]
+            self._undo.append((source, lambda: [tree.update({source: content}) for tree, content in removed]))
+        else:
+            self._undo.append((source, partial(self._move, target, source)))
+        self._move(source, target)
+
+    def _move(self, source: str, target: str | None) -> None:
         self.changes += 1
-        self.names[target] = self.names.pop(source)
-        self.durable[target] = self.durable.pop(source, {})
-        return True
+        for tree in (self.names, self.durable, self.pending):
+            content = tree.pop(source, None)
+            if content is not None and target is not None:
+                tree[target] = content
 
     def knows_less(self, path: str) -> bool:
         """Whether the process that has this directory's lock begins with an older watermark than its predecessor had,
@@ -87,10 +126,9 @@ class HostDisk(Device):
         return True
 
     def remove(self, path: str) -> None:
-        """Remove a directory with all in it."""
-        self.changes += 1
-        self.names.pop(path, None)
-        self.durable.pop(path, None)
+        """A fault removes a directory with all in it, for good."""
+        self._undo = [step for step in self._undo if step[0] != path and path != ROOT]
+        self._move(path, None)
 
 
 class ProcessFiles(MemoryFiles):
@@ -98,13 +136,18 @@ class ProcessFiles(MemoryFiles):
 
     device: HostDisk
     kill_in: int | None = None
+    counts_writes = True
+
+    def after_kill(self) -> None:
+        """A fault may put a power cut here."""
 
     def _change(self, kind: str, path: str) -> None:
         if kind == "create" and path.endswith(_SHARED):
             return
-        if self.kill_in is not None:
+        if self.kill_in is not None and (self.counts_writes or kind != "write"):
             if not self.kill_in:
-                raise Killed
+                self.counts_writes = True
+                raise Killed(self.after_kill)
             self.kill_in -= 1
         self._check(kind, path)
         if kind in NAMING:
@@ -172,17 +215,25 @@ class ProcessFiles(MemoryFiles):
     def check_written(self, fd: int) -> None:
         self._check("sync", self.descriptors[fd][1])
 
+    def sync_dir(self, path: str) -> None:
+        self.on_sync()
+        super().sync_dir(path)
+
+    def mkdir(self, path: str) -> None:
+        is_new = path not in self.device.names
+        super().mkdir(path)
+        if is_new:
+            self.device.made(path)
+
     def remove_tree(self, path: str) -> None:
         self._change("rmdir", path)
-        self.device.gone(path)
-        self.device.remove(path)
+        self.device.move(path, None)
 
     def rename(self, source: str, target: str) -> None:
         if source not in self.device.names:
             super().rename(source, target)
             return
         self._change("rename", source)
-        self.device.gone(source)
         self.device.move(source, target)
 
     def space(self, path: str) -> tuple[int, int]:

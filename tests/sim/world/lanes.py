@@ -108,7 +108,7 @@ class SimLane(Lane):
         self._over(self.port)
 
     def _joined(self, payload: Sequence[Buffer], on_sent: Callable[[], None] | None) -> bytes:
-        data = b"".join(read_buffer(self._process, buffer) for buffer in payload)
+        data = b"".join([read_buffer(self._process, buffer) for buffer in payload]) if payload else b""
         if on_sent is not None:
             on_sent()
         return data

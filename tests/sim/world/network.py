@@ -51,7 +51,7 @@ class Port:
             return
         self._number += 1
         self._calls[self._number] = on_reply
-        self.process.later(timeout_s, self._overdue, self._number)
+        self.network.engine.after(timeout_s, self._expire, self._number)
         self._send(self._number, message, payload)
 
     def tell(self, message: Message, payload: bytes | Sequence[bytes] = b"") -> None:
@@ -87,6 +87,11 @@ class Port:
         """The process of this end is gone; nobody here learns anything."""
         self.open = False
         self._calls.clear()
+
+    def _expire(self, number: int) -> None:
+        """Most requests have their answer by now, and need no step of the process."""
+        if number in self._calls:
+            self.process.run(self._overdue, number)
 
     def _overdue(self, number: int) -> None:
         on_reply = self._calls.pop(number, None)

@@ -78,10 +78,11 @@ class Process:
             what(*arguments)
             if self.alive:
                 self.stepped()
-        except Killed:
+        except Killed as killed:
             if self.container.alive:
                 self.world.note(f"{self.name} is killed in the middle of a change")
                 self.container.kill()
+                killed.then()
         except Violated:
             raise
         except Exception as error:  # whatever it is: the process ends of it, as the real one does

@@ -41,7 +41,7 @@ class Handle:
         self._when = when
 
     def when(self) -> float:
-        """The loop's time at which it is due."""
+        """The loop's time at which a timer is due."""
         return self._when
 
     def cancel(self) -> None:
@@ -55,7 +55,7 @@ class Handle:
     def call(self) -> None:
         """Now, once."""
         callback, arguments = self._callback, self._arguments
-        self.cancel()
+        self._callback, self._arguments = None, ()
         if callback is not None:
             callback(*arguments)
         # A failed task reports its error when it is freed. On Python 3.13 its traceback keeps this frame.
@@ -90,12 +90,12 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     def call_soon(self, callback: Any, *arguments: Any, context: Any = None) -> Any:
         if context is not None:
             callback, arguments = context.run, (callback, *arguments)
-        handle = Handle(callback, arguments, self.time() if self.process.alive else 0.0)
+        handle = Handle(callback, arguments, 0.0)
         if self.process.alive:
             self._ready.append(handle)
             if not self._turning:
                 self._turning = True
-                self.process.soon(self._turn)
+                self.process.engine.after(0.0, self.process.run, self._turn)
         return handle
 
     def _turn(self) -> None:
@@ -127,7 +127,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         return handle
 
     def _ring(self, handle: Handle) -> None:
-        if not handle.cancelled():
+        if handle._callback is not None:
             self.process.run(handle.call)
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:

@@ -60,7 +60,14 @@ class Settings(msgspec.Struct, kw_only=True):
     # How soon an idle log closes its files; 0: never.
     rest_s: float = 0.0
     fetch_bytes: int = 16_384
+    # The shortest and the longest sync.
+    quick_disk: float = 0.0002
     slow_disk: float = 0.003
+    # Old logs: the bytes between two recovery points, and the ages at which a segment rolls and a journal ends.
+    # 0: the product's default, which no seed reaches.
+    checkpoint_bytes: int = 0
+    segment_ms: int = 0
+    journal_s: float = 0.0
     raft_bytes: int = 1_048_576
     scrub_ms: int = 0
     compact: bool = False
@@ -108,6 +115,7 @@ class Settings(msgspec.Struct, kw_only=True):
         return {
             **allowed,
             **({"cleanup.policy": "compact"} if self.compact else {}),
+            **({"segment.ms": str(self.segment_ms)} if self.segment_ms else {}),
             "min.insync.replicas": str(self.min_isr),
             "logeion.flush": self.flush,
             "segment.bytes": str(self.segment_bytes),
@@ -156,7 +164,9 @@ class World:
             name=name,
             partitions=-1 if self.settings.assigned else self.settings.partitions,
             replication_factor=-1 if self.settings.assigned else self.settings.replicas,
-            assignments={0: self.settings.assigned} if self.settings.assigned else {},
+            assignments=dict.fromkeys(range(self.settings.partitions), self.settings.assigned)
+            if self.settings.assigned
+            else {},
         )
 
         self._create(topic)
@@ -349,7 +359,7 @@ class World:
         """How long a sync of this process takes."""
         assert process.on is not None
         hang_s = process.on.disk.hangs_until - max(self.engine.time, process.container.waits_until)
-        return max(hang_s, 0.0) + self.engine.random.uniform(0.0002, self.settings.slow_disk)
+        return max(hang_s, 0.0) + self.engine.random.uniform(self.settings.quick_disk, self.settings.slow_disk)
 
     def topic_id_in(self, host: Host, path: str) -> str | None:
         """Whose log lies there."""

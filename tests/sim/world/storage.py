@@ -1,0 +1,39 @@
+"""What every world draws about its storage: how many logs share a worker, their age, and the disk's speed."""
+
+from __future__ import annotations
+
+import random
+
+from msgspec.structs import replace
+
+from logeion.actors.storage import journal_syncs
+from logeion.log.restart import durability, snapshots
+from tests.sim.world.world import Settings
+
+# The shortest and the longest sync of a cloud disk.
+CLOUD_S = (0.002, 0.01)
+
+
+def with_storage(seed: int, settings: Settings) -> Settings:
+    """These settings, with the storage of this seed."""
+    chance = random.Random(seed * 7919 + 9)
+    if chance.random() < 0.25:
+        settings = replace(settings, quick_disk=CLOUD_S[0], slow_disk=max(settings.slow_disk, CLOUD_S[1]))
+    return replace(
+        settings,
+        workers=min(settings.workers, chance.choice((1, 1, 1, 2))),
+        checkpoint_bytes=chance.choice((0, 0, 100, 1000)),
+        segment_ms=chance.choice((0, 0, 0, 700)),
+        journal_s=chance.choice((0.0, 0.0, 0.8)),
+    )
+
+
+def constants_of(settings: Settings) -> list[tuple[object, str, object]]:
+    """The product's constants that let logs and journals grow old within a seed."""
+    found: list[tuple[object, str, object]] = []
+    if size := settings.checkpoint_bytes:
+        found += [(durability, "CHECKPOINT_BYTES", size), (durability, "SAVE_BYTES", size // 4)]
+        found += [(snapshots, "CHECKPOINT_BATCHES", 8)]
+    if settings.journal_s:
+        found += [(journal_syncs, "MAX_AGE_S", settings.journal_s), (journal_syncs, "RENEWED_TOGETHER", 1)]
+    return found
