@@ -42,6 +42,7 @@ class GatewayShell(Shell):
         )
         cluster = self.gateway.cluster
         cluster.tell_node = self.tell_node
+        cluster.node_lane = lambda: self.node_lane
         self.dialler: Dialler = Dialler(self.gateway, spec.run_dir)
         sockets = await self.bind_port()
         self.dialler.start()

@@ -128,4 +128,25 @@ class LogsDescribed(Message, frozen=True, kw_only=True):
     throttled: int = 0
 
 
-AnyOffsetMessage = DescribeLog | LogDescribed | ListPositions | PositionsListed | DescribeLogs | LogsDescribed
+class DescribeSyncs(Message, frozen=True, kw_only=True):
+    """Gateway to its Node, or Node to a worker: tell how long syncs take."""
+
+
+class SyncsDescribed(Message, frozen=True, kw_only=True):
+    """The figures of ``SyncTimes``. Node tells only ``usual_s``, that of its slowest worker."""
+
+    usual_s: float
+    counts: list[int] = []
+    total_s: float = 0.0
+
+
+AnyOffsetMessage = (
+    DescribeLog
+    | LogDescribed
+    | ListPositions
+    | PositionsListed
+    | DescribeLogs
+    | LogsDescribed
+    | DescribeSyncs
+    | SyncsDescribed
+)

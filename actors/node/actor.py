@@ -405,6 +405,11 @@ class NodeShell(Shell):
     def _group_changed(self, lane: Lane, request: int, message: m.GroupChanged) -> None:
         self.monitor.chronicle.group(message)
 
+    @handles(m.DescribeSyncs)
+    async def _describe_syncs(self, lane: Lane, request: int, message: m.DescribeSyncs) -> m.Message:
+        workers = await self.monitor.offsets.syncs()
+        return m.SyncsDescribed(usual_s=max((worker.usual_s for worker in workers.values()), default=0.0))
+
     @handles(m.ErrorLogged)
     def _error_logged(self, lane: Lane, request: int, message: m.ErrorLogged) -> None:
         self._inspector.errors.logged(message)

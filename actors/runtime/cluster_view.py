@@ -60,6 +60,8 @@ class ClusterView(Component):
         self.confirmation: Confirmation = Confirmation(self)
         # Sends Node a message that has no answer; the Gateway's shell sets it.
         self.tell_node: Callable[[Message], None] = lambda message: None
+        # The present lane to Node, for questions; the Gateway's shell sets it.
+        self.node_lane: Callable[[], Lane | None] = lambda: None
         self.suspicion: Suspicion = Suspicion(loop, lambda message: self.tell_node(message))
         self.waiters: Waiters = Waiters(loop)
         # The offsets of the metadata log that tasks wait for.

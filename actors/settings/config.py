@@ -80,8 +80,8 @@ class StorageSection(Section, frozen=True, kw_only=True):
     reserve_bytes: Annotated[int, Meta(ge=0, le=2**40)] = 268_435_456
     """Producers are refused when only this much disk space is free, or a sixteenth of a small disk. 0: no reserve.
     Against other programs that fill the disk, the node also holds the file ``reserve.space``: 2 MiB, 16 KiB for each
-    partition and 8 MiB for each worker process's journal, but at most half of the reserve. With a small reserve or more
-    than 12 worker processes, the journals are smaller. A copy of the directory does not need that file."""
+    partition and 16 MiB for each worker process's journals, but at most half of the reserve. With a small reserve or
+    more than 6 worker processes, the journals are smaller. A copy of the directory does not need that file."""
 
 
 class ClusterSection(Section, frozen=True, kw_only=True):

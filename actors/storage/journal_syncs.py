@@ -44,6 +44,9 @@ RENEWED_TOGETHER = 32
 # A timer may go off so much too early.
 EARLY_S: Final = 0.001
 
+# The error of a sync, and its seconds.
+_Result = tuple[StorageError | None, float]
+
 
 class Member:
     """A log that has a link to the journal."""
@@ -97,7 +100,7 @@ class JournalSyncs:
         self._planned = False
         self._thread: Executor | None = None
         # The turn that the thread has, and when it began.
-        self._under_way: tuple[Future[StorageError | None], Journal, list[tuple[Member, Entry]]] | None = None
+        self._under_way: tuple[Future[_Result], Journal, list[tuple[Member, Entry]]] | None = None
         self._began = 0.0
         self._alarm_set = False
         self._paused_until = float("-inf")
@@ -289,16 +292,22 @@ class JournalSyncs:
     def _hand_over(self, journal: Journal, taken: list[tuple[Member, Entry]]) -> None:
         loop = self._system.loop
         self._thread = self._thread or self._system.threads(1, "journal")
-        future = self._thread.submit(self._sync, journal)
+        future = self._thread.submit(self._sync_timed, journal)
         self._under_way, self._began = (future, journal, taken), loop.time()
         future.add_done_callback(lambda _: loop.call_soon_threadsafe(self._collect))
         if not self._alarm_set:
             self._watch()
 
+    def _sync_timed(self, journal: Journal) -> _Result:
+        began = self._system.loop.time()
+        return self._sync(journal), self._system.loop.time() - began
+
     def _collect(self) -> None:
         if self._under_way is not None and self._under_way[0].done():
             (future, journal, taken), self._under_way = self._under_way, None
-            self._ended(journal, taken, future.result())
+            error, seconds = future.result()
+            self._pace.times.note(seconds, self._system.loop.time(), awaited=True)
+            self._ended(journal, taken, error)
 
     def _watch(self) -> None:
         """A sync that hangs must not hold up the logs that have no entry in it."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, Future
+from functools import partial
 from typing import Protocol
 
 from logeion.log.disk.redo import Journals
@@ -21,6 +22,7 @@ from ..runtime.system import System
 from .journal_syncs import JournalSyncs
 from .sync_order import SyncOrder, Turn
 from .sync_pace import LATE_S, SyncPace
+from .sync_times import SyncTimes
 
 # How many turns may be under way. One is enough unless a sync hangs.
 TURNS = 4
@@ -92,6 +94,7 @@ class SharedSyncs:
         self._system = system
         self._files = system.files
         self._pace = SyncPace(system, others_busy)
+        self.times: SyncTimes = self._pace.times
         self.journal: JournalSyncs = JournalSyncs(system, self._pace)
         # For the logs that this process opens.
         self.journals: Journals = Journals()
@@ -104,7 +107,7 @@ class SharedSyncs:
         # The syncs that let a journal go. They must end in time, so they do not wait for the unhurried ones.
         self._renewals: SyncOrder[Job] = SyncOrder(TURNS, LATE_S)
         self._orders = (self._urgent, self._renewals, self._unhurried)
-        self._futures: dict[Turn[Job], list[Future[None]]] = {}
+        self._futures: dict[Turn[Job], list[Future[float]]] = {}
         # The jobs that threads have finished and the loop has not collected yet.
         self._done: deque[Job] = deque()
         self._planned = False
@@ -177,7 +180,7 @@ class SharedSyncs:
         turn.left.extend(jobs)
         if self._threads is None:
             self._threads = self._system.threads(2 * TURNS * SIDE_BY_SIDE + 1, "sync")
-        submit = self._threads.submit
+        submit = partial(self._threads.submit, self._timed)
         handles = [job.handle for job in jobs if job.handle is not None]
         alone = turns is not self._unhurried and len(turns.under_way) == 1
         if alone and self._can_sync_all(jobs, handles[0].directory) and self._is_worth_it(len(jobs)):
@@ -222,8 +225,8 @@ class SharedSyncs:
             turns.under_way.remove(turn)
         self._collect()
         if ended:
-            for future in futures:
-                future.result()
+            seconds = max(future.result() for future in futures)
+            self.times.note(seconds, self._system.loop.time(), awaited=turns is self._urgent)
 
     def _collect(self) -> None:
         answers: list[Callable[[], object]] = []
@@ -235,6 +238,11 @@ class SharedSyncs:
             answer()
 
     # In a thread
+
+    def _timed(self, sync: Callable[..., None], *arguments: object) -> float:
+        began = self._system.loop.time()
+        sync(*arguments)
+        return self._system.loop.time() - began
 
     def _sync_all(self, turn: Turn[Job], directory: str) -> None:
         try:

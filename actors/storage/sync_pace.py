@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from ..runtime.system import System
+from .sync_times import SyncTimes
 
 T = TypeVar("T")
 
@@ -25,6 +26,7 @@ class SyncPace:
 
     def __init__(self, system: System, others_busy: Callable[[], bool]) -> None:
         self.others_busy: Callable[[], bool] = others_busy
+        self.times: SyncTimes = SyncTimes()
         self._system = system
         self._time = system.loop.time
         self._slow_until = float("-inf")
@@ -38,6 +40,7 @@ class SyncPace:
         began = self._time()
         result = sync()
         took = self._time() - began
+        self.times.note(took, began, awaited=True)
         if took > LOOP_S:
             self._slow_until = began + SHUN * took
         return result

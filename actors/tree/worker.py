@@ -97,6 +97,11 @@ class WorkerShell(Shell):
     def _describe_logs(self, lane: Lane, request: int, message: m.DescribeLogs) -> m.Message:
         return log_figures.described(self.residents.values(), message)
 
+    @handles(m.DescribeSyncs)
+    def _describe_syncs(self, lane: Lane, request: int, message: m.DescribeSyncs) -> m.Message:
+        times = self._syncs.times
+        return m.SyncsDescribed(usual_s=times.usual_s(self.loop.time()), counts=times.counts, total_s=times.total_s)
+
     @handles(m.MoveLeader)
     def _move(self, lane: Lane, request: int, message: m.MoveLeader) -> None:
         if (resident := self._resident(message)) is not None:

@@ -9,6 +9,8 @@ import msgspec
 from .operations import ClusterState, NodeState, PartitionState
 from .transaction_info import HangingTransaction
 
+# A disk is slow if its fsyncs usually take longer than this.
+SLOW_SYNC_MS = 100
 # What the error of a probe says about a leader.
 _CAUSES = {
     "REQUEST_TIMED_OUT": "does not answer",
@@ -39,6 +41,7 @@ class Health(msgspec.Struct, frozen=True):
     ``losses`` are the losses of data that no operator has acknowledged. ``tiering`` are the nodes' problems with
     tiered storage, and ``mirrors`` those of mirrors. ``set_aside`` names records that are kept apart from their logs.
     They are no problem: an operator may want to keep them, and a loss is reported by itself.
+    ``sync_ms`` pairs each node that has lately synced records with the usual time of an fsync there.
     """
 
     cluster_id: str | None
@@ -58,6 +61,16 @@ class Health(msgspec.Struct, frozen=True):
     tiering: tuple[str, ...] = ()
     mirrors: tuple[str, ...] = ()
     set_aside: tuple[str, ...] = ()
+    sync_ms: tuple[tuple[int, float], ...] = ()
+
+    @property
+    def slow_disks(self) -> list[str]:
+        """A warning for each node with a slow disk. Such a node still serves, so the cluster can be healthy."""
+        return [
+            f"node {node} has a slow disk: an fsync takes {ms:,.0f} ms"
+            for node, ms in self.sync_ms
+            if ms > SLOW_SYNC_MS
+        ]
 
     @property
     def healthy(self) -> bool:

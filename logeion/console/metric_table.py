@@ -120,6 +120,12 @@ NODE_METRICS: dict[str, list[Row]] = {
         Row("kafka_log_log_size", "topic,partition", "The size of a replica's log in bytes."),
         Row("logeion_disk_free_bytes", "", "Free space on the data directory's file system."),
         Row("logeion_disk_size_bytes", "", "The size of the data directory's file system."),
+        Row(
+            "logeion_disk_sync_seconds",
+            "worker",
+            "Time of an fsync of records. Logs that are synced together count once.",
+            histogram=True,
+        ),
         Row("logeion_replicas_damaged", "", "Replicas on this node that wait for their repair."),
         Row("logeion_damage_found_total", "", "Times that a replica on this node was found damaged."),
         Row("logeion_replicas_restored_total", "", "Damaged replicas that were repaired or replaced."),

@@ -1,8 +1,9 @@
-"""The request DescribeTiers, which this node's Tiering process answers."""
+"""The request DescribeTiers: the state of this node's tiered storage, and of its disk."""
 
 from __future__ import annotations
 
 import asyncio
+import math
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -15,6 +16,9 @@ from ...runtime.cluster_view import ClusterView
 from ...storage.tier_report import TIERING_S, named, report
 from ..port.connection import Exchange
 
+# How long to wait for the sync times.
+SYNCS_S = 1.0
+
 
 async def describe_tiers(
     cluster: ClusterView, exchange: Exchange, request: apis.DescribeTiersRequest
@@ -26,7 +30,16 @@ async def describe_tiers(
     if names := await asyncio.to_thread(_set_aside, cluster.data_dir):
         kept = f"node {cluster.node} has set aside records in {named(names)}: see `logeion doctor`"
         response.set_aside = [*response.set_aside, kept]
+    response.sync_us = math.ceil(await _usual_sync_s(cluster) * 1e6)
     return response
+
+
+async def _usual_sync_s(cluster: ClusterView) -> float:
+    if (lane := cluster.node_lane()) is not None:
+        with suppress(LaneError):
+            if isinstance(reply := await lane.request(m.DescribeSyncs(), timeout_s=SYNCS_S), m.SyncsDescribed):
+                return reply.usual_s
+    return 0.0
 
 
 def _set_aside(data_dir: Path) -> list[str]:

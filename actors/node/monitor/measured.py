@@ -1,4 +1,4 @@
-"""The metrics of one node for which its processes are asked. A scrape costs two messages for each process."""
+"""The metrics of one node for which its processes are asked. A scrape costs up to three messages for each process."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 import resource
 import shutil
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
 
 from logeion import host
@@ -19,6 +19,7 @@ from ... import messages as m
 from ...kinds import KINDS, ActorId, kind_of
 from ...runtime.usage import usage
 from ...settings.config import Config
+from ...storage.sync_times import BOUNDS_S
 from .chronicle import GAPS, Chronicle
 from .inspector import Inspector
 from .service import Monitor
@@ -74,9 +75,10 @@ class Measured:
         async with self._scraping:
             processes = self._inspector.processes()
             inspected = await self._inspector.ask_all(m.Inspect())
-            stalled, certificates, workers, gateways, of_host = await asyncio.gather(
+            stalled, certificates, syncs, workers, gateways, of_host = await asyncio.gather(
                 offsets.stalled.get(),
                 asyncio.to_thread(_certificates, self._config),
+                offsets.syncs(),
                 offsets.processes("worker", question),
                 offsets.processes("gateway", question),
                 asyncio.to_thread(self._host, [self._inspector.pid(process) for process in processes]),
@@ -95,6 +97,7 @@ class Measured:
                 *log_metrics(names, logs, self._late_ms),
                 *self._processes(used),
                 *of_host,
+                _sync_times(syncs),
                 *self._actors([report for report in inspected if isinstance(report, m.Inspected)], len(processes)),
                 *event_metrics(self._monitor.chronicle),
             ]
@@ -189,6 +192,23 @@ def _refusals(gateways: dict[str, m.LogsDescribed]) -> Iterator[Metric]:
     yield by_label("logeion_quota_pauses_total", pauses)
 
 
+def _sync_times(workers: dict[str, m.SyncsDescribed]) -> Metric:
+    """Each worker has its own series, because its counters begin again when it restarts."""
+    samples: list[Sample] = []
+    for actor, times in workers.items():
+        samples += _histogram({"worker": str(ActorId.parse(actor).number)}, BOUNDS_S, times.counts, times.total_s)
+    return labelled("logeion_disk_sync_seconds", samples)
+
+
+def _histogram(
+    labels: dict[str, str], bounds: Iterable[float], counts: Sequence[int], total: float
+) -> Iterator[Sample]:
+    for bound, count in zip((*map(str, bounds), "+Inf"), accumulate(counts), strict=True):
+        yield "_bucket" + written(labels | {"le": bound}), count
+    yield "_sum" + written(labels), total
+    yield "_count" + written(labels), sum(counts)
+
+
 def _certificates(config: Config) -> Metric:
     """Blocking."""
     ends = {file: valid_until(file, authorities=True) for file in (config.tls.ca_file, config.cluster.ca_file) if file}
@@ -220,13 +240,7 @@ def event_metrics(chronicle: Chronicle) -> list[Metric]:
     gaps: list[Sample] = []
     failures = dict.fromkeys(COUNTED, 0) | dict(chronicle.failures)
     for kind in failures:
-        counts = list(accumulate(chronicle.gaps[kind]))
-        for bound, count in zip((*map(str, GAPS), "+Inf"), counts, strict=True):
-            gaps.append(("_bucket" + written({"kind": kind, "le": bound}), count))
-        gaps += [
-            ("_sum" + written({"kind": kind}), chronicle.gaps_s[kind]),
-            ("_count" + written({"kind": kind}), counts[-1]),
-        ]
+        gaps += _histogram({"kind": kind}, GAPS, chronicle.gaps[kind], chronicle.gaps_s[kind])
     return [
         by_label("logeion_actor_failures_total", failures),
         labelled("logeion_actor_gap_seconds", gaps),

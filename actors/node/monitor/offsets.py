@@ -108,11 +108,17 @@ class OffsetsGathering(Component):
 
     async def processes(self, kind: str, question: m.DescribeLogs) -> dict[str, m.LogsDescribed]:
         """The answers of this host's workers or Gateways, by their ids."""
+        replies = await self._ask_all(kind, question)
+        return {actor: reply for actor, reply in replies.items() if isinstance(reply, m.LogsDescribed)}
+
+    async def syncs(self) -> dict[str, m.SyncsDescribed]:
+        """The sync times of this host's workers, by their ids."""
+        replies = await self._ask_all("worker", m.DescribeSyncs())
+        return {actor: reply for actor, reply in replies.items() if isinstance(reply, m.SyncsDescribed)}
+
+    async def _ask_all(self, kind: str, question: m.Message) -> dict[str, m.AnyMessage | None]:
         actors = [actor for actor in self._lanes if actor.startswith(kind)]
-        replies = await asyncio.gather(*(self._ask(actor, question) for actor in actors))
-        return {
-            actor: reply for actor, reply in zip(actors, replies, strict=True) if isinstance(reply, m.LogsDescribed)
-        }
+        return dict(zip(actors, await asyncio.gather(*(self._ask(actor, question) for actor in actors)), strict=True))
 
     async def _ask(self, actor: str, question: m.Message) -> m.AnyMessage | None:
         with suppress(LaneError, KeyError):

@@ -67,7 +67,8 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
 
     The cluster is healthy if the metadata quorum has a leader, every voter and node runs, all replicas are in sync,
     every partition's leader answers and could take records, no transaction hangs, tiered storage and mirrors work, and
-    no loss of data waits for its acknowledgement. Records that were set aside get a warning.
+    no loss of data waits for its acknowledgement. Records that were set aside get a warning. So does a disk whose
+    fsyncs usually take more than 100 ms.
 
     The check writes no record.
 
@@ -90,7 +91,7 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
         if found.hanging:
             command = again(f"transaction abort --hanging --older-than {older_than_s:g}")
             note(f"try: `{command}` lets the blocked readers go on")
-    for text in found.set_aside if output != "json" else ():
+    for text in (*found.slow_disks, *found.set_aside) if output != "json" else ():
         say(f"warning: {text}")
     return 0 if found.healthy else UNHEALTHY
 
@@ -169,6 +170,7 @@ def _health_object(found: Health) -> dict[str, Any]:
         "tiering": list(found.tiering),
         "mirrors": list(found.mirrors),
         "set_aside": list(found.set_aside),
+        "slow_disks": found.slow_disks,
         "problems": found.problems,
     }
 

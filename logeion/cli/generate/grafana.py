@@ -65,6 +65,7 @@ CHARTS: dict[str, list[tuple[str, str, str]]] = {
         ("CPU", "percentunit", _rate("instance", "process_cpu_seconds_total")),
         ("Memory", "bytes", "sum by (instance) (logeion_memory_bytes)"),
         ("Free disk", "bytes", "sum by (instance) (logeion_disk_free_bytes)"),
+        ("Fsync, p99", "s", f"histogram_quantile(0.99, {_rate('instance, le', 'logeion_disk_sync_seconds_bucket')})"),
     ],
 }
 

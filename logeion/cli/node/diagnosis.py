@@ -9,7 +9,7 @@ from logeion import builds
 from logeion.actors.metadata.features import ON_DEMAND
 from logeion.addresses import is_loopback
 from logeion.cli.kit.common import count, size_text
-from logeion.client.admin.health import Health
+from logeion.client.admin.health import SLOW_SYNC_MS, Health
 from logeion.client.admin.operations import Feature, NodeState
 from logeion.console.host_facts import HostFacts
 
@@ -103,6 +103,13 @@ def of_health(health: Health) -> Finding:
     return _judged(
         "cluster", "health", found, "`logeion cluster health` lists all problems", problem=not health.healthy
     )
+
+
+def of_syncs(health: Health) -> Iterator[Finding]:
+    """The speed of the disks that have lately synced records."""
+    advice = "producers wait for this slow disk: give it more IOPS and throughput, or move other work off it"
+    for node, ms in health.sync_ms:
+        yield _judged(f"node {node}", "disk syncs", f"an fsync takes {ms:,.1f} ms", advice, warning=ms > SLOW_SYNC_MS)
 
 
 def of_addresses(

@@ -51,9 +51,9 @@ COLOURS = {"ok": "green", "warning": "yellow", "problem": "red"}
 def doctor(file: Path | None, host_only: bool, output: str, bootstrap: str, timeout_s: float) -> int:
     """Check this host and the cluster, and say what to do.
 
-    The checks: settings, open files, disk, stray directories, object store, load, build, certificates, clocks, health,
-    addresses, versions, and differences between the nodes' files. The exit code is 10 if there is a problem, and 0 if
-    there are only warnings.
+    The checks: settings, open files, disk space, fsync times, stray directories, object store, load, build,
+    certificates, clocks, health, addresses, versions, and differences between the nodes' files. The exit code is 10 if
+    there is a problem, and 0 if there are only warnings.
     """
     found = findings(file, "" if host_only else bootstrap, timeout_s)
     verdicts = [finding.verdict for finding in found]
@@ -104,7 +104,7 @@ def _of_cluster(bootstrap: str, timeout_s: float, versions: dict[str, str]) -> I
         if nodes and len(silent) == len(nodes):
             return found, None  # the other checks would wait for these addresses
         found += await _of_settings(cluster, [node.node for node in nodes if node.node not in silent])
-        return [await _of_health(cluster), *found], await operations.features()
+        return [*await _of_health(cluster), *found], await operations.features()
 
     try:
         found, features = run_client(bootstrap, timeout_s, work)
@@ -121,12 +121,13 @@ def _of_cluster(bootstrap: str, timeout_s: float, versions: dict[str, str]) -> I
     yield from diagnosis.of_versions(versions, features)
 
 
-async def _of_health(cluster: Cluster) -> Finding:
+async def _of_health(cluster: Cluster) -> list[Finding]:
     try:
-        return diagnosis.of_health(await examine(cluster))
+        health = await examine(cluster)
     except (ClusterAuthorizationFailedError, TopicAuthorizationFailedError) as error:
         refusal = as_cli_error(error)
-        return Finding("cluster", "health", "warning", f"not checked: {refusal.message}", refusal.hint)
+        return [Finding("cluster", "health", "warning", f"not checked: {refusal.message}", refusal.hint)]
+    return [diagnosis.of_health(health), *diagnosis.of_syncs(health)]
 
 
 async def _of_settings(cluster: Cluster, nodes: list[int]) -> list[Finding]:

@@ -32,6 +32,7 @@ class DescribeTiersResponse(Struct):
     """Key 32002, version 0, flexible from 0. ``problems`` are sentences for an operator.
 
     So is ``set_aside``, about records that are kept apart from their logs, in the store or on the node's disk.
+    ``sync_us`` is how long producers have lately waited for an fsync on this node; 0 if that is not known.
     """
 
     throttle_time_ms: Int32 = 0
@@ -40,3 +41,4 @@ class DescribeTiersResponse(Struct):
     partitions: list[PartitionTiers] = []
     problems: list[String] = []
     set_aside: Annotated[list[String], Tagged(0)] = []
+    sync_us: Annotated[Int64, Tagged(1)] = 0
