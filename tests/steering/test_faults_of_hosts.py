@@ -1,7 +1,9 @@
 """Each fault of a disk, a clock, a processor or a network begins, and ends. Times are only ever lower bounds."""
 
 import asyncio
+import json
 import math
+import re
 import time
 from types import SimpleNamespace
 
@@ -14,6 +16,7 @@ from logeion.actors.runtime.host_faults import HostFaults
 from logeion.console.steering import Fault, Target
 from tests.harness.raw_client import serves
 from tests.steering.conftest import eventually
+from tests.steering.test_health import get
 
 pytestmark = pytest.mark.second_tier
 
@@ -65,11 +68,27 @@ def test_a_leader_with_a_full_disk_hands_over_and_its_node_learns_the_new_leader
     assert cluster.leader(topic) != node
 
 
-def test_a_slow_disk_delays_acknowledgements(cluster, topic, send):
+def test_a_slow_disk_delays_acknowledgements_and_the_operator_sees_it(cluster, run, topic, send):
     cluster.inject("disk-slow", 1, 2, 3, delay_ms=250)
     began = time.monotonic()
     send()
     assert time.monotonic() - began >= 0.25
+    node = cluster.leader(topic)
+    warning = f"warning: node {node} has a slow disk: an fsync takes"
+    eventually(lambda: send() and warning in run("cluster health --wait 40"), warning)
+
+    def verdicts():
+        return {(row["where"], row["check"]): row["verdict"] for row in json.loads(run.attempt("doctor -o json")[1])}
+
+    def slow_syncs():
+        text, bucket = (
+            get(cluster, "/metrics", node).text,
+            r'logeion_disk_sync_seconds_bucket{worker="[\d.]+",le="%s"} (\d+)',
+        )
+        return sum(map(int, re.findall(bucket % ".Inf", text))) - sum(map(int, re.findall(bucket % "0.25", text)))
+
+    eventually(lambda: verdicts().get((f"node {node}", "disk syncs")) == "warning", verdicts)
+    eventually(slow_syncs, "the histogram")
 
 
 def test_a_flipped_bit_is_found_and_mended(cluster, topic, send):
