@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import NoReturn
 
 from ..lanes.lane_table import LaneTable
 from ..messages.exit_codes import EXIT_CRASH
+from ..run_time import DISK
 from ..settings.config import Config
 from .actor_exit import ActorExit
 from .actor_loop import ActorLoop
@@ -29,7 +31,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # The status of a resident that was ended by order, as of a process that was killed.
 KILLED = -9
-# How long the threads of an actor that has ended may take to return from the disk.
+# How long the threads of an actor that has ended may take to return, unless the process waits for a disk.
 HUNG_S = 30.0
 
 
@@ -148,14 +150,23 @@ class Resident:
         if not self.ending:
             self.ending = True
             self.loop.end()
-            hung = self.loop.process.call_later(HUNG_S, self._on_hung, self)
+            self._watch_threads()
 
             def gone() -> None:
-                hung.cancel()
+                self._threads_due.cancel()
                 self.loop.process.call_soon(self._detach)
                 self._on_end(self, status)
 
             self.system.take_away(self._shell.abandon if self._shell is not None else lambda done: done(), gone)
+
+    def _watch_threads(self) -> None:
+        self._threads_due = self.loop.process.call_later(HUNG_S, self._threads_overdue)
+
+    def _threads_overdue(self) -> None:
+        if DISK in self.system.activity(os.getpid())[0]:
+            self._watch_threads()
+        else:
+            self._on_hung(self)
 
     def _detach(self) -> None:
         self.loop.scope.detach()

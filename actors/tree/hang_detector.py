@@ -2,8 +2,8 @@
 
 Silence alone proves little: on an overloaded machine all processes are silent. So the state of the process in the
 kernel counts as well. A process hangs if it is suspended, or if it sleeps and uses no CPU at all though a question
-waits in its socket. A process that computes, or waits for a disk, gets ten times as long; after that it is of no use to
-its clients either. Waiting for a CPU does not count. If the watching process itself was late (the machine slept, or is
+waits in its socket. A process that computes gets ten times as long; after that it is of no use to its clients either.
+Waiting for a CPU or a disk does not count. If the watching process itself was late (the machine slept, or is
 overloaded), the clock begins again: the answer may have come, but not been read.
 """
 
@@ -18,7 +18,7 @@ PING_S = 1.0
 LOOK_S = 0.25
 # If a check comes later than this, the watching process itself did not run.
 LATE_S = 0.5
-# How many times longer a process may take that computes, or waits for a disk.
+# How many times longer a process may take that computes.
 PATIENCE = 10
 
 STOPPED = "Tt"

@@ -225,7 +225,7 @@ class WorkerShell(Shell):
         """End the process, for only that makes sure that the actor's threads write nothing later."""
         # The recovery of a large log may take long, and does no harm: the next actor waits until the recovery ends.
         if self.residents.get(resident.spec.actor) is resident and resident.serves:
-            log.critical("the worker process ends: a thread of %s does not return from the disk", resident.spec.actor)
+            log.critical("the worker process ends: a thread of %s does not return", resident.spec.actor)
             self.system.exit(EXIT_CRASH)
 
     def ended(self, resident: Resident, status: int) -> None:

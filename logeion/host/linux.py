@@ -174,9 +174,11 @@ def parent_start() -> str:
 def activity(pid: int) -> tuple[str, int]:
     """The state of each thread, by the kernel's letters, and the CPU time used so far, in ticks. ("", 0) if the process
     is gone."""
-    states = ""
-    for task in Path(f"/proc/{pid}/task").glob("*/stat"):
-        states += (_stat(str(task)) or [""])[0]
+    try:
+        threads = os.listdir(f"/proc/{pid}/task")
+    except OSError:
+        return "", 0
+    states = "".join((_stat(f"/proc/{pid}/task/{thread}/stat") or [""])[0] for thread in threads)
     fields = _stat(f"/proc/{pid}/stat")
     return states, int(fields[11]) + int(fields[12]) if fields else 0
 

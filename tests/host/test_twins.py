@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from types import ModuleType
+from unittest import mock
 
 import pytest
 
@@ -193,6 +194,12 @@ def test_a_disk_that_ignores_case_is_known_by_its_directory(tmp_path: Path) -> N
 
 
 # Processes
+
+
+@pytest.mark.parametrize("error", [FileNotFoundError, ProcessLookupError])
+def test_a_process_that_ends_while_its_threads_are_listed_counts_as_gone(error: type[OSError]) -> None:
+    with mock.patch("os.listdir", side_effect=error):
+        assert linux.activity(os.getpid()) == ("", 0)
 
 
 @TWINS

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 
 from ... import messages as m
 from ...deadlines import Deadlines
-from ...run_time import RUNNABLE, RunTime
+from ...run_time import RunTime, needs_cpu_or_disk
 from .events import Reported, Stop
 from .local import RunningActor
 from .outbox import Outbox
@@ -263,7 +263,7 @@ class ActorTable:
                 self.stop(actor, now, force=True, reason=f"it did not {missed} in time")
 
     def _is_only_slow(self, actor: RunningActor, now: float, *, late: bool) -> bool:
-        """Whether an overdue hello, or a worker's overdue start or end, may be for its or Node's lack of CPU.
+        """Whether an overdue hello, or a worker's overdue start or end, may be due to a busy CPU or a slow disk.
 
         An actor that is told to end gets no more time, because its successor waits for the log.
         """
@@ -272,7 +272,7 @@ class ActorTable:
             return False
         states, ticks = self.activity(actor.pid)
         if actor.had is None:
-            if not late and RUNNABLE not in states:
+            if not late and not needs_cpu_or_disk(states):
                 return False
             actor.had = RunTime(now)
         actor.had.look(now, states, ticks, most_s=FORK_S)

@@ -5,8 +5,8 @@ evenly. Only running actors are pinged: a long recovery is no hang.
 
 A deadline alone proves nothing on a busy machine: the ping may still be unsent, or its answer unread. So an actor hangs
 only if Node has also found its process idle at several looks in a row. Node sends and reads between two looks, however
-late they are. An actor whose process is at work hangs once that process has had ``AT_WORK_S``; waiting for a CPU does
-not count.
+late they are. An actor whose process is at work hangs once that process has had ``AT_WORK_S``; waiting for a CPU or a
+disk does not count.
 """
 
 from __future__ import annotations

@@ -281,8 +281,14 @@ def test_a_node_that_did_not_run_reads_the_answer_before_it_judges(host: Host, s
 
 @pytest.mark.parametrize(
     ("states", "share", "seconds"),
-    [("R", 1.0, AT_WORK_S), ("SR", 0.05, 20 * AT_WORK_S), ("D", 0.0, AT_WORK_S), ("S", 0.1, AT_WORK_S), ("T", 0.0, 0)],
-    ids=["spins", "starved", "waits for the disk", "only its neighbours work", "stopped"],
+    [
+        ("R", 1.0, AT_WORK_S),
+        ("SR", 0.05, 20 * AT_WORK_S),
+        ("SD", 0.5, 2 * AT_WORK_S),
+        ("S", 0.1, AT_WORK_S),
+        ("T", 0.0, 0),
+    ],
+    ids=["spins", "starved", "works between syncs", "only its neighbours work", "stopped"],
 )
 def test_a_silent_actor_is_killed_once_its_process_has_had_the_time(
     host: Host, states: str, share: float, seconds: float
@@ -296,6 +302,19 @@ def test_a_silent_actor_is_killed_once_its_process_has_had_the_time(
     assert seconds <= host.now - began < seconds + 1
     [kill] = [message for message in host.to_supervisor if isinstance(message, Stop)]
     assert kill.reason.startswith("no sign of life for")
+
+
+def test_a_silent_actor_whose_process_waits_for_the_disk_is_not_killed(host: Host) -> None:
+    host.hung.add(LEADER)
+    host.activity = lambda: ("SD", 0)
+    suspect(host, LEADER)
+    for _ in range(round(10 * AT_WORK_S / LOOK_S)):
+        host.elapse(LOOK_S)
+    assert not kills(host)
+    host.activity = lambda: ("SS", 0)
+    for _ in range(5):
+        host.elapse(LOOK_S)
+    assert kills(host) == [LEADER]
 
 
 def test_one_that_will_not_die_is_reported(host: Host) -> None:

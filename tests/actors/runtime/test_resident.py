@@ -179,8 +179,11 @@ async def test_files_stay_open_until_the_last_thread_has_returned(
 
     resident = house.start("syncing", Syncing)
     await house.until(begun.is_set)
+    looks = ["RD", "RD", "RS"]
+    monkeypatch.setattr(resident.system, "activity", lambda pid: (looks.pop(0), 0))
     resident.crash()
     await house.until(lambda: house.hung)
+    assert looks == [], "a thread that waits for the disk does not hang"
     assert house.ended == []
     os.fstat(opened[0])  # its number can be nobody else's
     may_go_on.set()

@@ -33,16 +33,20 @@ def test_one_that_sleeps_though_it_was_asked_hangs() -> None:
     assert HUNG_S <= found[0] <= HUNG_S + 2 * LOOK_S
 
 
-def test_one_that_computes_or_waits_for_a_disk_gets_ten_times_as_long() -> None:
+def test_one_that_computes_gets_ten_times_as_long() -> None:
     for look in (
         lambda now: Look("SS", int(100 * now)),
         lambda now: Look("SR", int(100 * now)),
-        lambda now: Look("DS", 100),
+        lambda now: Look("DS", int(100 * now)),
         lambda now: Look("TR", int(100 * now)),
     ):
         found = watched(look)
         assert found is not None and "though the process runs" in found[1]
         assert PATIENCE * HUNG_S <= found[0] <= PATIENCE * HUNG_S + 2 * LOOK_S
+
+
+def test_waiting_for_a_disk_does_not_count() -> None:
+    assert watched(lambda now: Look("DS", 100), seconds=600.0) is None
 
 
 def test_waiting_for_a_cpu_does_not_count() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from logeion.actors.controller.observer import Observer
 from logeion.actors.node.disk.watch import DiskWatch
-from logeion.actors.run_time import DISK, RUNNABLE, RunTime
+from logeion.actors.run_time import RUNNABLE, RunTime
 
 
 def silent_voter_kept(patch: pytest.MonkeyPatch) -> None:
@@ -25,6 +25,6 @@ def wait_for_cpu_counted(patch: pytest.MonkeyPatch) -> None:
     honest = RunTime.look
 
     def look(self: RunTime, now: float, states: str, ticks: int, *, most_s: float) -> bool:
-        return honest(self, now, states.replace(RUNNABLE, DISK), ticks, most_s=most_s)
+        return honest(self, now, states.replace(RUNNABLE, "S"), ticks, most_s=most_s) or RUNNABLE in states
 
     patch.setattr(RunTime, "look", look)
