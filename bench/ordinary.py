@@ -6,6 +6,9 @@ follow a plus: `waiting+librdkafka`, `waiting+tls+acls`, `2000+480` (partitions)
 details. With `acls` the nodes authorize each request, and ACLs allow the anonymous clients their topic and groups. That
 holds for a whole run, so all its loads must have the variant. It is not offered for Kafka.
 
+`--cloud-disk 2 --loads 500+1000+aged --seconds 40` runs old logs on a disk with syncs of 2 ms and 3,000 IOPS, and needs
+root. The nodes of a system share its disk. The IOPS include what a round has left in the page cache.
+
 In `transactions`, 8 producers of librdkafka commit transactions of three records. Each counts as one record.
 
 `highest` searches for the highest rate with a p99 under 100 ms. It bisects rates that are 15 % apart: from
@@ -45,6 +48,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.harness import highest_rate, report, results
+from bench.harness.cloud_disks import cloud_disks
 from bench.harness.clusters import Trio, kafka_trio, logeion_trio
 from bench.harness.processes import Meter, cpu_seconds, machine_seconds
 from bench.harness.systems import SYNC_EACH, kill_tree
@@ -52,6 +56,7 @@ from bench.loads.ordinary_load import ClientError, Load, flaw, go_program, load_
 from logeion.actors.runtime import signals
 from tests.harness.cluster import view_at
 from tests.harness.command import ANSWER_S, READY_S
+from tests.harness.hosts.disk import Disk
 from tests.harness.peers import KAFKA_JVM, kafka_version
 from tests.harness.polling import until
 from tests.harness.secured import Secrets
@@ -89,7 +94,12 @@ SYSTEMS: dict[str, Start] = {
 }
 
 
-def one_round(cluster: Trio, load: Load, seconds: float, authority: Path) -> Round:
+def synced_operations(disk: Disk) -> int:
+    os.sync()
+    return disk.operations()
+
+
+def one_round(cluster: Trio, load: Load, seconds: float, authority: Path, disk: Disk | None = None) -> Round:
     """The figures of one load on one system, and under "flaw" why they do not count."""
     nodes = cluster.bootstrap.split(",")
     until(lambda: view_at(nodes[0], ANSWER_S).whole(len(nodes)), READY_S, "all replicas are in sync")
@@ -103,10 +113,13 @@ def one_round(cluster: Trio, load: Load, seconds: float, authority: Path) -> Rou
             def clocks() -> tuple[float, ...]:
                 return meter.seconds(), cpu_seconds(clients.process.pid), machine_seconds(), time.monotonic()
 
+            operations = synced_operations(disk) if disk else 0
             before = clocks()
             result = clients.run()
             broker, client, machine, elapsed = (end - begin for begin, end in zip(before, clocks(), strict=True))
             result |= {"JIT %": meter.jit_percent(), "MiB": cluster.pss_bytes() / 2**20}
+            if disk:
+                result["IOPS"] = (synced_operations(disk) - operations) / elapsed
     except ClientError as error:
         return {"flaw": str(error)}
     return result | {
@@ -119,18 +132,26 @@ def one_round(cluster: Trio, load: Load, seconds: float, authority: Path) -> Rou
 
 
 class Rivals:
-    """The running systems, each with so many nodes. They end with ``stack``."""
+    """Running systems of so many nodes. They end with ``stack``. With ``sync_ms`` each has a cloud disk."""
 
     def __init__(
-        self, stack: contextlib.ExitStack, folder: Path, systems: dict[str, Start], nodes: int, tls: bool
+        self,
+        stack: contextlib.ExitStack,
+        folder: Path,
+        systems: dict[str, Start],
+        nodes: int,
+        tls: bool,
+        sync_ms: float = 0,
     ) -> None:
         folder.mkdir()
         files = Secrets(folder)
         self.nodes, self.authority = nodes, files.authority.cert_file
         self.clusters: dict[str, Trio] = {}
         self.topics: set[tuple[str, str]] = set()
+        self.disks = stack.enter_context(cloud_disks(folder, systems, sync_ms)) if sync_ms else {}
         for key, start in systems.items():
-            self.clusters[key] = stack.enter_context(start(folder / key, nodes=nodes, tls=files if tls else None))
+            home = (self.disks[key].path if sync_ms else folder) / key
+            self.clusters[key] = stack.enter_context(start(home, nodes=nodes, tls=files if tls else None))
             if key.startswith("kafka"):
                 stack.callback(kill_tree, set(self.clusters[key].roots))
             with self.turn(key, WARMING):
@@ -144,15 +165,15 @@ class Rivals:
         signals.send(suspended, signal.SIGCONT)
         if (key, load.topic) not in self.topics:
             self.topics.add((key, load.topic))
-            cluster.create_topic(load.topic, load.partitions)
+            cluster.create_topic(load.topic, load.partitions, aged=load.aged)
         yield cluster
         signals.send(suspended, signal.SIGSTOP)
 
     def run(self, key: str, load: Load, seconds: float, what: str) -> Round:
         """One turn of a system, told on standard error."""
         with self.turn(key, load) as cluster:
-            figures = one_round(cluster, load, seconds, self.authority)
-        shown = [f"{report.show(figures[name])} {name}" for name in FIGURES if name in figures]
+            figures = one_round(cluster, load, seconds, self.authority, self.disks.get(key))
+        shown = [f"{report.show(figures[name])} {name}" for name in ("IOPS", *FIGURES) if name in figures]
         shown += [f"does not count: {figures['flaw']}"] if figures["flaw"] else []
         print(f"{self.nodes} node(s), {load.name}, {what}, {key}: {', '.join(shown)}", file=sys.stderr)
         return figures
@@ -214,11 +235,13 @@ def rivals_of(key: str) -> tuple[str, ...]:
 def tables(rounds: Rounds) -> str:
     """The medians, Logeion's divided by those of the others, and the rounds that do not count."""
     rows, ratios, flaws = [], [], []
+    on_cloud = any("IOPS" in figures for systems in rounds.values() for found in systems.values() for figures in found)
+    names, compared = (("IOPS", *FIGURES), ("IOPS", *COMPARED)) if on_cloud else (FIGURES, COMPARED)
     for load, systems in rounds.items():
         medians = {}
         for key, found in systems.items():
             counted = [figures for figures in found if not figures["flaw"]]
-            medians[key] = [report.median([figures[name] for figures in counted]) for name in FIGURES]
+            medians[key] = [report.median([figures[name] for figures in counted]) for name in names]
             rows.append([key, load, *medians[key], f"{len(counted)} of {len(found)}"])
             flaws += [
                 f"Round {number} of {key} at {load} does not count: {figures['flaw']}."
@@ -226,13 +249,13 @@ def tables(rounds: Rounds) -> str:
                 if figures["flaw"]
             ]
         ratios += [
-            [f"{ours} / {theirs}", load, *map(report.ratio, medians[ours][: len(COMPARED)], medians[theirs])]
+            [f"{ours} / {theirs}", load, *map(report.ratio, medians[ours][: len(compared)], medians[theirs])]
             for ours in medians
             for theirs in rivals_of(ours)
             if theirs in medians
         ]
-    parts = [report.table(["medians", "load", *FIGURES, "rounds"], rows)]
-    parts += [report.table(["ours / theirs", "load", *COMPARED], ratios)] if ratios else []
+    parts = [report.table(["medians", "load", *names, "rounds"], rows)]
+    parts += [report.table(["ours / theirs", "load", *compared], ratios)] if ratios else []
     if any(load_named(load).searched for load in rounds):
         parts.append(
             f"highest: the highest offered rate with a p99 under {highest_rate.P99_MS} ms, "
@@ -265,6 +288,7 @@ def main() -> None:
         "`waiting`, `highest` and each variant; Logeion gets at most 2. Unless it is 0, unmeasured rounds follow",
     )
     parser.add_argument("--folder", type=Path, default=None, help="where the nodes keep their data (default: TMPDIR)")
+    parser.add_argument("--cloud-disk", type=float, default=0, metavar="SYNC_MS", help="gives each system a cloud disk")
     options, origin = parser.parse_args(), results.begin()
     nodes = options.nodes
     options.seconds = options.seconds or ROUND_S[nodes]
@@ -300,7 +324,8 @@ def main() -> None:
         parameters = {name: value for name, value in vars(options).items() if name != "folder"}
         parameters |= {"systems": keys, "trees": list(trees), "kafka": kafka_version(), "kafka_jvm": KAFKA_JVM}
         with contextlib.ExitStack() as stack:
-            rivals = Rivals(stack, Path(scratch) / str(nodes), systems, nodes, acls or any(load.tls for load in loads))
+            tls = acls or any(load.tls for load in loads)
+            rivals = Rivals(stack, Path(scratch) / str(nodes), systems, nodes, tls, options.cloud_disk)
             rounds = measure(rivals, loads, options)
             results.save_step(f"ordinary-{nodes}", origin, parameters, rounds)
             print(report.heading(f"An ordinary load, {nodes} node(s)"))

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from bench.harness.processes import pss_bytes
 from logeion.wire import apis
+from tests.harness.aged import KEEP_ALL, AgedTopic
 from tests.harness.cluster import METADATA, METADATA_VERSION, Cluster, running_cluster
 from tests.harness.command import READY_S
 from tests.harness.peers import KAFKA_JVM, Peer, java, kafka_properties, kafka_version, running, wait_ready
@@ -50,11 +51,14 @@ class Trio:
     def pss_bytes(self) -> int:
         return sum(pss_bytes(root) for root in self.roots)
 
-    def create_topic(self, topic: str, partitions: int) -> None:
+    def create_topic(self, topic: str, partitions: int, *, aged: bool = False) -> None:
         """Creates a topic with a replica on every node. Tries again until the nodes know each other."""
         nodes = self.bootstrap.split(",")
+        configs = (IN_SYNC if len(nodes) > 1 else {}) | (KEEP_ALL if aged else {})
         with RawClient(nodes[0]) as client:
-            client.create_topic(topic, partitions, IN_SYNC if len(nodes) > 1 else {}, factor=len(nodes))
+            client.create_topic(topic, partitions, configs, factor=len(nodes))
+        if aged:
+            AgedTopic(self.bootstrap, topic, partitions, rolls=1).age()
 
 
 def allow_anonymous(cluster: Cluster, tls: Secrets, prefix: str) -> None:

@@ -32,6 +32,8 @@ VARIANTS: dict[str, dict[str, Any]] = {
     "tls": {"tls": True},
     "acls": {"acls": True},
     "480": {"partitions": 480},
+    "1000": {"partitions": 1000},
+    "aged": {"aged": True},
 }
 # A client that takes so much longer than its load hangs.
 PATIENCE_S = 120.0
@@ -51,6 +53,8 @@ class Load:
     tls: bool = False
     librdkafka: bool = False
     acls: bool = False
+    # Whether the logs have a closed segment and a recovery point.
+    aged: bool = False
     # Whether each producer commits one transaction after the other. Each counts as one record.
     transactions: bool = False
     # Whether a search chooses the rate of each round.
@@ -58,7 +62,7 @@ class Load:
 
     @property
     def topic(self) -> str:
-        return f"ordinary-{self.partitions}"
+        return f"ordinary-{self.partitions}{'-aged' * self.aged}"
 
 
 NAMED = {

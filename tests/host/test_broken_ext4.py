@@ -18,8 +18,8 @@ from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.disk.files import Files
 from logeion.log.formats.names import CLEAN_SHUTDOWN
 from logeion.wire.errors import StorageError
+from tests.harness.hosts.sandbox import run
 from tests.harness.tools import missing, require_root, require_tool
-from tests.hosts.sandbox import run
 from tests.log.sync_world import System
 from tests.log.world import append, open_log
 

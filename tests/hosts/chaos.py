@@ -8,7 +8,8 @@ A run has one cluster and several rounds. Each round loads topics of its own, an
 A run of `make chaos` for at least ten minutes replaces bench/results/chaos.json, also if it fails.
 Exits with 1 if anything was found or left behind.
 
-The seed chooses the host whose settings file differs, and the rounds whose topic has only two replicas.
+The seed chooses the host whose settings file differs, and the rounds whose topic has only two replicas. Every
+second round has cloud disks. Beside the load lies a quiet topic with old logs, which roll together as faults begin.
 """
 
 from __future__ import annotations
@@ -34,13 +35,15 @@ from logeion import builds
 from tests.checker.history import Fault
 from tests.checker.judge import judge_files
 from tests.checker.report import report
+from tests.harness.aged import AgedTopic
 from tests.harness.chaos import HEAL_S, Chaos
 from tests.harness.faults import FAULTS
 from tests.harness.histories import create_topic
+from tests.harness.hosts import sandbox
 from tests.harness.loads.transaction_load import INPUT, OUTPUT
 from tests.harness.soak import soak
 from tests.harness.tools import ROOT
-from tests.hosts import results, sandbox
+from tests.hosts import results
 from tests.hosts.cluster import HostCluster
 from tests.hosts.faults import CARDS, LOSE_A_COPY, HostFaults
 from tests.hosts.host import Rack
@@ -52,6 +55,9 @@ PARTITIONS = 3
 SHAPES = ((4, 3), (3, 3), (5, 5), (5, 3))
 # One round of so many has two replicas.
 TWO_REPLICAS = 4
+# The milliseconds of a sync, for the rounds in turn. 0 is a quick disk.
+SYNC_MS = (0, 2, 0, 10)
+AGED_PARTITIONS, AGED_ROLLS = 6, 2_000
 ROUND_S, SAMPLE_S = 300.0, 10.0
 # A false clock must neither delete records nor refuse them, as it would by Kafka's defaults.
 ANY_CLOCK = {"retention.ms": "-1", "message.timestamp.after.max.ms": str(2**63 - 1)}
@@ -76,6 +82,7 @@ class Round(Chaos):
         run = HostRun(cluster, folder, f"load{number}", PARTITIONS)
         super().__init__(cluster, run, seed * results.ROUNDS_MAX + number)
         self.faults = HostFaults(cluster, self.run, self.chance)
+        self.aged = AgedTopic(cluster.bootstrap, f"aged{number}", AGED_PARTITIONS, AGED_ROLLS)
         self.samples: list[results.Sample] = []
         self.interrupted = False
 
@@ -84,7 +91,9 @@ class Round(Chaos):
         try:
             configs = TOPIC | ({"min.insync.replicas": "1"} if self.replicas == 2 else {})
             create_topic(self.cluster.bootstrap, self.run.topic, PARTITIONS, self.replicas, configs)
+            create_topic(self.cluster.bootstrap, self.aged.topic, AGED_PARTITIONS, 3, ANY_CLOCK)
             steps = [
+                self.aged.age,
                 partial(self.run.start_transactions, self.outcome.seed, ANY_CLOCK),
                 partial(self.cluster.wait_healthy, HEAL_S),
                 partial(self._inject, names, seconds),
@@ -94,6 +103,7 @@ class Round(Chaos):
             (self.run.folder / "verdict.json").write_bytes(msgspec.json.encode(verdict))
             self.outcome.notes.clear()
             self._judge_transactions(judgement.faults)
+            self.faults.broken["lost records of old logs"] += self.aged.lost(HEAL_S)
         except (Exception, KeyboardInterrupt) as error:
             self.interrupted = isinstance(error, KeyboardInterrupt)
             del self.failed(error).notes[1:]
@@ -119,6 +129,7 @@ class Round(Chaos):
             if self.replicas == 2 and name in LOSE_A_COPY:
                 continue
             self.cluster.note(name)
+            self.aged.send(roll=self.chance.random() < 0.5)
             self.inject_one(name)
             # The pause is the longest of all partitions, also of those that the victim only followed.
             self.keys[-1] = (name, None)
@@ -147,7 +158,7 @@ class Round(Chaos):
             for host in rack.hosts.values():
                 host.disk.make_room()
         admin = AdminClient({"bootstrap.servers": self.cluster.bootstrap, "log_level": 0})
-        topics = [self.run.topic, f"{self.run.topic}.{OUTPUT}", f"{self.run.topic}.{INPUT}"]
+        topics = [self.aged.topic, self.run.topic, f"{self.run.topic}.{OUTPUT}", f"{self.run.topic}.{INPUT}"]
         for deleted in admin.delete_topics(topics).values():
             deleted.exception(2 * HEAL_S)
         self.cluster.wait_healthy(HEAL_S)
@@ -184,6 +195,9 @@ def play(wanted: argparse.Namespace) -> bool:
     names = itertools.islice(drawn(wanted.faults, wanted.seed), wanted.count or None)
     end, clean = time.monotonic() + wanted.minutes * 60, True
     for number in itertools.count(1):
+        sync_ms = SYNC_MS[(number - 1) % len(SYNC_MS)] if wanted.cloud_disk is None else wanted.cloud_disk
+        for host in rack.hosts.values():
+            host.disk.cloud(sync_ms)
         chaos_round = Round(cluster, number, wanted.seed, replicas_in(number, wanted))
         seconds = float("inf") if wanted.count else min(wanted.round_seconds, end - time.monotonic())
         chaos_round.play(names, seconds, wanted.per_second)
@@ -202,7 +216,8 @@ def play(wanted: argparse.Namespace) -> bool:
         )
         results.append(rack.folder / ROUNDS_FILE, entry)
         print(
-            f"round {number}, {entry.replicas} replicas: {results.headline([entry])}",
+            f"round {number}, {entry.replicas} replicas, {f'syncs of {sync_ms:g} ms' if sync_ms else 'quick disks'}: "
+            + results.headline([entry]),
             *chaos_round.outcome.notes,
             sep="\n",
         )
@@ -224,6 +239,7 @@ def options(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--hosts", type=int, choices=(0, *results.HOSTS), default=3, help="0: the seed chooses")
     parser.add_argument("--voters", type=int, choices=(0, 3, 5), default=0, help="0: as many as the hosts allow")
     parser.add_argument("--replicas", type=int, choices=(2, 3), help="in all rounds")
+    parser.add_argument("--cloud-disk", type=float, metavar="SYNC_MS", help="in all rounds; 0: quick disks")
     parser.add_argument("--per-second", type=float, default=700.0, help="records (default 700)")
     parser.add_argument("--plain", action="store_true", help="no TLS between the hosts, only their secret")
     parser.add_argument("--source", type=Path, default=ROOT, help="the checkout that the hosts run")

@@ -6,6 +6,7 @@ test_hosts.py runs this module in a sandbox. It writes each control's failure, o
 from __future__ import annotations
 
 import json
+import os
 import random
 import statistics
 import sys
@@ -16,9 +17,10 @@ from typing import Any
 
 import pytest
 
+from tests.harness.hosts import drive, sandbox
+from tests.harness.hosts.disk import cut_short, flip_bit
 from tests.harness.polling import until
-from tests.hosts import faults, probe, sandbox
-from tests.hosts.disk import cut_short, flip_bit
+from tests.hosts import faults, probe
 from tests.hosts.host import Rack
 from tests.hosts.network import address
 
@@ -161,6 +163,22 @@ class Controls:
         assert self._append() == "done"
         assert time.monotonic() - began >= 0.3
         self._disk.slow(0.0)
+
+    def a_cloud_disk_limits_syncs_and_operations(self) -> None:
+        self._disk.cloud(200)
+        began = time.monotonic()
+        assert self._append() == "done"
+        assert time.monotonic() - began >= 0.2
+        self._disk.cloud(1)
+        with (self._disk.path / "pages").open("wb", buffering=0) as file:
+            os.posix_fallocate(file.fileno(), 0, 2 * drive.IOPS * drive.SECTOR)
+            began, before = time.monotonic(), self._disk.operations()
+            for page in range(drive.IOPS):
+                os.pwrite(file.fileno(), b"x", 2 * page * drive.SECTOR)
+            os.fsync(file.fileno())
+        assert time.monotonic() - began >= 1 - drive.BURST_S
+        assert self._disk.operations() - before >= drive.IOPS
+        self._disk.cloud(0)
 
     def a_hung_disk_holds_up_a_sync_and_nothing_else(self) -> None:
         with self._disk.hung():

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from tests.harness.epochs import METADATA
 from tests.harness.histories import BATCH
-from tests.hosts.disk import flip_bit
-from tests.hosts.sandbox import run
+from tests.harness.hosts.disk import flip_bit
+from tests.harness.hosts.sandbox import run
 
 
 def _logs(data: Path) -> list[Path]:

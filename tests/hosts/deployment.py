@@ -15,11 +15,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests.harness.histories import Run
+from tests.harness.hosts import sandbox
 from tests.harness.loads.common import begun
 from tests.harness.polling import until
 from tests.harness.served import Served, new_secret
 from tests.harness.soak import soak
-from tests.hosts import network, sandbox
+from tests.hosts import network
 from tests.hosts.load import OPTIONS
 
 TOPIC, PARTITIONS = "orders", 6

@@ -14,11 +14,12 @@ from itertools import pairwise
 from pathlib import Path
 
 from tests.harness.faults import Faults, Injected
+from tests.harness.hosts import sandbox
+from tests.harness.hosts.clock import NOTICED_S
+from tests.harness.hosts.disk import cut_short, flip_bit
 from tests.harness.polling import until
-from tests.hosts import copies, sandbox
-from tests.hosts.clock import NOTICED_S
+from tests.hosts import copies
 from tests.hosts.cluster import HostCluster
-from tests.hosts.disk import cut_short, flip_bit
 from tests.hosts.host import Host
 from tests.hosts.load import HostRun
 from tests.hosts.network import Link, between

@@ -17,13 +17,13 @@ from pathlib import Path
 
 from logeion.actors.runtime import signals
 from logeion.host.linux import children, descendants
+from tests.harness.hosts.clock import Clock
+from tests.harness.hosts.disk import Disk
+from tests.harness.hosts.sandbox import COMMAND_S, UNSHARE, run
 from tests.harness.polling import until
 from tests.harness.tools import ROOT
 from tests.harness.type_errors import Logs
-from tests.hosts.clock import Clock
-from tests.hosts.disk import Disk
 from tests.hosts.network import Network, address
-from tests.hosts.sandbox import COMMAND_S, UNSHARE, run
 
 # The first process of a host. It waits for its network, and then keeps its service running, as systemd would.
 INIT = """

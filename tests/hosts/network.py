@@ -17,7 +17,7 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
-from tests.hosts.sandbox import inside, run
+from tests.harness.hosts.sandbox import inside, run
 
 PREFIX = "10.79.62"
 ROUTER = f"{PREFIX}.254"

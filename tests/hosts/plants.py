@@ -15,8 +15,9 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.harness.hosts import sandbox
 from tests.harness.tools import ROOT
-from tests.hosts import chaos, sandbox
+from tests.hosts import chaos
 
 # The number of faults in each attempt.
 ATTEMPTS = (2, 6, 18)

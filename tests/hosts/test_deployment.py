@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.hosts import deployment, sandbox
+from tests.harness.hosts import sandbox
+from tests.hosts import deployment
 
 pytestmark = pytest.mark.second_tier
 

@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.hosts import sandbox
 from tests.harness.polling import until
 from tests.harness.tools import ROOT
-from tests.hosts import chaos, controls, results, sandbox
+from tests.hosts import chaos, controls, results
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 
@@ -40,7 +41,7 @@ def test_a_probe_feels_each_fault_of_hosts(tmp_path: Path) -> None:
 
 
 def test_a_killed_sandbox_leaves_nothing(tmp_path: Path) -> None:
-    code = f"from tests.hosts import sandbox; sandbox.enter({str(tmp_path)!r}, 'tests.hosts.controls')"
+    code = f"from tests.harness.hosts import sandbox; sandbox.enter({str(tmp_path)!r}, 'tests.hosts.controls')"
     with subprocess.Popen([sys.executable, "-c", code], cwd=ROOT) as process:
         try:
             until((tmp_path / "host-5/boot-id").exists, 60.0, "the last host boots")

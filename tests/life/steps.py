@@ -13,10 +13,10 @@ from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.runtime import signals
 from logeion.launcher import PROGRAM
 from tests.harness.cluster import PATIENT
+from tests.harness.hosts import sandbox
 from tests.harness.polling import until
 from tests.harness.served import check_out
 from tests.harness.tools import ROOT
-from tests.hosts import sandbox
 from tests.hosts.host import ENVIRONMENT, Rack
 from tests.life.parts import PARTS, WAIT_S
 

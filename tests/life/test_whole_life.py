@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.harness.hosts import sandbox
 from tests.harness.tools import require_commit
-from tests.hosts import sandbox
 from tests.life.steps import EARLIER
 
 pytestmark = pytest.mark.release

@@ -18,9 +18,9 @@ from pathlib import Path
 
 from tests.cli.terminals import Session
 from tests.harness.cluster import PATIENT
+from tests.harness.hosts import sandbox
 from tests.harness.polling import until
 from tests.harness.tools import ROOT
-from tests.hosts import sandbox
 from tests.manual import pages
 from tests.manual.downloads import TRINO, WHEELS
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.hosts import sandbox
 from tests.harness.tools import missing, require_file, require_root, require_tool
-from tests.hosts import sandbox
 from tests.manual import pages
 from tests.manual.downloads import PAGES, TRINO, WHEELS
 

@@ -19,8 +19,8 @@ from logeion.wire import apis
 from logeion.wire.codec import decode_response, encode_request
 from tests.authentication.test_tls_stream import secured_pair
 from tests.harness.broker import Broker
+from tests.harness.hosts.sandbox import run
 from tests.harness.secured import Secrets, SecuredClient, addresses_of, secured_broker
-from tests.hosts.sandbox import run
 
 pytestmark = pytest.mark.timeout(300)
 ENABLE_KTLS = 1 << 3

@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 
 from tests.deploy.containers import image, podman
-from tests.hosts import sandbox
+from tests.harness.hosts import sandbox
 
 DEBIAN = {name: name for name in ("podman", "runc", "catatonit", "iptables", "mmdebstrap")} | {
     "/usr/lib/podman/netavark": "netavark",

@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
+from tests.harness.hosts import sandbox
 from tests.harness.type_errors import SIGN
-from tests.hosts import sandbox
 
 IMAGE = "localhost/logeion:local"
 HOME = Path("/run/logeion-tests")

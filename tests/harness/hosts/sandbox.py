@@ -15,8 +15,8 @@ import sys
 import time
 from pathlib import Path
 
+from tests.harness.hosts.clock import library
 from tests.harness.tools import ROOT
-from tests.hosts.clock import library
 
 UNSHARE = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 PACKAGES = {"ip": "iproute2", "unshare": "util-linux", "nsenter": "util-linux", "setpriv": "util-linux"}

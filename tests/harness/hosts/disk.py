@@ -14,9 +14,9 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
+from tests.harness.hosts import drive
+from tests.harness.hosts.sandbox import loop_devices, run
 from tests.harness.polling import until
-from tests.hosts import drive
-from tests.hosts.sandbox import loop_devices, run
 
 BYTES, BLOCK = 512 << 20, 4096
 
@@ -24,7 +24,7 @@ BYTES, BLOCK = 512 << 20, 4096
 class Disk:
     """Mounted at ``path``. A thread that reads from it holds ``in_use``, which keeps the disk mounted."""
 
-    def __init__(self, folder: Path, seed: int) -> None:
+    def __init__(self, folder: Path, seed: int, size: int = BYTES) -> None:
         """Make all disks before formatting one: a drive that had a disk's mount could wait for itself when it ends."""
         self.path = folder / "disk"
         self.in_use = threading.Lock()
@@ -34,7 +34,7 @@ class Disk:
         self._image.touch()
         fuse = os.open("/dev/fuse", os.O_RDWR)
         options = f"fd={fuse},rootmode=100600,user_id=0,group_id=0,allow_other"
-        command = ["unshare", "--mount", sys.executable, "-IS", drive.__file__, str(fuse), str(BYTES), str(seed)]
+        command = ["unshare", "--mount", sys.executable, "-IS", drive.__file__, str(fuse), str(size), str(seed)]
         run("mount", "-inc", "-t", "fuse", "-o", options, "drive", self._image, keep=(fuse,))
         self._drive = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, pass_fds=[fuse], bufsize=0, process_group=0
@@ -53,11 +53,29 @@ class Disk:
         run("umount", "-n", self.path)
         until(lambda: not loop_devices(self._image), 30.0, f"the loop device of {self.path} is free")
 
-    def _order(self, line: str) -> None:
+    def _order(self, line: str) -> int:
         assert self._drive.stdin is not None
         assert self._drive.stdout is not None
         self._drive.stdin.write(f"{line}\n".encode())
-        assert self._drive.stdout.readline(), f"the drive of {self.path} has ended"
+        answer = self._drive.stdout.readline()
+        assert answer, f"the drive of {self.path} has ended"
+        return int(answer)
+
+    def operations(self) -> int:
+        """The reads and writes so far, as a cloud counts them."""
+        return self._order("count")
+
+    def cloud(self, sync_ms: float) -> None:
+        """Be a cloud disk with 3,000 IOPS and 125 MB/s, also after a power cut. 0 makes the disk quick again.
+
+        The sync of an append takes ``sync_ms``. That is two flushes on ext4; the sync of an overwrite is one.
+        """
+        self._order(f"cloud {sync_ms / 2000}")
+
+    def remove(self) -> None:
+        """End the drive of a disk that is not mounted."""
+        run("umount", "-n", self._image)
+        self._drive.communicate(timeout=30.0)
 
     def slow(self, seconds: float) -> None:
         """Each flush of the drive takes so long."""

@@ -2,8 +2,9 @@
 
     python drive.py DESCRIPTOR_OF_DEV_FUSE BYTES SEED
 
-Each line of input is an order (``Drive.obey``), and is answered by a line. Every sync of a host passes through here
-several times, so the few requests of linux/fuse.h that a loop device sends are answered without libfuse.
+Each line of input is an order (``Drive.obey``), and is answered by the number of operations so far. Every sync of a
+host passes through here several times, so the few requests of linux/fuse.h that a loop device sends are answered
+without libfuse.
 """
 
 from __future__ import annotations
@@ -24,6 +25,32 @@ FORGET, GETATTR, OPEN, READ, WRITE, STATFS, RELEASE, FSYNC, INIT, INTERRUPT = 2,
 # A request begins with its length, operation and number. The body of a read or write has a handle, offset and size.
 REQUEST, SPAN, ANSWER = struct.Struct("=IIQ24x"), struct.Struct("=8xQI20x"), struct.Struct("=IiQ")
 BIG_WRITES, DIRECT_IO = 1 << 5, 1
+# A cloud disk's limits. Adjacent requests count as one operation, up to MERGED_MAX bytes. A burst may last BURST_S.
+IOPS, BYTES_PER_S, MERGED_MAX, BURST_S = 3000, 125e6, 256 * 1024, 0.05
+
+
+class Limits:
+    """Counts a drive's operations as a cloud does, and says how long each must wait. Pure."""
+
+    def __init__(self) -> None:
+        self.operations = 0
+        self._end, self._merged = -1, 0
+        # When the operations, and the bytes, that were taken so far are within their limits.
+        self._operations_due = self._bytes_due = 0.0
+
+    def take(self, at: int, size: int, now: float) -> float:
+        """Count a read or write. Returns the seconds that it must wait."""
+        if at != self._end or self._merged + size > MERGED_MAX:
+            self.operations += 1
+            self._operations_due = max(self._operations_due, now - BURST_S) + 1 / IOPS
+            self._merged = 0
+        self._end, self._merged = at + size, self._merged + size
+        self._bytes_due = max(self._bytes_due, now - BURST_S) + size / BYTES_PER_S
+        return max(self._operations_due, self._bytes_due, now) - now
+
+    def flushed(self) -> None:
+        """The next request is a new operation, wherever it begins."""
+        self._end = -1
 
 
 class Drive:
@@ -36,10 +63,16 @@ class Drive:
         # How many of those writes were in the cache when the power went; None while there is power.
         self._cached: int | None = None
         self._failing = ""
-        self._flush_s = 0.0
+        # How long a flush takes by a fault, and how long it always takes on a cloud disk.
+        self._flush_s = self._cloud_flush_s = 0.0
+        self.limits = Limits()
         self._lock = threading.Lock()
         self.answers = threading.Event()
         self.answers.set()
+
+    def throttle(self, at: int, size: int) -> None:
+        if (seconds := self.limits.take(at, size, time.monotonic())) and self._cloud_flush_s:
+            time.sleep(seconds)
 
     def write(self, at: int, data: memoryview) -> None:
         self._check("write")
@@ -47,8 +80,9 @@ class Drive:
         self.data[at : at + len(data)] = data
 
     def flush(self) -> None:
-        if self._flush_s:
-            time.sleep(self._flush_s)
+        self.limits.flushed()
+        if seconds := max(self._flush_s, self._cloud_flush_s):
+            time.sleep(seconds)
         with self._lock:
             self._check("sync")
             if self._cached is None:
@@ -61,13 +95,15 @@ class Drive:
             raise OSError(errno.EIO, operation)
 
     def obey(self, order: str, value: str = "") -> None:
-        """``slow SECONDS``, ``fail write``, ``fail sync``, ``hang``, ``resume``, ``off`` or ``on``.
+        """``slow SECONDS``, ``cloud SECONDS``, ``fail write|sync``, ``hang``, ``resume``, ``off``, ``on``, ``count``.
 
         A drive that is off still answers, so that the kernel can unmount it. ``on`` takes all that back.
         """
         with self._lock:
             if order == "slow":
                 self._flush_s = float(value)
+            elif order == "cloud":
+                self._cloud_flush_s = float(value)
             elif order == "fail":
                 self._failing = value
             elif order == "hang":
@@ -76,7 +112,7 @@ class Drive:
                 self.answers.set()
             elif order == "off":
                 self._cached, self._flush_s, self._failing = len(self._replaced), 0.0, ""
-            else:
+            elif order == "on":
                 self._lose_cache()
 
     def _lose_cache(self) -> None:
@@ -95,6 +131,7 @@ def answer(drive: Drive, operation: int, body: memoryview) -> bytes:
     """The body of the answer to one request. Raises ``OSError``."""
     if operation in (READ, WRITE):
         at, size = SPAN.unpack_from(body)
+        drive.throttle(at, size)
         if operation == READ:
             return drive.data[at : at + size]
         drive.write(at, body[SPAN.size :])
@@ -130,6 +167,9 @@ def serve(drive: Drive, fuse: int) -> None:
                 code, body = -error.errno, b""
             with contextlib.suppress(FileNotFoundError):
                 os.write(fuse, ANSWER.pack(ANSWER.size + len(body), code, number) + body)
+    except OSError as error:
+        if error.errno != errno.ENODEV:  # the drive was unmounted
+            raise
     finally:
         # Otherwise the kernel would wait for an answer for ever.
         os.close(fuse)
@@ -144,7 +184,7 @@ def main() -> None:
     threading.Thread(target=serve, args=(drive, fuse), daemon=True).start()
     for line in sys.stdin:
         drive.obey(*line.split())
-        print("done", flush=True)
+        print(drive.limits.operations, flush=True)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,1 @@
+"""The parts of test hosts that benchmarks use too."""
