@@ -103,7 +103,7 @@ def test_old_segments_outlive_a_sweep_and_a_power_cut_and_are_found_by_time() ->
         stage.pause(2.0)
         stage.down(1, power=True).start()
         stage.settle()
-        stage.offload()
+        stage.offload(1)
         stage.visit(stage.truth, lambda visitor: visitor.search(0))
     assert {"page recorded", "remote search"} <= set(stage.gateway_judge.counts)
 

@@ -432,15 +432,17 @@ def journal_failure_ignored(patch: pytest.MonkeyPatch) -> None:
 
 
 def link_removed_early(patch: pytest.MonkeyPatch) -> None:
-    """A link goes when its journal is full, before the segment is synced."""
-    honest = JournalLinks.remove_spent
+    """A link goes when its journal is full, before the segment is synced. The kernel writes the directory."""
+    honest = JournalLinks.switch
 
-    def remove_spent(self: JournalLinks, stored_end: int) -> None:
-        if self.spent:
-            honest(self, 1 << 62)
-            self._store.sync_names()
+    def switch(self: JournalLinks) -> bool:
+        switched = honest(self)
+        self.remove_spent(1 << 62)
+        self._store.files.device.changes += 1
+        self._store.files.device.sync_names(self._store.directory)
+        return switched
 
-    patch.setattr(JournalLinks, "remove_spent", remove_spent)
+    patch.setattr(JournalLinks, "switch", switch)
 
 
 def link_not_synced(patch: pytest.MonkeyPatch) -> None:
