@@ -180,18 +180,17 @@ class SharedSyncs:
         turn.left.extend(jobs)
         if self._threads is None:
             self._threads = self._system.threads(2 * TURNS * SIDE_BY_SIDE + 1, "sync")
-        submit = partial(self._threads.submit, self._timed)
         handles = [job.handle for job in jobs if job.handle is not None]
         alone = turns is not self._unhurried and len(turns.under_way) == 1
         if alone and self._can_sync_all(jobs, handles[0].directory) and self._is_worth_it(len(jobs)):
             self.journal.written.clear()
-            futures = [submit(self._sync_all, turn, handles[0].directory)]
+            works = [partial(self._sync_all, turn, handles[0].directory)]
         elif len(jobs) == 1 or turns is self._unhurried:
-            futures = [submit(self._sync_each, turn)]
+            works = [partial(self._sync_each, turn)]
         else:
-            futures = [submit(self._sync_each, turn, handles)]
-            futures += [submit(self._sync_each, turn) for _ in range(min(len(jobs), SIDE_BY_SIDE) - 1)]
-        self._futures[turn] = futures
+            works = [partial(self._sync_each, turn, handles)]
+            works += [partial(self._sync_each, turn) for _ in range(min(len(jobs), SIDE_BY_SIDE) - 1)]
+        futures = self._futures[turn] = [self._threads.submit(self._timed, work) for work in works]
         soon = self._system.loop.call_soon_threadsafe
         for future in futures:
             future.add_done_callback(lambda _: soon(self._ended, turns, turn))
@@ -239,9 +238,9 @@ class SharedSyncs:
 
     # In a thread
 
-    def _timed(self, sync: Callable[..., None], *arguments: object) -> float:
+    def _timed(self, sync: Callable[[], None]) -> float:
         began = self._system.loop.time()
-        sync(*arguments)
+        sync()
         return self._system.loop.time() - began
 
     def _sync_all(self, turn: Turn[Job], directory: str) -> None:
