@@ -260,6 +260,6 @@ class SharedSyncs:
         while (job := turn.take()) is not None:
             job.run()
             self._done.append(job)
-            if turn.left:
+            if turn.left and turn not in self._renewals.under_way:
                 # This log's producers need not wait for the other logs.
                 self._system.loop.call_soon_threadsafe(self._collect)
