@@ -200,6 +200,13 @@ class LeaderService:
 
     def close(self, *, clean: bool = True) -> None:
         """Finish what is under way, and mark the log as cleanly closed. Raises ``StorageError``."""
+        self.halt()
+        self.log.close(clean=clean)
+
+    def halt(self) -> None:
+        """Stop all work on the log, but leave it open."""
+        if self._closed:
+            return
         self._closed = True
         self.commits.close()
         self._inspections.close()
@@ -214,7 +221,6 @@ class LeaderService:
         self.upkeep.close()
         self.syncer.close()
         self.publisher.close()
-        self.log.close(clean=clean)
 
     def detach(self) -> None:
         """See ``Component.detach``."""

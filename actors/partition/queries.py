@@ -9,7 +9,7 @@ from pathlib import Path
 from logeion.log.log import Log
 from logeion.log.reading.lookup import search
 from logeion.log.reading.records_end import RECORDS_END, RecordsEnd
-from logeion.log.steps import Steps
+from logeion.log.steps import Steps, Wait
 from logeion.wire import errors
 
 from ..component import Component, handles
@@ -137,16 +137,22 @@ class Queries(Component):
         return self._slow
 
     def _trim(self, lane: Lane, request: int, epoch: int, offset: int) -> Steps[None]:
-        yield None
-        try:
-            self._check(epoch)
-            start = self._log.delete_before(offset)
-            self._upkeep.deleted()
-            self._trimmed(start)
-        except (errors.KafkaError, errors.StorageError) as error:
-            self._fail((lane, request), error)
-        else:
-            lane.reply(request, LogTrimmed(low_watermark=self._machine.offsets.log_start))
+        def wanted(go_on: Callable[[], None]) -> bool:
+            if (error := self._machine.check_epoch(epoch)) is not None:
+                self._fail((lane, request), error)
+                go_on()
+            return error is None
+
+        def answer(go_on: Callable[[], None], result: Callable[[], int]) -> None:
+            try:
+                self._trimmed(result())
+            except (errors.KafkaError, errors.StorageError) as error:
+                self._fail((lane, request), error)
+            else:
+                lane.reply(request, LogTrimmed(low_watermark=self._machine.offsets.log_start))
+            go_on()
+
+        yield Wait(lambda go_on: self._upkeep.trim(offset, partial(answer, go_on), partial(wanted, go_on)))
 
     def _search(self, lane: Lane, request: int, message: FindOffset) -> Steps[None]:
         # A new leader's search may end below acknowledged records (KIP-207).

@@ -12,8 +12,9 @@ from typing import Any, Protocol, assert_never
 from msgspec.structs import replace
 
 from logeion.log.config import LogConfig
-from logeion.log.disk.store import is_full
+from logeion.log.disk.store import SyncNeededError, is_full
 from logeion.log.log import Log
+from logeion.wire.batch import iter_headers
 from logeion.wire.errors import CorruptMessageError, MalformedError, StorageError, WireError
 
 from ..lanes.alarm import Alarm
@@ -63,6 +64,9 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # The loop itself may sync a payload of at most this size: the follower's only other work is the next payload.
 INLINE_BYTES = 1_048_576
+# While many followers wait for a disk job, each keeps only so much of its payload, or one batch. It fetches the rest
+# again.
+WAITING_BYTES = 65_536
 # How often a follower without room looks at its disk again.
 ROOM_AGAIN_S = 2.0
 # A follower that waits for the store warns after this time, and then once in each such time.
@@ -121,6 +125,8 @@ class FollowerService:
         self._closed = self._held_up = False
         self._payload: bytes | memoryview = b""
         self._appends = self._bytes = 0
+        # The leader's log start, while the trim to it waits; else -1.
+        self._trim_to = -1
         self.commits: Commits = Commits(log, loop)
         self.machine: ReplicaMachine = ReplicaMachine(
             node=hello.node,
@@ -157,6 +163,13 @@ class FollowerService:
 
     def close(self, *, clean: bool = True) -> None:
         """Finish what is under way, and mark the log as cleanly closed. Raises ``StorageError``."""
+        self.halt()
+        self.log.close(clean=clean)
+
+    def halt(self) -> None:
+        """Stop all work on the log, but leave it open."""
+        if self._closed:
+            return
         self._closed = True
         self.commits.close()
         self._listener.close()
@@ -165,7 +178,6 @@ class FollowerService:
         self._room_alarm.cancel()
         self.upkeep.close()
         self.syncer.close()
-        self.log.close(clean=clean)
 
     def detach(self) -> None:
         """See ``Component.detach``."""
@@ -313,9 +325,9 @@ class FollowerService:
             case Trim(offset=offset):
                 self._trim(offset)
             case Truncate(offset=offset, below_watermark=below_watermark):
-                self._cut(offset, below_watermark)
+                self._answer_in_job(partial(self._cut, offset, below_watermark), self._was_cut)
             case Reset(offset=offset):
-                self._reset(offset)
+                self._answer_in_job(partial(self._reset, offset, offset < self.machine.acknowledged_end), self._was_cut)
             case Skip():
                 self._skip(effect)
             case Dial(dial=dial):
@@ -352,61 +364,78 @@ class FollowerService:
         self._run(self.machine.append_failed(self._time()))
 
     def _append(self) -> None:
-        now = self._time()
         room = self.upkeep.room.glance()
         if (room.for_coordinators if self._internal else room.for_followers) <= 0:
             self._no_room(room.refusal())
             return
         before, epoch = self.log.end_offset, self.log.epoch
         try:
-            end = self.log.append_fetched(self._payload, now_ms=self._now_ms())
-        except (CorruptMessageError, WireError) as error:
+            self.log.append_fetched(self._payload, now_ms=self._now_ms(), may_sync=False)
+        except SyncNeededError:
+            self._append_in_job(before, epoch)
+        except (CorruptMessageError, WireError, StorageError) as error:
+            self._not_appended(before, error)
+        else:
+            self._appended(before, epoch, len(self._payload))
+
+    def _append_in_job(self, before: int, epoch: int) -> None:
+        size = len(self._payload)
+        if self.upkeep.jobs.crowded:
+            size = max(WAITING_BYTES, next(iter(iter_headers(self._payload)))[1].size)
+        payload = bytes(self._payload[:size])
+        work = partial(self.log.append_fetched, payload, now_ms=self._now_ms())
+        self._answer_in_job(work, partial(self._job_appended, before, epoch, len(payload)))
+
+    def _answer_in_job(self, work: Callable[[], object], then: Callable[[Callable[[], object]], object]) -> None:
+        """Apply the leader's answer in a disk job. No fetch leaves meanwhile. If the lane ends, the answer is lost."""
+        self.upkeep.jobs.add("answer", work, then, wanted=partial(self.machine.is_current, self.machine.dial))
+
+    def _job_appended(self, before: int, epoch: int, size: int, result: Callable[[], object]) -> None:
+        try:
+            result()
+        except (CorruptMessageError, WireError, StorageError) as error:
+            self._not_appended(before, error)
+        else:
+            self._appended(before, epoch, size)
+
+    def _not_appended(self, before: int, error: Exception) -> None:
+        if not isinstance(error, StorageError):
             log.error("%s cannot append the fetched batches: %s", self.name, error)
-            self._run(self.machine.append_failed(now))
-            return
-        except StorageError as error:
+            self._run(self.machine.append_failed(self._time()))
+        elif self.lost or not is_full(error) or self.log.end_offset != before:
             # If the log rolled, it has kept a part of the payload. Only a new start takes account of that part.
-            if self.lost or not is_full(error) or self.log.end_offset != before:
-                self._fatal(error)
-            else:
-                self._no_room(str(error))
-            return
+            self._fatal(error)
+        else:
+            self._no_room(str(error))
+
+    def _appended(self, before: int, epoch: int, size: int) -> None:
+        end = self.log.end_offset
         self._held_up = False
         if self.log.epoch != epoch:
             # A log that wakes compares its epoch with the one on disk, and the watermark may not move before it rests.
             self.log.state.write()
         self._appends += end > before
-        self._bytes += len(self._payload)
-        self._run(self.machine.written(end, now, short_sync=self.syncer.is_short))
+        self._bytes += size
+        self._run(self.machine.written(end, self._time(), short_sync=self.syncer.is_short))
         self.upkeep.written()
 
     def _cut(self, offset: int, below_watermark: bool) -> None:
         words = "%s cuts its log from %d to %d, where it parts from its leader's"
         log.info(words, self.name, self.log.end_offset, offset)
-        try:
-            if below_watermark:
-                self._keep_committed(offset)
-            self.log.truncate(offset)
-        except StorageError as error:
-            self._fatal(error)
-            return
-        self._was_cut()
+        if below_watermark:
+            self._keep_committed(offset)
+        self.log.truncate(offset)
 
-    def _reset(self, offset: int) -> None:
+    def _reset(self, offset: int, below_watermark: bool) -> None:
         log.warning(
             "%s begins anew at %d: the leader's log does not continue its end %d",
             self.name,
             offset,
             self.log.end_offset,
         )
-        try:
-            if offset < self.machine.acknowledged_end:
-                self._keep_committed(offset)
-            self.log.reset(offset)
-        except StorageError as error:
-            self._fatal(error)
-            return
-        self._was_cut()
+        if below_watermark:
+            self._keep_committed(offset)
+        self.log.reset(offset)
 
     def _skip(self, effect: Skip) -> None:
         tiers = self.upkeep.tiers
@@ -422,22 +451,19 @@ class FollowerService:
         if not isinstance(found, RemoteStateFound):
             self._cannot_skip(str(found))
             return
-        try:
-            self.log.reset_to_remote(
-                found.remote_end,
-                log_start=max(found.log_start, self.log.start_offset),  # the manifest's may lag behind the leader's
-                epochs=found.epochs,
-                snapshot=found.snapshot,
-                newest_ms=found.youngest_ms,
-            )
-        except MalformedError as error:
-            self._cannot_skip(str(error))
-        except StorageError as error:
-            self._fatal(error)
-        else:
-            log.info("%s skips from %d to the remote end %d", self.name, self.machine.end, found.remote_end)
-            self._warn_at = None
-            self._was_cut()
+        self._answer_in_job(partial(self._reset_to_remote, self.log.tier_id, found), self._was_cut)
+
+    def _reset_to_remote(self, tier_id: str, found: RemoteStateFound) -> None:
+        if not tier_id or tier_id != self.log.tier_id:
+            raise MalformedError("the state is that of an earlier tier id")
+        self.log.reset_to_remote(
+            found.remote_end,
+            log_start=max(found.log_start, self.log.start_offset),  # the manifest's may lag behind the leader's
+            epochs=found.epochs,
+            snapshot=found.snapshot,
+            newest_ms=found.youngest_ms,
+        )
+        log.info("%s skips from %d to the remote end %d", self.name, self.machine.end, found.remote_end)
 
     def _cannot_skip(self, cause: str) -> None:
         now = self._time()
@@ -453,7 +479,17 @@ class FollowerService:
         words = "%s loses committed records: its watermark was %d; see %s"
         log.error(words, self.name, self.log.high_watermark, self.log.set_aside(offset))
 
-    def _was_cut(self) -> None:
+    def _was_cut(self, result: Callable[[], object]) -> None:
+        try:
+            result()
+        except MalformedError as error:
+            self._cannot_skip(str(error))
+            return
+        except StorageError as error:
+            self._fatal(error)
+            return
+        # A trim that waits was meant for the old records. The leader tells its log start again.
+        self._warn_at, self._trim_to = None, -1
         if self._readers is not None:
             self._readers.dismiss()
         self.upkeep.unlink_tiers()
@@ -466,9 +502,16 @@ class FollowerService:
         self._run([])  # for the gateways that read this log
 
     def _trim(self, offset: int) -> None:
+        self._trim_to = max(self._trim_to, offset)
+        self.upkeep.trim(self._trim_to, self._was_trimmed, self._wants_trim)
+
+    def _wants_trim(self) -> bool:
+        return self._trim_to >= 0
+
+    def _was_trimmed(self, result: Callable[[], int]) -> None:
+        self._trim_to = -1
         try:
-            self.machine.trimmed(self.log.delete_before(offset))
-            self.upkeep.deleted()
+            self._trimmed(result())
         except StorageError as error:
             if self.lost or not is_full(error):
                 self._fatal(error)

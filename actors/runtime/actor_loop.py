@@ -43,6 +43,9 @@ class ActorLoop(asyncio.AbstractEventLoop):
         self.time: Callable[[], float] = process.time
         # See ``lanes.turn_ends``.
         self.last_calls: deque[Callable[[], object]] | None = getattr(process, "last_calls", None)
+        # Whether the actor waits for ``resume``, and whether it waits for a disk job.
+        self.paused: bool = False
+        self.suspended: bool = False
         self._timers: set[TimerHandle] = set()
         self._prune_at = TIMERS_MIN
         self._tasks: dict[asyncio.Task[Any], Coroutine[Any, Any, Any]] = {}
@@ -57,7 +60,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
         """Run nothing of the actor from here on."""
         if self.ended:
             return
-        self.scope.ended, self.scope.held = True, None
+        self.scope.ended, self.scope.held, self.paused = True, None, False
         for timer in self._timers:
             timer.cancel()
         for descriptor in self._readers:
@@ -81,13 +84,29 @@ class ActorLoop(asyncio.AbstractEventLoop):
         held = sum(1 for _, arguments in self.scope.held or () if frames_in(arguments))
         return Work(self.scope.worked_before_s + self.scope.worked_s, held, self.paused)
 
-    @property
-    def paused(self) -> bool:
-        """Whether the actor waits for ``resume``."""
-        return self.scope.held is not None
-
     def pause(self) -> None:
         """Let the actor do nothing until ``resume``, as SIGSTOP does with a process."""
+        self.paused = not self.ended
+        self._hold()
+
+    def resume(self) -> None:
+        """Let the actor go on: it gets what has come meanwhile, in order."""
+        self.paused = False
+        self._release()
+
+    def suspend(self) -> None:
+        """See ``System.suspend``. It is independent of an operator's ``pause``."""
+        self.suspended = True
+        self._hold()
+
+    def end_suspension(self, first: Callable[[], object]) -> None:
+        """See ``System.resume``."""
+        self.suspended = False
+        if self.scope.held is not None:
+            self.scope.held.appendleft((first, ()))
+        self._release()
+
+    def _hold(self) -> None:
         if self.scope.held is None and not self.ended:
             self.scope.held = deque()
             for descriptor in self._readers:
@@ -95,8 +114,9 @@ class ActorLoop(asyncio.AbstractEventLoop):
             for descriptor in self._writers:
                 self.process.remove_writer(descriptor)
 
-    def resume(self) -> None:
-        """Let the actor go on: it gets what has come meanwhile, in order."""
+    def _release(self) -> None:
+        if self.paused or self.suspended:
+            return
         held, self.scope.held = self.scope.held, None
         if held is None or self.ended:
             return

@@ -21,6 +21,7 @@ from typing import Any
 from thespian.actors import ActorAddress
 
 from logeion import host
+from logeion.log.disk import loop_guard
 
 from .. import messages as m
 from ..lanes.cluster_tls import ClusterTls
@@ -101,6 +102,8 @@ class ActorProcess(Actor):
             self._shell.spawn(self._shell.live())
             loop.add_reader(self._signals, self._on_signals)
             GarbageCollector(loop, serves_clients=self._shell.serves_clients)
+            if self._shell.serves_clients:
+                loop_guard.watch()
             loop.run_forever()
         except BaseException as error:
             log.critical("actor ends actor=%s error=%s", self._spec.actor, error, exc_info=error)

@@ -15,6 +15,7 @@ from typing import Any
 from logeion.log.steps import Aside, Claim, Steps, T, Wait, aside
 
 from ..lanes.lane import run_as
+from .disk_queue import DiskQueue
 
 # How long a turn may take, plus one step. New work has a budget of the same size, so that short work ends at once.
 TURN_S = 0.002
@@ -32,6 +33,7 @@ class Pacer:
     def __init__(self, loop: asyncio.AbstractEventLoop, threads: Callable[[int, str], Executor]) -> None:
         self.turn_s = TURN_S
         self.threads: Callable[[], Executor] = cache(partial(threads, THREADS, "aside"))
+        self.disk: DiskQueue = DiskQueue(loop, threads)
         self._loop = loop
         self._ready: deque[Line] = deque()
         # The first claim of each kind is granted.
@@ -187,7 +189,7 @@ class Line:
         if isinstance(need, Wait):
             need.begin(partial(self._pacer.ready, self))
             return False
-        return need is None or self._pacer.claim(need, self)
+        return not isinstance(need, Claim) or self._pacer.claim(need, self)
 
     def _returned(self, need: Aside, future: asyncio.Future[Any]) -> None:
         # A closed line never looks at the error, and asyncio would end the actor for that.

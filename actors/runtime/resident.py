@@ -42,6 +42,7 @@ class ResidentSystem(System):
         super().__init__(loop, config, lane_table)
         self.files: OwnFiles = OwnFiles()
         self.files.data_dir = config.node.data_dir
+        self._actor_loop = loop
         self._process = loop.process
         self._pool = pool
         self._threads: list[SharedThreads] = []
@@ -50,6 +51,13 @@ class ResidentSystem(System):
         share = SharedThreads(self._pool, most)
         self._threads.append(share)
         return share
+
+    def suspend(self) -> bool:
+        self._actor_loop.suspend()
+        return True
+
+    def resume(self, first: Callable[[], object]) -> None:
+        self._actor_loop.end_suspension(first)
 
     def exit(self, status: int) -> NoReturn:
         raise ActorExit(status)
@@ -91,7 +99,7 @@ class Resident:
         process: asyncio.AbstractEventLoop,
         pool: ThreadPoolExecutor,
         lane_table: LaneTable | None = None,
-        pacer: Pacer | None = None,
+        pacer: Pacer,
         on_end: Callable[[Resident, int], None],
         on_hung: Callable[[Resident], None],
     ) -> None:
@@ -104,8 +112,7 @@ class Resident:
             process, spec.hello(), on_exit=self._end, on_error=self._failed
         )
         self.system: ResidentSystem = ResidentSystem(self.loop, Config.decode(spec.config), pool, lane_table)
-        if pacer is not None:
-            self.system.pacer = pacer
+        self.system.pacer = pacer
         self.loop.call_soon(self._begin)
 
     @property

@@ -126,6 +126,17 @@ class System:
         """Threads for calls that block."""
         return ThreadPoolExecutor(most, thread_name_prefix=name)
 
+    def suspend(self) -> bool:
+        """Run no code of this actor after the present callback, until ``resume``.
+
+        Returns False if the actor has its loop for itself. It may then block that loop instead.
+        """
+        return False
+
+    def resume(self, first: Callable[[], object]) -> None:
+        """Let the actor go on, with this callback before all that have come meanwhile."""
+        first()
+
     def object_store(self) -> ObjectStore:
         """A new client of the store that ``tiering.url`` names. A process that uses it must never fork."""
         from .object_store import open_store

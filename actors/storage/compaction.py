@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import closing
+from functools import partial
 
 from logeion.log.cleaner.compaction import compaction, is_due
 from logeion.log.disk.store import DamageError
 from logeion.log.log import Log
-from logeion.log.steps import Claim, Steps
+from logeion.log.steps import Claim, Need, Steps, Syncs, Wait
 from logeion.wire.errors import StorageError
 
 from ..component import Component
 from ..runtime.pacer import Line, Pacer
+from .disk_jobs import DiskJobs
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -37,6 +40,7 @@ class Compaction(Component):
         of: Log,
         loop: asyncio.AbstractEventLoop,
         pacer: Pacer,
+        jobs: DiskJobs,
         *,
         name: str,
         now_ms: Callable[[], int],
@@ -49,6 +53,7 @@ class Compaction(Component):
         # Until that time, a compaction begins only with more room than this.
         self._too_little, self._too_little_until = 0.0, float("-inf")
         self.pacer = pacer
+        self._jobs = jobs
         self._log = of
         self._name = name
         self._now_ms = now_ms
@@ -82,7 +87,7 @@ class Compaction(Component):
             if self._log.failed is not None or (self._may_fit() and is_due(self._log, self._now_ms())):
                 with Claim("a map of keys") as claim:
                     yield claim
-                    yield from self._while_room(compaction(self._log, self._now_ms()))
+                    yield from self._while_room(self._off_loop(compaction(self._log, self._now_ms())))
         except StorageError as error:
             log.warning("compaction of %s: %s", self._name, error)
             if self._log.failed is not None or isinstance(error, DamageError):
@@ -91,6 +96,33 @@ class Compaction(Component):
         if self._log.unsynced and self._log.failed is None:
             self._sync()
         self.arm()
+
+    def _off_loop(self, steps: Steps[None]) -> Steps[None]:
+        """The same steps, with a disk job for each one that syncs."""
+        results: list[Need | StorageError] = []
+
+        def ended(go_on: Callable[[], None], result: Callable[[], Need]) -> None:
+            try:
+                results.append(result())
+            except StorageError as error:
+                results.append(error)
+                if self._log.failed is not None:
+                    self._fatal(error)  # at once, because no request may meet a half-done swap
+                    return
+            go_on()
+
+        def begin(go_on: Callable[[], None]) -> None:
+            step: Callable[[], Need] = partial(next, steps, None)
+            self._jobs.add("compaction", step, partial(ended, go_on), urgent=False, keeps_journal=True)
+
+        with closing(steps):
+            for need in steps:
+                while isinstance(need, Syncs):
+                    yield Wait(begin)
+                    if isinstance(result := results.pop(), StorageError):
+                        raise result
+                    need = result
+                yield need
 
     def _may_fit(self) -> bool:
         return self.loop.time() >= self._too_little_until or self._room() > self._too_little

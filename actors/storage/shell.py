@@ -8,15 +8,16 @@ import logging
 import os
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Generic, NamedTuple, NoReturn, Protocol, TypeVar
 
 from logeion.log.checks import held
 from logeion.log.config import LogConfig
+from logeion.log.disk import loop_guard
 from logeion.log.disk.store import DamageError, Store
 from logeion.log.formats import names
 from logeion.log.log import Log
-from logeion.log.restart.opening import has_to_be_checked, topic_id_in
+from logeion.log.restart.opening import is_young, topic_id_in
 from logeion.wire.errors import CorruptMessageError, KafkaStorageError, StorageError
 
 from ..component import handles
@@ -82,8 +83,8 @@ class Served(Protocol):
     def slice_changed(self, slice: Slice) -> None:
         """Take over the partition's new state in the metadata log."""
 
-    def close(self) -> None:
-        """Mark the log as cleanly closed. Raises ``StorageError``."""
+    def halt(self) -> None:
+        """Stop all work on the log, but leave it open."""
 
     def detach(self) -> None:
         """See ``Component.detach``."""
@@ -173,18 +174,27 @@ class LogShell(Shell, Generic[S]):
         await self._await_rename()
         deadline = self.loop.time() + LOCK_S
         thread: Executor | None = None
-        if has_to_be_checked(self.system.files, self.spec.directory) or is_large(self.spec.directory):
-            # The other actors of the worker go on. If they could not, Node would kill the worker again and again.
-            thread = self.system.threads(1, "recovery")
         while True:
             try:
-                if thread is None:
-                    return self.open_log()
-                return await self.loop.run_in_executor(thread, self.open_log)
+                if self._opens_quickly():
+                    return loop_guard.exempt(self.open_log)
+                thread = thread or self.system.threads(1, "recovery")
+                return await self.loop.run_in_executor(thread, self._open_for_role)
             except StorageError as error:
                 if not isinstance(error.__cause__, BlockingIOError) or self.loop.time() >= deadline:
                     raise
             await asyncio.sleep(LOCK_AGAIN_S)
+
+    def _opens_quickly(self) -> bool:
+        spec = self.spec
+        return not spec.slice.tier_id and is_young(self.system.files, spec.directory) and not is_large(spec.directory)
+
+    def _open_for_role(self) -> Log:
+        """A leader's new epoch needs a sync too."""
+        found = self.open_log()
+        if isinstance(self.spec, LeaderSpec):
+            found.become_leader(self.spec.epoch)
+        return found
 
     def open_log(self) -> Log:
         """The log, recovered. Raises what ``Log.open`` raises."""
@@ -262,7 +272,21 @@ class LogShell(Shell, Generic[S]):
             if self.serving.log.config.flush != "ack":
                 await self._sync_beside(self.serving.log)
             self._closed()
-            self.serving.close()
+            await self._close(self.serving)
+
+    async def _close(self, serving: Served) -> None:
+        """The role answers requests until the disk job begins. Raises ``StorageError``."""
+        marked: asyncio.Future[Callable[[], None]] = self.loop.create_future()
+
+        def halt() -> bool:
+            serving.halt()
+            return True
+
+        if serving.log.needs_mark:
+            serving.upkeep.jobs.add("close", serving.log.mark_clean, marked.set_result, wanted=halt)
+            (await marked)()
+        serving.halt()
+        serving.log.close(clean=False)
 
     async def _sync_beside(self, log: Log) -> None:
         """Sync, in a thread, what may be gigabytes: the other actors of the worker go on. Raises ``StorageError``."""
@@ -277,12 +301,12 @@ class LogShell(Shell, Generic[S]):
         log.note_synced(handle)
 
     def abandon(self, done: Callable[[], None]) -> None:
-        """Wait for the sync that is under way: its descriptors are in use until then."""
+        """Wait for the disk job and the sync that are under way: their descriptors are in use until then."""
         self._closed()
         if self.serving is None:
             done()
         else:
-            self.serving.syncer.drain(done)
+            self.serving.upkeep.jobs.drain(partial(self.serving.syncer.drain, done))
 
     def detach(self) -> None:
         """The role is compiled, and so is no component."""

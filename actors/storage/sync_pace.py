@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, TypeVar
 
+from logeion.log.disk import loop_guard
+
 from ..runtime.system import System
 from .sync_times import SyncTimes
 
@@ -38,7 +40,7 @@ class SyncPace:
     def timed(self, sync: Callable[[], T]) -> T:
         """Hold up the loop for this sync, and take note of a slow disk."""
         began = self._time()
-        result = sync()
+        result = loop_guard.exempt(sync)
         took = self._time() - began
         self.times.note(took, began, awaited=True)
         if took > LOOP_S:

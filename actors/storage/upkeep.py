@@ -18,6 +18,7 @@ from ..runtime.actor_scope import ignore
 from ..runtime.pacer import Line
 from ..runtime.system import System
 from .compaction import Compaction
+from .disk_jobs import DiskJobs
 from .room import Room
 from .syncer import LogSyncer
 from .tiers import Tiers
@@ -56,10 +57,12 @@ class Upkeep:
         loop = system.loop
         self.room: Room = Room(system, of.store.directory)
         self._hurried_at = float("-inf")
+        self.jobs: DiskJobs = DiskJobs(of, system, syncer)
         self.compaction: Compaction = Compaction(
             of,
             loop,
             system.pacer,
+            self.jobs,
             name=name,
             now_ms=system.true_ms,
             sync=syncer.background,
@@ -83,6 +86,8 @@ class Upkeep:
         self._fatal = fatal
         # None unless the log is tiered.
         self.tiers: Tiers | None = None
+        # Whether the log waits for a new tier id.
+        self._changes_tier = False
         self._tiers_alarm = Alarm(loop, self._check_tiers)
         # The base offset of the active segment at the last check.
         self._checked_base = -1
@@ -90,6 +95,8 @@ class Upkeep:
 
     def rest(self) -> bool:
         """Close the log's files and stop its timers. Returns False if the log is in use; see ``Log.rest``."""
+        if self.jobs.busy:
+            return False
         if self.compaction.busy or self._retaining is not None or not self._log.rest():
             if self._log.links.spent or (self._log.unsynced and self._log.failed is None):
                 self._syncer.background()
@@ -116,20 +123,29 @@ class Upkeep:
         tiers = self.tiers
         if tiers is not None and (tiers.slice.tier_id, tiers.slice.leader_epoch) != (slice.tier_id, slice.leader_epoch):
             self.unlink_tiers()
-        if slice.tier_id != self._log.tier_id:
-            try:
-                self._log.set_tier(slice.tier_id)
-            except StorageError as error:
-                self._fatal(error)
-                return
-            self._moved(self._log.start_offset)
-        if slice.tier_id and self.tiers is None:
+        self._changes_tier = slice.tier_id != self._log.tier_id
+        if self._changes_tier:
+            work, then = partial(self._log.set_tier, slice.tier_id), partial(self._tier_set, slice, run_dir, leads)
+            self.jobs.add("tier", work, then, wanted=self._wants_tier)
+        elif slice.tier_id and self.tiers is None:
             self.tiers = Tiers(self._log, self._system, run_dir, slice, leads=leads, changed=self._tiers_changed)
             self._check_tiers_soon()
 
+    def _wants_tier(self) -> bool:
+        return self._changes_tier
+
+    def _tier_set(self, slice: Slice, run_dir: Path, leads: bool, result: Callable[[], None]) -> None:
+        try:
+            result()
+        except StorageError as error:
+            self._fatal(error)
+            return
+        self._moved(self._log.start_offset)
+        self.link_tiers(slice, run_dir, leads=leads)
+
     def unlink_tiers(self) -> None:
         """Forget what Tiering has told, and have it forget this log."""
-        tiers, self.tiers = self.tiers, None
+        tiers, self.tiers, self._changes_tier = self.tiers, None, False
         if tiers is not None:
             tiers.close()
 
@@ -144,13 +160,28 @@ class Upkeep:
             self._hurried_at = self._loop.time()
             self._retain()
 
-    def deleted(self) -> None:
-        """Note that records were deleted. On a disk that is short of room their files go at once."""
+    def trim(self, offset: int, then: Callable[[Callable[[], int]], object], wanted: Callable[[], bool]) -> None:
+        """``Log.delete_before`` as a disk job. It replaces a trim that waits."""
+        self.jobs.add("trim", partial(self._trim, offset), partial(self._trimmed, then), wanted=wanted)
+
+    def _trim(self, offset: int) -> int:
+        start = self._log.delete_before(offset)
+        self._free_if_short()
+        return start
+
+    def _trimmed(self, then: Callable[[Callable[[], int]], object], result: Callable[[], int]) -> None:
+        then(result)
+        self._retain_the_rest()
+
+    def _free_if_short(self) -> None:
+        """On a disk that is short of room, the files of deleted records go at once."""
         if self.room.measure().is_short:
             try:
                 self._log.retention.free_now()
             except StorageError as error:
                 log.warning("removal of deleted records of %s: %s", self._name, error)
+
+    def _retain_the_rest(self) -> None:
         if self._log.retention.unfinished:
             self._alarm.set(self._loop.time())
 
@@ -178,6 +209,7 @@ class Upkeep:
 
     def close(self) -> None:
         """Stop all timers, and give up a compaction that is under way."""
+        self.jobs.close()
         self.unlink_tiers()
         self._stop_timers()
 
@@ -206,18 +238,35 @@ class Upkeep:
 
     def _retain_some(self) -> None:
         self._retaining = None
-        self._log.retention.forget_unfinished()
-        now_ms = self._now_ms()
+        of, now_ms = self._log, self._now_ms()
+        of.producers.expire(now_ms - of.config.producer_id_expiration_ms)
         try:
-            if self.tiers is not None and self.tiers.due_start > self._log.start_offset:
-                self._log.delete_before(self.tiers.due_start)
-            if not self._log.resting or self._log.retention.is_due(self._log.config, now_ms):
-                self._log.apply_retention(now_ms)
-            else:
-                self._log.producers.expire(now_ms - self._log.config.producer_id_expiration_ms)
+            frees = of.retention.can_free and self.room.measure().is_short
+            due = frees or self._due_start() > of.start_offset or of.retention.is_due(of.config, now_ms)
+        except StorageError:
+            due = True  # the job meets the error again, and still frees what it can
+        if due:
+            self.jobs.add("retention", self._apply_retention, self._retained, urgent=False)
+
+    def _due_start(self) -> int:
+        return -1 if self.tiers is None else self.tiers.due_start
+
+    def _apply_retention(self) -> None:
+        self._log.retention.forget_unfinished()
+        try:
+            if self._due_start() > self._log.start_offset:
+                self._log.delete_before(self._due_start())
+            self._log.apply_retention(self._now_ms())
+        finally:
+            self._free_if_short()
+
+    def _retained(self, result: Callable[[], None]) -> None:
+        try:
+            result()
         except StorageError as error:
             self._retention_failed(error)
-        self.deleted()
+        else:
+            self._retain_the_rest()
         self._moved(self._log.start_offset)
         if self.tiers is not None and self._log.failed is None:
             if self._log.unsynced:

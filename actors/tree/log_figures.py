@@ -34,7 +34,8 @@ def described(residents: Collection[Resident], asked: DescribeLogs) -> LogsDescr
             continue
         log = shell.serving.log
         end = log.high_watermark
-        held_back = end - log.last_stable_offset if leads else 0
+        # During a disk job only plain attributes of the log may be read.
+        held_back = end - log.last_stable_offset if leads and not resident.loop.suspended else 0
         idle_ms = shell.serving.described().transaction_idle_ms if held_back else 0
         trailing = end - shell.serving.records_end.offset if leads else 0
         logs.append(
@@ -60,7 +61,8 @@ def _able(residents: Collection[Resident]) -> Iterator[tuple[str, int]]:
 
 
 def _search(residents: Collection[Resident]) -> None:
-    ends = (shell.serving.records_end for _, shell in _leaders(residents) if shell.serving)
+    shells = (shell for resident, shell in _leaders(residents) if not resident.loop.suspended)
+    ends = (shell.serving.records_end for shell in shells if shell.serving)
     due = sorted((end for end in ends if not end.is_exact), key=lambda shell: shell.searched_at)
     began = time.monotonic()
     for searched in due:

@@ -22,7 +22,7 @@ from .disk.files import Data, Files
 from .disk.redo import Journals
 from .disk.segment import Segment
 from .disk.segments import Segments
-from .disk.store import Store
+from .disk.store import Store, SyncNeededError
 from .disk.sync import SyncHandle
 from .formats import checkpoints, names, producer_snapshot
 from .formats.epochs import EpochCache
@@ -311,11 +311,12 @@ class Log:
             return [refusal] * len(batches)
         return self._appender.append_produced(batches, self.config, now_ms, inspected=inspected)
 
-    def append_fetched(self, view: Data, *, now_ms: int) -> int:
+    def append_fetched(self, view: Data, *, now_ms: int, may_sync: bool = True) -> int:
         """Append whole batches as the leader sent them: offsets, epochs and CRCs stay. Returns the log's new end.
 
         An incomplete batch at the end of ``view`` is ignored. Raises ``CorruptMessageError`` (nothing is appended) for
-        a wrong CRC or an offset that does not follow, ``StorageError``.
+        a wrong CRC or an offset that does not follow, ``StorageError``. Unless it ``may_sync``, it raises
+        ``SyncNeededError`` for the rare batches that need a sync first, such as those of a new leader epoch.
         """
         self.lock.check_usable()
         self._now_ms = now_ms
@@ -324,11 +325,13 @@ class Log:
         headers = list(iter_headers(whole))
         if headers and start == self.end_offset and headers[0][1].base_offset < start <= headers[0][1].last_offset:
             # A log without records may start in the middle of a batch. The leader sends the whole batch.
+            if not may_sync:
+                raise SyncNeededError
             if self.size:
                 # Deleted records go before the start falls. Otherwise a crash in between would bring them back.
                 self.reset(start)
             self.reset(headers[0][1].base_offset)
-        self._appender.append_fetched(whole, headers, latest, self.config, now_ms)
+        self._appender.append_fetched(whole, headers, latest, self.config, now_ms, may_sync)
         if start > self.start_offset:
             # The records of that batch before the log start stay deleted.
             self.watermark.advance(start)
@@ -391,6 +394,8 @@ class Log:
                 handle.add(self.active, names.SEGMENT_FILES[:1])
             if store.id_dirty:
                 handle.add_file(store.path(names.METADATA))
+            if self.unsynced or self.durability.point_is_due:
+                self._add_recovery_point(handle)
         except StorageError:
             handle.discard()
             raise
@@ -398,13 +403,25 @@ class Log:
         self.links.begin(end, self.active.size)
         return handle
 
+    def _add_recovery_point(self, handle: SyncHandle) -> None:
+        try:
+            self.durability.draft_point(handle, max(handle.end, self.durability.stored_end))
+        except StorageError as error:
+            self.store.warn(str(error))  # a lower point only makes the next start slower
+
+    def raise_recovery_point(self) -> None:
+        """Raise the recovery point over all that is synced, here and now. Raises ``StorageError``."""
+        if self.durability.stored_end > self.durability.recovery_point:
+            self.durability.write_recovery_point(self.durability.stored_end)
+
     def note_synced(self, handle: SyncHandle) -> int:
         """Take note of a sync that has succeeded; returns the synced end."""
         if handle.generation != self.generation or self.failed is not None:
             return self.synced_end
         self.segment_files.note_synced(handle.sealed)
-        self.durability.note_synced(handle.end, self.end_offset, sealed=bool(handle.sealed))
+        self.durability.note_synced(handle.end, self.end_offset)
         self.links.remove_spent(self.durability.stored_end)
+        self.durability.adopt_point(handle)
         return self.synced_end
 
     def sync(self) -> int:
@@ -558,6 +575,26 @@ class Log:
             self.links.give_up()
         self.config = config
 
+    @property
+    def needs_mark(self) -> bool:
+        """Whether a clean close calls ``mark_clean``."""
+        return self.failed is None and not (self.resting and self.config.flush != "os")
+
+    def mark_clean(self) -> None:
+        """The syncs of a clean close. The log must not change afterwards. Raises ``StorageError``."""
+        self.lock.check_usable()
+        self.producer_state.write_snapshot(self.end_offset)
+        self.state.write()
+        self.sync()
+        self.links.remove_spent(self.end_offset)
+        # After a clean stop a start does not rebuild the indexes.
+        self.active.sync_indexes()
+        self.durability.raise_saved_end()
+        self.durability.write_recovery_point(self.end_offset)
+        marker = checkpoints.CleanShutdown(end=self.end_offset, segment=self.active.base, size=self.active.size)
+        self.store.replace(names.CLEAN_SHUTDOWN, checkpoints.encode_json(marker), durable=True)
+        self.store.sync_names()
+
     def close(self, *, clean: bool = True) -> None:
         """Give up the lock and all descriptors.
 
@@ -568,19 +605,8 @@ class Log:
             return
         self.links.leave()
         try:
-            if clean and self.failed is None:
-                self.lock.check_usable()
-                self.producer_state.write_snapshot(self.end_offset)
-                self.state.write()
-                self.sync()
-                self.links.remove_spent(self.end_offset)
-                # After a clean stop a start does not rebuild the indexes.
-                self.active.sync_indexes()
-                self.durability.raise_saved_end()
-                self.durability.write_recovery_point(self.end_offset)
-                marker = checkpoints.CleanShutdown(end=self.end_offset, segment=self.active.base, size=self.active.size)
-                self.store.replace(names.CLEAN_SHUTDOWN, checkpoints.encode_json(marker), durable=True)
-                self.store.sync_names()
+            if clean and self.needs_mark:
+                self.mark_clean()
         finally:
             for segment in [*self.unsynced, self.active]:
                 segment.close()

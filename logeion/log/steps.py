@@ -40,7 +40,12 @@ class Wait:
         self.begin = begin
 
 
-Steps = Generator[Aside | Claim | Wait | None, None, T]
+class Syncs:
+    """The next step syncs files, so an event loop must leave it to a thread (``actors/storage/disk_jobs.py``)."""
+
+
+Need = Aside | Claim | Wait | Syncs | None
+Steps = Generator[Need, None, T]
 
 
 def aside(call: Callable[[], T], *, long: bool = True) -> Steps[T]:

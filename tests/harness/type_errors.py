@@ -1,4 +1,7 @@
-"""Finds TypeErrors in the logs of nodes. Compiled code checks annotations, and a restart hides such an error."""
+"""Finds TypeErrors in the logs of nodes. Compiled code checks annotations, and a restart hides such an error.
+
+A sync in the event loop of a worker or a Gateway counts too.
+"""
 
 from __future__ import annotations
 
@@ -10,11 +13,13 @@ from typing import IO, Any
 from unittest import mock
 
 from logeion.launcher import Launcher
+from logeion.log.disk import loop_guard
 
 # Also the texts of mypyc's errors, which may be logged without their class, and the signals of faults in C code.
 SIGN = re.compile(
     r"\bTypeError\b| object expected; got |attribute '\w+' of '\w+' undefined|allegedly unreachable"
     r"|actor exited .* signal=(4|6|7|8|11)\b"
+    f"|{loop_guard.WARNING}"
 )
 
 

@@ -13,6 +13,7 @@ import pytest
 from logeion.log.formats import checkpoints, names
 from logeion.log.formats.epochs import EpochCache, extends
 from logeion.log.log import Log
+from logeion.log.restart.opening import is_young
 from logeion.log.restart.snapshots import SLOW_BATCHES
 from logeion.wire.errors import MalformedError, StorageError
 from tests.log.disk import MemoryDisk
@@ -64,31 +65,87 @@ def test_the_first_synced_record_survives_a_power_cut_together_with_its_topic_id
     assert records_of(open_log(disk)) == {0: b"first"}
 
 
-def test_its_small_files_are_durable_before_it_has_a_second_segment_or_another_recovery_point() -> None:
+def rolled() -> tuple[MemoryDisk, Log]:
     disk = MemoryDisk()
     log = open_log(disk)
     log.become_leader(1)
     append(log, b"first")
     log.roll()
-    for name in (names.METADATA, names.EPOCHS, names.RECOVERY_POINT):
-        assert f"sync {DIRECTORY}/{name}.tmp" in synced(disk)
-    done = len(disk.trace)
     append(log, b"second")
+    return disk, log
+
+
+def test_a_roll_and_its_recovery_point_sync_only_through_the_handle() -> None:
+    disk, log = rolled()
+    handle = log.sync_handle()
+    assert synced(disk) == []
+    handle.run()
+    by_handle = synced(disk)
+    log.note_synced(handle)
+    assert synced(disk) == by_handle and not disk.exists(f"{DIRECTORY}/{names.ROLLED}")
+    disk.crash_host("lost", "kept")
+    assert log.store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point).offset == 2
+    assert log.store.decoded(names.EPOCHS, EpochCache.decode).entries == [(1, 0)]
+    assert log.store.read(names.METADATA, 100) == WHOLE
+
+
+def test_a_power_cut_that_keeps_only_the_second_segment_leaves_no_gap() -> None:
+    disk, log = rolled()
+    disk.fdatasync(log.active.fd)
+    disk.crash_host("lost", "kept")
+    assert log.store.read(names.RECOVERY_POINT, 100) == b""
+    assert open_log(disk).end_offset == 0
+
+
+def test_the_recovery_point_waits_for_an_epoch_that_began_during_its_sync() -> None:
+    disk, log = rolled()
+    handle = log.sync_handle()
+    handle.run()
+    log.become_leader(2)
+    log.note_synced(handle)
+    assert log.durability.recovery_point == 0
+    append(log, b"third")
+    log.sync()
+    assert log.durability.recovery_point == 3
+    disk.crash_host("lost", "kept")
+    assert open_log(disk).epochs.entries == [(1, 0), (2, 2)]
+
+
+def test_the_recovery_point_does_not_pass_a_truncation_during_its_sync() -> None:
+    _, log = rolled()
+    handle = log.sync_handle()
+    log.truncate(1)
+    append(log, b"other")
+    handle.run()
+    log.note_synced(handle)
+    assert log.store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point).offset == 0
+
+
+@pytest.mark.parametrize("name", [names.EPOCHS, names.RECOVERY_POINT])
+def test_a_small_file_that_cannot_be_synced_only_keeps_the_recovery_point_low(name: str) -> None:
+    disk, log = rolled()
+    disk.fail("sync", name, errno.EIO)
+    with pytest.raises(StorageError, match=name):
+        log.sync()
+    assert (log.failed, log.synced_end, log.durability.recovery_point) == (None, 2, 0)
     log.roll()
-    assert not [what for what in disk.trace[done:] if what.startswith("sync")]
+    log.sync()
+    disk.crash_host("lost", "kept")
+    assert log.store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point).offset == 2
+    assert log.store.decoded(names.EPOCHS, EpochCache.decode).entries == [(1, 0)]
 
 
-def test_a_roll_that_cannot_make_them_durable_is_tried_again() -> None:
+def test_a_young_log_opens_and_begins_an_epoch_without_a_sync() -> None:
     disk = MemoryDisk()
-    log = open_log(disk)
-    log.become_leader(1)
-    append(log, b"first")
-    disk.fail("sync", names.EPOCHS, errno.EIO)
-    with pytest.raises(StorageError, match="leader-epoch-checkpoint"):
-        log.roll()
-    assert len(log.segments) == 1
-    log.roll()
-    assert len(log.segments) == 2 and records_of(log) == {0: b"first"}
+    for epoch in range(3):
+        assert is_young(disk, str(DIRECTORY))
+        log = open_log(disk)
+        log.become_leader(epoch)
+        append(log, b"v")
+        disk.crash_process()
+    assert synced(disk) == []
+    open_log(disk).roll()
+    assert not is_young(disk, str(DIRECTORY))
 
 
 @pytest.mark.parametrize("left", [b"", bytes(len(WHOLE)), WHOLE[:5], WHOLE[:30], WHOLE[:-1]])

@@ -36,7 +36,7 @@ from ..formats import index as indexes
 from ..log import Log
 from ..reading.lookup import read_batch
 from ..restart.snapshots import drop_merged
-from ..steps import Steps, T
+from ..steps import Steps, Syncs, T
 from .compacted_batch import emptied, map_keys, rebuilt, thinned
 from .compacted_transactions import CompactedTransactions
 from .offset_map import SPAN_MAX, OffsetMap
@@ -61,7 +61,11 @@ def compaction(log: Log, now_ms: int) -> Steps[None]:
         return
     close_overdue(log, now_ms)
     if log.durability.stored_end > log.durability.recovery_point:
-        log.durability.write_recovery_point(log.durability.stored_end)
+        yield Syncs()
+        log.raise_recovery_point()
+        yield None
+        if not log.config.compact or log.tier.is_on:
+            return
     candidates = _cleanable(log, now_ms, log.durability.recovery_point)
     if not _worthwhile(log, candidates, now_ms):
         return
@@ -90,11 +94,14 @@ def _rounds(log: Log, begin: int, end: int, now_ms: int) -> Steps[None]:
             yield from _map(log, latest, transactions, end)
             segments = _between(log, 0, latest.end)
             stop = log.segment_files.end_of(segments[-1])
+            yield Syncs()
             gaps.allow(log.store, stop, log.end_offset)
+            yield None
             for group in _groups(log, segments):
                 cleaner = _Cleaner(log, group, latest, transactions, now_ms, stop)
                 try:
                     yield from cleaner.run()
+                    yield Syncs()
                     cleaner.swap()
                 finally:
                     cleaner.discard()
@@ -260,11 +267,13 @@ class _Cleaner:
                 kept = yield from self._keep(segment, position, header)
                 if kept is not None:
                     self._add(kept)
+                if self._size - self._synced >= _SYNC_BYTES:
+                    yield Syncs()
+                    self._sync()
                 yield None
         self._flush()
         # The new segment takes the age of the old ones: without timestamps, retention goes by the last write.
         self._store.files.set_modified_ms(self._fd, max(segment.modified_ms() for segment in self._group))
-        self._sync()
 
     def _keep(self, segment: Segment, position: int, header: BatchHeader) -> Steps[bytes | None]:
         """The batch to write: unchanged, with fewer records or with none; None drops the batch."""
@@ -331,8 +340,6 @@ class _Cleaner:
             name = self._name + names.LOG + names.CLEANED
             self._size += self._store.write(self._fd, name, self._pieces, self._size)
             self._pieces, self._waiting = [], 0
-            if self._size - self._synced >= _SYNC_BYTES:
-                self._sync()
 
     def _sync(self) -> None:
         self._store.sync(self._fd, self._name + names.LOG + names.CLEANED)
@@ -343,6 +350,7 @@ class _Cleaner:
         if not self._changed:
             return
         store, log = self._store, self._log
+        self._sync()
         self._builder.finish()
         # A replay from an older snapshot would never find the end of a transaction that was open then.
         log.snapshots.drop_through(self._last_dropped_marker)

@@ -17,6 +17,8 @@ from typing import NamedTuple, TypeAlias
 
 from logeion import host
 
+from . import loop_guard
+
 Data: TypeAlias = bytes | bytearray | memoryview
 
 # The kernel takes at most this many pieces in one vectored write (IOV_MAX of Linux).
@@ -72,6 +74,7 @@ class Files:
 
     def fdatasync(self, fd: int) -> None:
         """Wait until the file's bytes and its size are on the device. A failure is final."""
+        loop_guard.note_sync()
         host.sync_data(fd)
 
     def begin_writing(self, fd: int) -> None:
@@ -90,6 +93,7 @@ class Files:
 
         An error may be that of any file. ``check_written`` tells it for each file.
         """
+        loop_guard.note_sync()
         host.sync_all(path)
 
     def check_written(self, fd: int) -> None:
@@ -108,6 +112,7 @@ class Files:
 
     def sync_dir(self, path: str) -> None:
         """Wait until the names in this directory are on the device."""
+        loop_guard.note_sync()
         fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             host.sync_names(fd)

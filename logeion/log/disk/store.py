@@ -23,6 +23,10 @@ class DamageError(StorageError):
     """The disk works, but a file does not hold what was written to it."""
 
 
+class SyncNeededError(Exception):
+    """The call would have to sync, which its caller has forbidden. Nothing has changed."""
+
+
 def is_full(error: StorageError) -> bool:
     """Whether a write failed only for lack of room: the disk is not broken, and an operator can make room."""
     cause = error.__cause__

@@ -6,6 +6,8 @@ import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
+from logeion.wire.errors import StorageError
+
 from .files import Files
 from .segment import Segment
 from .store import failed
@@ -28,6 +30,9 @@ class SyncHandle:
     names: Sequence[str]
     _files: Files
     _descriptors: list[tuple[int, str]] = field(default_factory=list)
+    # The paths that only the next recovery point needs. If one cannot be synced, the log is as good as before.
+    _for_point: set[str] = field(default_factory=set)
+    point_error: StorageError | None = None
 
     def add(self, segment: Segment, suffixes: Sequence[str]) -> None:
         """Include these files of the segment. Raises ``StorageError`` if a file cannot be opened."""
@@ -42,6 +47,11 @@ class SyncHandle:
         except OSError as error:
             raise failed(error, "open", path) from error
         self._descriptors.append((own, path))
+
+    def add_for_point(self, path: str) -> None:
+        """``add_file`` for a file whose failed sync only sets ``point_error``."""
+        self.add_file(path)
+        self._for_point.add(path)
 
     def begin(self) -> None:
         """Let the kernel begin to write, so that ``run`` takes less time."""
@@ -73,7 +83,9 @@ class SyncHandle:
             try:
                 call(fd)
             except OSError as error:
-                raise failed(error, "sync", path) from error
+                if path not in self._for_point:
+                    raise failed(error, "sync", path) from error
+                self.point_error = failed(error, "sync", path)
 
     def discard(self) -> None:
         """Close the descriptors without syncing."""

@@ -25,6 +25,8 @@ ALL_SEGMENT_FILES = (*SEGMENT_FILES, TXN_INDEX)
 EPOCHS = "leader-epoch-checkpoint"
 METADATA = "partition.metadata"
 RECOVERY_POINT = "recovery-point-checkpoint"
+# An empty file: the log has rolled while its recovery point was 0, and perhaps not on the device.
+ROLLED = "rolled"
 CLEAN_SHUTDOWN = ".kafka_cleanshutdown"
 LOG_START = "log-start-offset-checkpoint"
 CLEANER = "cleaner-offset-checkpoint"
@@ -47,6 +49,7 @@ SINGLE = frozenset(
         EPOCHS,
         METADATA,
         RECOVERY_POINT,
+        ROLLED,
         CLEAN_SHUTDOWN,
         LOG_START,
         CLEANER,

@@ -19,9 +19,11 @@ from __future__ import annotations
 from logeion.wire.errors import StorageError
 
 from ..checks import held
+from ..disk import loop_guard
 from ..disk.segment import Segment
 from ..disk.segments import Segments
 from ..disk.store import Store, is_out_of_files
+from ..disk.sync import SyncHandle
 from ..formats import checkpoints, epochs, names
 
 # The log grows by about this much between two recovery points. A start has to read what was appended after the last.
@@ -30,6 +32,7 @@ CHECKPOINT_BYTES = 64 * 1024 * 1024
 # start writes at most this much again, besides what was in flight or in a journal.
 SAVE_BYTES = 64 * 1024
 _PIECE = 1024 * 1024
+_NEXT_POINT = names.RECOVERY_POINT + names.TEMPORARY
 
 
 class Durability:
@@ -58,7 +61,10 @@ class Durability:
         self._noted = False
         # The small files that may have been written without a sync, because the recovery point was 0.
         self._loose: set[str] = set() if synced else {names.METADATA, names.EPOCHS}
-        self._rolls = bool(synced)
+        # Whether the directory has the file ``rolled``.
+        self._marked = not store.is_blank and store.files.exists(store.path(names.ROLLED))
+        # The sync that covers the next recovery point's file, and the offset in that file.
+        self._next_point: tuple[SyncHandle, int] | None = None
         self.unsynced_records: int = 0
         self._since_point = 0
         # The first sync ends the doubt. Otherwise the doubt would grow with each of many quick restarts.
@@ -89,20 +95,53 @@ class Durability:
         """The segments on the device have all that the journal had."""
         self.stored_end = self.synced_end
 
-    def note_synced(self, end: int, log_end: int, *, sealed: bool) -> None:
-        """The segments are synced up to ``end``, ``sealed``: closed segments too. Raises ``StorageError``."""
+    def note_synced(self, end: int, log_end: int) -> None:
+        """The segments are synced up to ``end``."""
         self.unsynced_records = log_end - max(self.synced_end, end)
         self.stored_end = max(self.stored_end, end)
         self.note_durable(end)
-        if self._since_point >= CHECKPOINT_BYTES or sealed:
-            self.write_recovery_point(self.stored_end)
-            self._since_point = 0
         if self._since_saved >= SAVE_BYTES:
             self.raise_saved_end()
             self._since_saved = 0
 
+    # The recovery point (docs/design/storage.md#rolls-and-recovery-points)
+
+    @property
+    def point_is_due(self) -> bool:
+        """Whether the log has grown enough for the next recovery point."""
+        return self._since_point >= CHECKPOINT_BYTES
+
+    def draft_point(self, handle: SyncHandle, offset: int) -> None:
+        """Write the next recovery point under a temporary name, and add it to this sync. Raises ``StorageError``."""
+        store = self._store
+        self._next_point, self._since_point = None, 0
+        for name in sorted(self._loose):
+            # The same bytes again: the file's pages may look clean after a failed sync.
+            if data := store.read(name, 1 << 24):
+                self._overwrite(name, data)
+                if not (name == names.METADATA and store.id_dirty):
+                    handle.add_for_point(store.path(name))
+        store.unlink(_NEXT_POINT)
+        self._overwrite(_NEXT_POINT, self._encode_point(offset), create=True)
+        handle.add_for_point(store.path(_NEXT_POINT))
+        self._next_point = handle, offset
+
+    def adopt_point(self, handle: SyncHandle) -> bool:
+        """Let the point of this successful sync count, if it has one that is still valid. Raises ``StorageError``."""
+        if self._next_point is None or self._next_point[0] is not handle:
+            return False
+        offset, self._next_point = self._next_point[1], None
+        if handle.point_error is not None:
+            raise handle.point_error
+        self._store.rename(_NEXT_POINT, names.RECOVERY_POINT)
+        self.recovery_point = offset
+        self._loose.clear()
+        self._unmark()
+        return True
+
     def write_recovery_point(self, offset: int) -> None:
         """Tell the next start that all records below ``offset`` are on the device; synced before this returns."""
+        self._next_point = None
         for name in sorted(self._loose):
             # As a new file: the pages of the old one may look clean after a failed sync.
             data = self._store.read(name, checkpoints.LIMIT)
@@ -110,6 +149,7 @@ class Durability:
                 self._store.replace(name, data, durable=True)
             self._loose.discard(name)
         self._write_recovery_point(offset, durable=True)
+        self._unmark()
 
     def begin(self) -> None:
         """Write the recovery point of a new log, without a sync: if a host crash takes it, the next start checks the
@@ -117,32 +157,51 @@ class Durability:
         self._write_recovery_point(0, durable=False)
 
     def before_roll(self) -> None:
-        """Make the recovery point durable before there is a second segment: without it, a start after a host crash
-        cannot tell a lost record from one that was compacted away. Raises ``StorageError``."""
-        if not self._rolls:
-            self.write_recovery_point(self.recovery_point)
-            self._store.sync_names()
-            self._rolls = True
+        """Make the file ``rolled``, which stands in for a recovery point of 0 whose bytes a power cut may take.
+
+        Without either, a start cannot tell a lost record from one that was compacted away. Raises ``StorageError``.
+        """
+        if not self.recovery_point and not self._marked:
+            self._store.files.close(self._store.open_write(names.ROLLED, create=True))
+            self._marked = True
+
+    def _unmark(self) -> None:
+        if self._marked:
+            self._store.unlink(names.ROLLED)
+            self._marked = False
+
+    @property
+    def syncs_epochs(self) -> bool:
+        """Whether ``write_epochs`` waits for the device."""
+        return self.recovery_point > 0
 
     def write_epochs(self, data: bytes) -> None:
         """Write the leader epochs. A start can do without them as long as the recovery point is 0. Until then they are
         written without a sync, so that many logs can be created and led at once. Raises ``StorageError``."""
-        store, durable = self._store, self.recovery_point > 0
+        store, durable = self._store, self.syncs_epochs
         if not durable:
             self._loose.add(names.EPOCHS)
+            if self._next_point is not None:
+                # The sync under way may miss this write, so the next sync brings the point.
+                self._next_point, self._since_point = None, CHECKPOINT_BYTES
         if durable or not epochs.extends(data, store.read(names.EPOCHS, 1 << 24) or b""):
             store.replace(names.EPOCHS, data, durable=durable)
             return
         # In place: ext4 writes a file to the device at once if that file replaces another one.
-        fd = store.open_write(names.EPOCHS)
+        self._overwrite(names.EPOCHS, data)
+
+    def _overwrite(self, name: str, data: bytes, *, create: bool = False) -> None:
+        fd = self._store.open_write(name, create=create)
         try:
-            store.write(fd, names.EPOCHS, [data], 0)
+            self._store.write(fd, name, [data], 0)
         finally:
-            store.files.close(fd)
+            self._store.files.close(fd)
+
+    def _encode_point(self, offset: int) -> bytes:
+        return checkpoints.encode_json(checkpoints.RecoveryPoint(offset=offset, boot_id=self._boot_id))
 
     def _write_recovery_point(self, offset: int, *, durable: bool) -> None:
-        point = checkpoints.RecoveryPoint(offset=offset, boot_id=self._boot_id)
-        self._store.replace(names.RECOVERY_POINT, checkpoints.encode_json(point), durable=durable)
+        self._store.replace(names.RECOVERY_POINT, self._encode_point(offset), durable=durable)
         self.recovery_point = offset
 
     def cut(self, end: int) -> None:
@@ -244,7 +303,7 @@ class Durability:
         marker = checkpoints.Failure(cause=str(error), synced_end=end, boot_id=self._boot_id)
         try:
             self._store.replace(names.FAILED, checkpoints.encode_json(marker), durable=False)
-            self._store.sync_names()
+            loop_guard.exempt(self._store.sync_names)
         except StorageError:
             pass  # the disk is failing; the marker may still be in the page cache, which survives this process
 

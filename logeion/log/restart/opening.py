@@ -81,6 +81,22 @@ def has_to_be_checked(files: Files, directory: str) -> bool:
         return False  # opening the log says what is wrong
 
 
+def is_young(files: Files, directory: str) -> bool:
+    """Whether this log is new, or has only grown since it was made in this boot. Unless such a log is damaged, it opens
+    and begins a leader epoch without a sync."""
+    store = Store(files, directory)
+    try:
+        if not files.exists(directory):
+            return True
+        point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
+        if point is None or point.offset or point.boot_id != files.boot_id():
+            return False
+    except (OSError, StorageError):
+        return False
+    history = (names.CLEAN_SHUTDOWN, names.ROLLED, names.LOG_START, names.TIER)
+    return not any(files.exists(store.path(name)) for name in history)
+
+
 def _apply_journal(
     store: Store, config: LogConfig, journals: redo.Journals, failure: checkpoints.Failure | None, *, replicated: bool
 ) -> tuple[list[names.Link], list[Entry]]:

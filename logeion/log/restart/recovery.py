@@ -197,7 +197,8 @@ class Recovery:
             if not stop.host_crash or segments.peekitem(-1)[0] < stop.trusted:
                 self._drop_failed_roll(segments)
             check_from = stop.trusted if stop.host_crash else max(stop.trusted, stop.saved_end)
-            end = self._check_all(segments, check_from, rolled=stop.point is not None)
+            rolled = stop.point is not None or self._store.files.exists(self._store.path(names.ROLLED))
+            end = self._check_all(segments, check_from, rolled=rolled)
         else:
             end = self._check_tail(segments, listing)
         last: Segment = segments.peekitem(-1)[1]

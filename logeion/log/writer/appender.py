@@ -22,6 +22,7 @@ from ..disk import gaps
 from ..disk.files import Data
 from ..disk.segment import Placed
 from ..disk.segments import Segments
+from ..disk.store import SyncNeededError
 from ..formats.index import MAX_RELATIVE, OFFSET_ENTRY
 from ..formats.producer import Producer
 from ..formats.txn_index import Ended
@@ -184,7 +185,13 @@ class Appender:
             results[slot] = error
 
     def append_fetched(
-        self, whole: Data, headers: list[tuple[int, BatchHeader]], latest: int, config: LogConfig, now_ms: int
+        self,
+        whole: Data,
+        headers: list[tuple[int, BatchHeader]],
+        latest: int,
+        config: LogConfig,
+        now_ms: int,
+        may_sync: bool,
     ) -> None:
         """See ``Log.append_fetched`` and docs/internals/replication.md, F2. ``latest`` is the log's last epoch."""
         segments, producers, state = self._segments, self._producer_state.producers, self._state
@@ -202,6 +209,8 @@ class Appender:
             expected, latest = header.next_offset, header.leader_epoch
             if header.attributes & CONTROL and header.producer_id >= 0:
                 markers[at] = read_marker(whole[at:], header)
+        if not may_sync and (gaps_end or (latest != state.epochs.latest and self._durability.syncs_epochs)):
+            raise SyncNeededError
         if gaps_end:
             gaps.allow(segments.store, gaps_end, segments.end)
         run, epochs_changed = _Run(segments.active.size, segments.end), False

@@ -100,6 +100,12 @@ class Retention:
         self.unfinished |= segments.purge(now_ms, config.file_delete_delay_ms)
         return before - segments.size
 
+    @property
+    def can_free(self) -> bool:
+        """Whether ``free_now`` has work."""
+        segments = self._segments
+        return segments.purge_is_due(sys.maxsize) or (segments.active.size > 0 and segments.start >= segments.end)
+
     def free_now(self) -> None:
         """Give back the space of deleted records without ``file.delete.delay.ms``."""
         if self._segments.active.size and self._segments.start >= self._segments.end:

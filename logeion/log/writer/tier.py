@@ -53,7 +53,9 @@ class Tier:
         """Make the log a tiered one, or write its lost file again."""
         segments = self._segments
         floor = segments.by_base.peekitem(0)[0]
-        self._durability.before_roll()
+        if not self._durability.recovery_point:
+            self._durability.write_recovery_point(0)  # with it, the topic id and the epochs become durable
+            segments.store.sync_names()
         self.save(self._as_of(floor, tier_id, sound_snapshot(segments.store, floor), None))
         segments.floor = floor
         self._state.replace()

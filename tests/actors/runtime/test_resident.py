@@ -25,6 +25,7 @@ from logeion.actors.messages import Hello
 from logeion.actors.messages.exit_codes import EXIT_CRASH, EXIT_STORAGE
 from logeion.actors.runtime import resident as resident_module
 from logeion.actors.runtime.own_files import OwnFiles
+from logeion.actors.runtime.pacer import Pacer
 from logeion.actors.runtime.resident import KILLED, Resident
 from logeion.actors.runtime.shared_threads import SharedThreads
 from logeion.actors.runtime.shell import Shell
@@ -55,6 +56,7 @@ class House:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.loop = asyncio.get_running_loop()
+        self.pacer = Pacer(self.loop, lambda most, name: self.pool)
         self.pool = ThreadPoolExecutor(4)
         self.lane_table = LaneTable(self.loop, socket_path(folder / "run", "house"))
         self.ended: list[tuple[str, int]] = []
@@ -67,6 +69,7 @@ class House:
             shell,
             process=asyncio.get_running_loop(),
             pool=self.pool,
+            pacer=self.pacer,
             lane_table=self.lane_table,
             on_end=self._ended,
             on_hung=lambda resident: self.hung.append(resident.spec.actor),

@@ -15,6 +15,7 @@ from logeion.actors.runtime.system import System
 from logeion.actors.storage.commits import Commits
 from logeion.actors.storage.shell import LogShell
 from logeion.actors.storage.syncer import LogSyncer
+from logeion.actors.storage.upkeep import Upkeep
 from logeion.log.disk.files import Files
 from tests.actors.specs import leader_spec
 from tests.harness.worker_parts import shared_of
@@ -56,7 +57,8 @@ async def test_the_last_sync_of_a_log_does_not_hold_up_the_neighbours(tmp_path: 
             self.log = open_log(Slow(), tmp_path / "orders-0", flush="os")
             self.syncer = LogSyncer(self.log, system, done=print, fatal=print, syncs=shell.syncs)
             self.commits = Commits(self.log, system.loop)
-            self.close = self.log.close
+            self.upkeep = Upkeep(self.log, system, name="t", syncer=self.syncer, moved=print, fatal=print)
+            self.halt = self.upkeep.close
 
     loop = asyncio.get_running_loop()
     system = System(loop)

@@ -13,13 +13,16 @@ from logeion.actors.runtime import reserve
 from logeion.actors.runtime.system import System
 from logeion.actors.settings.config import Config, NodeSection, StorageSection
 from logeion.actors.storage.compaction import Compaction
+from logeion.actors.storage.disk_jobs import DiskJobs
 from logeion.actors.storage.room import Room
+from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
 from logeion.log.log import Log
 from logeion.wire.batch import read_header
 from logeion.wire.records import Record, build_batch
 from tests.actors.partition.test_leader import running
+from tests.harness.worker_parts import syncs_of
 
 MIB = 1 << 20
 SETTING = Config().storage.reserve_bytes
@@ -90,9 +93,11 @@ async def test_a_compaction_that_runs_out_of_room_removes_its_files_and_waits_fo
         return rooms[-1]
 
     loop, rooms = asyncio.get_running_loop(), list[int]()
-    pacer = System(loop).pacer
+    system = System(loop)
+    jobs = DiskJobs(log, system, LogSyncer(log, system, done=print, fatal=errors.append, syncs=syncs_of(system)))
+    pacer = system.pacer
     pacer.turn_s = 0
-    work = Compaction(log, loop, pacer, name="t", now_ms=lambda: 2, sync=log.sync, fatal=errors.append, room=room)
+    work = Compaction(log, loop, pacer, jobs, name="t", now_ms=lambda: 2, sync=log.sync, fatal=errors.append, room=room)
     for free, writes, left in ((MIB, True, size), (MIB + 1, False, size), (3 * MIB, True, size // 2)):
         rooms.clear()
         work.begin()

@@ -33,6 +33,8 @@ class Process:
         self.hello = hello or Hello(actor=name, kind="client", node=self.host, pid=0)
         self.alive = True
         self.frozen = False
+        # Whether it waits for a disk job.
+        self.suspended = False
         # Whether it waits for a CPU, and the CPU time that it has got while it was starved, in ticks.
         self.starved = False
         self.ticks = 0
@@ -67,7 +69,7 @@ class Process:
             return
         if self.container.waits:
             self.container._blocked[self] = None
-        elif not (self.frozen or self.starved):
+        elif not (self.frozen or self.starved or self.suspended):
             self.step_now(what, arguments)
             return
         self._inbox.append((what, arguments))
@@ -107,11 +109,19 @@ class Process:
 
     def _catch_up(self) -> None:
         """Take what has come meanwhile, in its order."""
-        while self._inbox and self.alive and not (self.frozen or self.starved):
+        while self._inbox and self.alive and not (self.frozen or self.starved or self.suspended):
             if self.container.waits:
                 self.container._blocked[self] = None
                 return
             self.step_now(*self._inbox.popleft())
+
+    def end_suspension(self, first: Callable[[], Any]) -> None:
+        """Its disk job has ended, within a step of its worker."""
+        self.suspended = False
+        self._inbox.appendleft((first, ()))
+        self._catch_up()
+        if not self.container.alive:
+            raise Killed
 
     def failed(self, error: Exception) -> None:
         """An exception nobody caught ends the process; none of the product's may."""

@@ -76,6 +76,13 @@ class SimSystem(System):
     def threads(self, most: int, name: str) -> Executor:
         return SimThreads(self.process, most)
 
+    def suspend(self) -> bool:
+        self.process.suspended = True
+        return True
+
+    def resume(self, first: Callable[[], object]) -> None:
+        self.process.end_suspension(first)
+
     def object_store(self) -> ObjectStore:
         return SimStore(self.process.world.bucket, self.process)  # type: ignore[attr-defined]
 

@@ -14,6 +14,7 @@ from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
 from logeion.actors.messages import Hello
+from logeion.log.disk import loop_guard
 from tests.sim.world.process import Process
 
 if TYPE_CHECKING:
@@ -180,6 +181,7 @@ class AsyncProcess(Process):
     def _synced(self) -> None:
         """The loop waits for the disk, unless a thread does."""
         if not self.engine.in_thread:
+            assert self.container.hello.kind != "worker" or loop_guard.is_exempt(), loop_guard.WARNING
             self.container.wait(self.world.disk_time(self))
 
     def hears(self, lane: SimLane, request: int, message: Any, payload: bytes) -> None:

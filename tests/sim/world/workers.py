@@ -36,12 +36,13 @@ class SimResident(Scope):
         self.loop = self.process.loop
         self.loop.scope, self.loop.enter = self, self.enter
         worker.shell.share_metadata(self.process.shell.system)
+        self.process.shell.system.pacer.disk = worker.shell.system.pacer.disk
         worker.on.processes[spec.actor] = self.process
 
     def enter(self, callback: Callable[..., object], *arguments: Any) -> None:
         """Call the actor within a step of the worker. A frozen actor is called later, as a paused one is."""
         process = self.process
-        if process.frozen or process.starved:
+        if process.frozen or process.starved or process.suspended:
             process.run(callback, *arguments)
         elif process.alive:
             process.step_now(callback, arguments)

@@ -1,0 +1,68 @@
+"""The order in which the actors of a process get a thread for their disk jobs (``storage/disk_jobs.py``)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import Executor, Future
+from functools import cache, partial
+from typing import Any
+
+from ..lanes.lane import run_as
+
+# So many jobs run at a time, and so many of them may be jobs for which no client waits.
+THREADS, BACKGROUND = 8, 2
+
+
+class DiskQueue:
+    """An actor goes on while it waits here. It has at most one place for each kind of job."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, threads: Callable[[int, str], Executor]) -> None:
+        self._loop = loop
+        self._threads: Callable[[], Executor] = cache(partial(threads, THREADS, "disk-job"))
+        self._urgent: deque[Callable[[], None]] = deque()
+        self._background: deque[Callable[[], None]] = deque()
+        # The jobs that run: whether they are urgent, and their callbacks.
+        self._running: dict[Future[Any], tuple[bool, Callable[[Future[Any]], None]]] = {}
+        self._planned = False
+
+    @property
+    def crowded(self) -> bool:
+        """Whether a further urgent job would have to wait for several others."""
+        return len(self._urgent) >= THREADS
+
+    def wait(self, loop: asyncio.AbstractEventLoop, begin: Callable[[], None], *, urgent: bool) -> None:
+        """Call ``begin`` as the actor of this loop once a thread is free, and never within other code of the actor."""
+        (self._urgent if urgent else self._background).append(partial(run_as, loop, begin))
+        self._plan()
+
+    def start(self, work: Callable[[], object], done: Callable[[Future[Any]], None], *, urgent: bool) -> None:
+        """Take the free thread. ``done`` is called in the loop of the process, also if the actor has ended."""
+        future = self._threads().submit(work)
+        self._running[future] = urgent, done
+        future.add_done_callback(partial(self._loop.call_soon_threadsafe, self._ended))
+
+    def _ended(self, future: Future[Any]) -> None:
+        _, done = self._running.pop(future)
+        self._plan()
+        done(future)
+
+    def _next(self) -> deque[Callable[[], None]] | None:
+        if len(self._running) >= THREADS:
+            return None
+        if self._background and sum(not urgent for urgent, _ in self._running.values()) < BACKGROUND:
+            return self._background
+        return self._urgent or None
+
+    def _plan(self) -> None:
+        if not self._planned and self._next():
+            self._planned = True
+            self._loop.call_soon(self._turn)
+
+    def _turn(self) -> None:
+        for _ in range(THREADS):
+            if waiting := self._next():
+                waiting.popleft()()
+        self._planned = False
+        self._plan()

@@ -1,0 +1,121 @@
+"""Changes of a log that need several syncs in a fixed order, such as a truncation. They run in a thread.
+
+See docs/design/storage.md#disk-jobs. The log's actor and its syncer are suspended meanwhile, so the log still has one
+user at a time. To the actor, a job looks like a blocking call.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from concurrent.futures import Future
+from functools import partial
+from typing import Any, NamedTuple, NoReturn
+
+from logeion.log.log import Log
+from logeion.log.steps import T
+from logeion.wire.errors import StorageError
+
+from ..runtime.system import System
+from .syncer import LogSyncer
+
+
+def _always() -> bool:
+    return True
+
+
+def _throw(error: StorageError) -> NoReturn:
+    raise error
+
+
+class _Job(NamedTuple):
+    work: Callable[[], Any]
+    then: Callable[[Callable[[], Any]], object]
+    wanted: Callable[[], bool]
+    urgent: bool
+    keeps_journal: bool
+
+
+class DiskJobs:
+    """The jobs of one log. ``running``: a thread has the log, and no other code may use it."""
+
+    def __init__(self, log: Log, system: System, syncer: LogSyncer) -> None:
+        self.running: bool = False
+        self._log = log
+        self._system = system
+        self._syncer = syncer
+        self._waiting: dict[str, _Job] = {}
+        self._closed = False
+        self._drained: Callable[[], object] | None = None
+
+    @property
+    def busy(self) -> bool:
+        """Whether a job runs or waits."""
+        return self.running or bool(self._waiting)
+
+    @property
+    def crowded(self) -> bool:
+        """See ``DiskQueue.crowded``."""
+        return self._system.pacer.disk.crowded
+
+    def add(
+        self,
+        kind: str,
+        work: Callable[[], T],
+        then: Callable[[Callable[[], T]], object],
+        *,
+        wanted: Callable[[], bool] = _always,
+        urgent: bool = True,
+        keeps_journal: bool = False,
+    ) -> None:
+        """Do ``work`` once a thread is free, if it is still ``wanted``. It replaces a waiting job of the same kind.
+
+        ``work`` may use only the log. ``then`` gets a function that returns the result or raises the error, and must
+        call it first. No other code of the actor runs from ``wanted`` to ``then``. ``urgent``: a client waits.
+        ``keeps_journal``: the work neither rolls nor truncates.
+        """
+        if self._closed:
+            return
+        if kind not in self._waiting:
+            self._system.pacer.disk.wait(self._system.loop, partial(self._begin, kind), urgent=urgent)
+        self._waiting[kind] = _Job(work, then, wanted, urgent, keeps_journal)
+
+    def close(self) -> None:
+        """Begin no further job."""
+        self._closed = True
+        self._waiting.clear()
+
+    def drain(self, drained: Callable[[], object]) -> None:
+        """The actor has ended. Call ``drained`` once no job runs."""
+        self.close()
+        if self.running:
+            self._drained = drained
+        else:
+            drained()
+
+    def _begin(self, kind: str) -> None:
+        job = self._waiting.pop(kind, None)
+        if job is None or not job.wanted():
+            return
+        # The list of open logs and the journal belong to the whole process, so only the loop changes them.
+        try:
+            self._log.lock.check_usable()
+        except StorageError as error:
+            job.then(partial(_throw, error))
+            return
+        if not job.keeps_journal:
+            self._log.links.leave()
+        if not self._system.suspend():
+            job.then(job.work)
+            return
+        self.running = True
+        self._syncer.suspend()
+        self._system.pacer.disk.start(job.work, partial(self._ended, job), urgent=job.urgent)
+
+    def _ended(self, job: _Job, future: Future[Any]) -> None:
+        self.running = False
+        self._syncer.resume()
+        drained, self._drained = self._drained, None
+        if drained is None:
+            self._system.resume(partial(job.then, future.result))
+        else:
+            drained()

@@ -1,0 +1,50 @@
+"""Reports a sync in an event loop that serves clients (docs/design/storage.md#where-an-fsync-runs).
+
+The report is a warning in the node's log. It fails any test that has started the node.
+"""
+
+from __future__ import annotations
+
+import logging
+import traceback
+from collections.abc import Callable
+from threading import get_ident
+from typing import TypeVar
+
+log: logging.Logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+WARNING = "a sync has blocked the event loop"
+
+# The threads that must not sync, and those that are within ``exempt``.
+_watched: set[int] = set()
+_exempt: list[int] = []
+
+
+def watch() -> None:
+    """The calling thread must not sync from now on."""
+    _watched.add(get_ident())
+
+
+def note_sync() -> None:
+    """The calling thread is about to sync. Only the first such sync is reported."""
+    if get_ident() in _watched and not is_exempt():
+        _watched.discard(get_ident())
+        callers = " > ".join(frame.name for frame in traceback.extract_stack(limit=16))
+        log.warning("%s in %s; no data is at risk, but please report this", WARNING, callers)
+
+
+def exempt(call: Callable[[], T]) -> T:
+    """The result of a call that may sync in the loop. The design page must list each caller, with its reason."""
+    thread = get_ident()
+    _exempt.append(thread)
+    try:
+        return call()
+    finally:
+        _exempt.remove(thread)
+
+
+def is_exempt() -> bool:
+    """Whether the calling thread is within ``exempt``."""
+    return get_ident() in _exempt
