@@ -49,6 +49,13 @@ class Inode:
         self.shape = self.synced_shape = 0
         self.modified_ms = 0
 
+    def copy(self) -> Inode:
+        """The same file on another device."""
+        twin = Inode(self.number)
+        twin.data, twin.synced, twin.pending = self.data.copy(), self.synced.copy(), self.pending.copy()
+        twin.modified_ms = self.modified_ms
+        return twin
+
     def write(self, at: int, data: bytes) -> None:
         self.shape += apply(self.data, at, data)
         self.pending.append((at, data))

@@ -7,7 +7,6 @@ operations of a kind return an error, ``capacity`` fills the disk.
 
 from __future__ import annotations
 
-import copy
 import errno
 import functools
 from collections.abc import Callable, Hashable, Sequence
@@ -88,12 +87,7 @@ class MemoryDisk(MemoryFiles):
 
     def fork(self) -> MemoryDisk:
         """An independent copy, to crash in another way."""
-
-        @functools.cache
-        def twin(inode: Inode) -> Inode:
-            fresh = copy.copy(inode)
-            fresh.data, fresh.synced, fresh.pending = inode.data.copy(), inode.synced.copy(), inode.pending.copy()
-            return fresh
+        twin = functools.cache(Inode.copy)
 
         def twins(names: Names) -> Names:
             return {name: inode and twin(inode) for name, inode in names.items()}

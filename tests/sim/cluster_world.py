@@ -42,6 +42,7 @@ from tests.sim.clients.population import PopulatedWorld
 from tests.sim.faults import hangs, starvation, unclean
 from tests.sim.faults.faults import Faults
 from tests.sim.faults.unclean import CLASS, UNCLEAN
+from tests.sim.world import power_judge
 from tests.sim.world.cluster_judge import Key, Truth
 from tests.sim.world.configs import differing_files
 from tests.sim.world.engine import Violated
@@ -234,6 +235,7 @@ class ClusterWorld(PopulatedWorld):
 
     def live(self) -> None:
         """From the first process to the last judgement."""
+        self.power_judge.rate = 0.0 if self.settings.bad_disk else power_judge.RATE
         with self.patched(), contextlib.ExitStack() as stack:
             for constant in constants_of(self.settings):
                 stack.enter_context(mock.patch.object(*constant))

@@ -8,7 +8,7 @@ from __future__ import annotations
 import errno
 import random
 from collections.abc import Callable, Sequence
-from functools import partial
+from functools import cache, partial
 
 from logeion.actors.storage import bell
 from logeion.log.disk.files import Data
@@ -48,6 +48,8 @@ class HostDisk(Device):
         self.changes = 0
         # Paths whose reads, writes or syncs fail: (kind, part of the path).
         self.broken: set[tuple[str, str]] = set()
+        # Whether a sync has ever failed. A log may then refuse to open.
+        self.has_failed = False
         # Directories whose watermark could not be written, and the process that could not: the next one knows less.
         self.unwritten: dict[str, ProcessFiles] = {}
         # The high watermark that was last written to each directory's state file.
@@ -56,6 +58,22 @@ class HostDisk(Device):
         self.gone: Callable[[str], None] = lambda path: None
         # Directories that were made, renamed or removed since the last sync of the root, and how to undo that.
         self._undo: list[tuple[str, Callable[[], None]]] = []
+
+    def copy_of(self, path: str, chance: random.Random) -> HostDisk:
+        """Another disk with this directory as it is, synced or not."""
+        twin = cache(Inode.copy)
+
+        def twins(names: Names) -> Names:
+            return {name: inode and twin(inode) for name, inode in names.items()}
+
+        copy = HostDisk(chance, self.now_ms)
+        copy.boot, copy.inodes = self.boot, self.inodes
+        copy.make(ROOT)
+        copy.names[path], copy.durable[path] = twins(self.names[path]), twins(self.durable.get(path, {}))
+        copy.pending[path] = [twins(change) for change in self.pending.get(path, ())]
+        if any(changed == path for changed, _ in self._undo):
+            copy.made(path)
+        return copy
 
     def lose_power(self) -> None:
         """All processes must have been killed."""
@@ -138,12 +156,16 @@ class ProcessFiles(MemoryFiles):
     kill_in: int | None = None
     counts_writes = True
 
+    def before_change(self, kind: str, path: str) -> None:
+        """A judge may look here."""
+
     def after_kill(self) -> None:
         """A fault may put a power cut here."""
 
     def _change(self, kind: str, path: str) -> None:
         if kind == "create" and path.endswith(_SHARED):
             return
+        self.before_change(kind, path)
         if self.kill_in is not None and (self.counts_writes or kind != "write"):
             if not self.kill_in:
                 self.counts_writes = True
@@ -156,6 +178,7 @@ class ProcessFiles(MemoryFiles):
     def _check(self, kind: str, path: str) -> None:
         for broken, part in self.device.broken:
             if broken == kind and part in path and not (kind == "read" and path.endswith(_SHARED)):
+                self.device.has_failed |= kind == "sync"
                 raise os_error(errno.EIO, path)
 
     def _torn_at(self, size: int) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from logeion.actors import messages as m
@@ -38,6 +39,7 @@ class LogProcess(ShellProcess):
         self._judged = False
         self._shared = on.process_with(pid).shell.shared
         super().__init__(world, on, spec, pid)
+        self.files.before_change = partial(world.power_judge.before_change, self)
 
     @property
     def machine(self) -> Any:

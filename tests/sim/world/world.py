@@ -24,6 +24,7 @@ from tests.sim.world.group_judge import GroupJudge
 from tests.sim.world.hosts import Host
 from tests.sim.world.network import Network, Port
 from tests.sim.world.nodes import NodeProcess
+from tests.sim.world.power_judge import PowerJudge
 from tests.sim.world.process import Process
 from tests.sim.world.quorum_judge import QuorumJudge
 from tests.sim.world.replicas import PartitionProcess, ReplicaProcess
@@ -137,6 +138,7 @@ class World:
             UncleanJudge(self) if settings.unclean else BadDiskJudge(self) if settings.bad_disk else Judge(self)
         )
         self.gateway_judge = GatewayJudge(self)
+        self.power_judge = PowerJudge(self)
         self.voters = tuple(range(1, settings.voters + 1))
         self.hosts = {number: Host(self, number) for number in range(1, settings.nodes + 1)}
         # Where voters come and go: each host's ``cluster.voters``, and who judges that.

@@ -1,0 +1,73 @@
+"""Trial power cuts: between two file operations of a log, a copy of its directory loses power and is recovered.
+
+The cluster's own power cuts seldom hit a short window, and its repairs hide a log that does not open.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from logeion.log.checks.verify import Verifier
+from logeion.log.config import LogConfig
+from logeion.log.log import Log
+from logeion.wire.errors import StorageError
+from tests.sim.world.disk import ProcessFiles
+from tests.sim.world.engine import Violated
+from tests.sim.world.process import throw
+
+if TYPE_CHECKING:
+    from tests.sim.world.replicas import LogProcess
+    from tests.sim.world.world import World
+
+# The chance of a trial between two kinds of operations. It falls with each repetition, so rare pairs get their share.
+RATE = 0.05
+
+
+class PowerJudge:
+    """It has random numbers of its own, so a seed has the same history at any ``rate``."""
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.rate = 0.0
+        self._chance = random.Random(world.seed)
+        self._last: dict[str, str] = {}
+        self._seen: Counter[tuple[str, str]] = Counter()
+
+    def before_change(self, process: LogProcess, kind: str, path: str) -> None:
+        """This process is about to change a file."""
+        if not self.rate or kind == "write":
+            return
+        name = "journal" if path.endswith(".journal") else path.rpartition("/")[2].strip("0123456789")
+        pair = self._last.get(process.name, ""), f"{kind} {name}"
+        self._last[process.name] = pair[1]
+        self._seen[pair] += 1
+        if self._chance.random() * self._seen[pair] < self.rate and (harm := self._trial(process)):
+            verdict = Violated(f"power cut: for {process.name}, between {pair[0]} and {pair[1]}: {harm}")
+            self.world.engine.after(0, throw, verdict)
+
+    def _trial(self, process: LogProcess) -> str:
+        """What would be wrong after a power cut now; "" for nothing."""
+        world, spec, disk = self.world, process.spec, process.on.disk
+        truth = world.judge.truths.get(process.key)
+        if truth is None or not truth.end or disk.has_failed or spec.directory not in disk.names:
+            return ""
+        copy = disk.copy_of(spec.directory, self._chance)
+        copy.lose_power()
+        files, config = ProcessFiles(copy), LogConfig.from_topic(spec.configs)
+        replicated = len(spec.slice.replicas) > 1
+        try:
+            log = Log.open(
+                spec.directory, config, files=files, now_ms=disk.now_ms(), topic_id=spec.topic_id, replicated=replicated
+            )
+            end = log.end_offset
+            log.close()
+            problems = Verifier(Path(spec.directory), files).run().problems
+        except StorageError as error:
+            return str(error)
+        promised = world.settings.flush == "ack" and not world.settings.unclean
+        if promised and end < truth.end and world.judge.is_member(process.host, truth):
+            return f"{truth.describe()} ends at {end}"
+        return "; ".join(f"{problem.path}: {problem.what}" for problem in problems)
