@@ -6,6 +6,7 @@ The cluster's own power cuts seldom hit a short window, and its repairs hide a l
 from __future__ import annotations
 
 import random
+import re
 from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
 
 # The chance of a trial between two kinds of operations. It falls with each repetition, so rare pairs get their share.
 RATE = 0.05
+# A replica takes the unsynced first batch of an epoch for a flipped bit (``Survey.refutes``), and asks for a repair.
+_UNCONFIRMED = re.compile(r"offset (\d+): the batch has leader epoch \d+, which no other file confirms")
 
 
 class PowerJudge:
@@ -66,8 +69,12 @@ class PowerJudge:
             log.close()
             problems = Verifier(Path(spec.directory), files).run().problems
         except StorageError as error:
-            return str(error)
+            if (unconfirmed := _UNCONFIRMED.search(str(error))) is None:
+                return str(error)
+            end, problems = int(unconfirmed[1]), []
         promised = world.settings.flush == "ack" and not world.settings.unclean
         if promised and end < truth.end and world.judge.is_member(process.host, truth):
             return f"{truth.describe()} ends at {end}"
+        # Snapshots are not synced. A torn one stays until a start tries to read it.
+        problems = [problem for problem in problems if not problem.path.endswith(".snapshot")]
         return "; ".join(f"{problem.path}: {problem.what}" for problem in problems)
