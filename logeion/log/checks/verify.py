@@ -246,7 +246,7 @@ class Verifier:
                 names.EPOCHS, -1, str(error), harmless=self._survey.crashed and not self._survey.recovery_point
             )
             return
-        start = self._log_start()
+        start = max(self._log_start(), self._survey.start)
         written = EpochCache(self._epochs)
         for offset in sorted({offset for _epoch, offset in self._epochs + cache.entries}):
             epoch = written.epoch_at(offset)
