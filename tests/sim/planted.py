@@ -140,6 +140,9 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     disks.test_the_logs_of_a_worker_share_a_journal_and_all_survive_a_power_cut: [
         Plant(cluster.second_entry_dropped, NOT_DURABLE),
     ],
+    disks.test_the_power_may_go_at_any_moment_of_a_roll_or_of_a_deletion: [
+        Plant(cluster.indexes_not_synced, "power cut: .*index: "),
+    ],
     disks.test_a_failed_sync_of_a_segment_acknowledges_nothing: [
         Plant(cluster.sync_retried, NOT_DURABLE),
     ],

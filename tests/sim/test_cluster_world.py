@@ -6,7 +6,7 @@ import multiprocessing
 
 import pytest
 
-from tests.sim.cluster_world import MOVING, Report, chunks, run_chunk, run_seed, trace_of, worlds_with
+from tests.sim.cluster_world import MOVING, Report, chunks, drawn, run_chunk, run_seed, trace_of, worlds_with
 
 # Eight of each class. `make sim` runs thousands.
 SEEDS = 128
@@ -39,6 +39,10 @@ def test_no_seed_breaks_an_invariant(further: int) -> None:
     assert total.acks > 20 * SEEDS and total.elections > SEEDS and total.group_acks > SEEDS // 4
     if further:
         assert len(often) == FAULTS and min(often.values()) > 2, often
+
+
+def test_most_seeds_have_several_partitions_in_one_worker() -> None:
+    assert sum(settings.partitions > settings.workers for settings in map(drawn, range(1000))) > 500
 
 
 def test_one_seed_is_one_history() -> None:

@@ -45,6 +45,17 @@ def test_the_logs_of_a_worker_share_a_journal_and_all_survive_a_power_cut() -> N
     stage.calm()
 
 
+def test_the_power_may_go_at_any_moment_of_a_roll_or_of_a_deletion() -> None:
+    stage = Stage(nodes=1, voters=1, replicas=1, min_isr=1, segment_bytes=1024)
+    stage.power_judge.rate = float("inf")
+    producer = stage.producer()
+    for _ in range(40):
+        stage.send(producer)
+    producer.trim(30)
+    stage.wait(lambda: stage.truth.start == 30)
+    stage.calm()
+
+
 def fail_the_leaders_sync(*, after_batches: int) -> None:
     stage = Stage()
     producer, leader = stage.producer(), stage.leader()

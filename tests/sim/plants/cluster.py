@@ -397,6 +397,17 @@ def sync_retried(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SyncHandle, "run", run)
 
 
+def indexes_not_synced(patch: pytest.MonkeyPatch) -> None:
+    """The recovery point passes a segment whose indexes are not on the device."""
+    honest = SyncHandle.add_file
+
+    def add_file(self: SyncHandle, path: str, fd: int = -1) -> None:
+        if not path.endswith("index"):
+            honest(self, path, fd)
+
+    patch.setattr(SyncHandle, "add_file", add_file)
+
+
 def torn_kept(patch: pytest.MonkeyPatch) -> None:
     """Recovery goes on after a batch that was cut short by a crash, instead of before it."""
     patch.setattr(Recovery, "_cut", lambda self, segment, walk: None)
