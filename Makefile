@@ -34,10 +34,12 @@ help: ## list the commands
 
 # .venv grows in three steps, and each has a stamp: what a node needs, what `make test` needs, and everything.
 # A stamp is newer than what names the dependencies, so a second run does nothing.
+# A tree without symbolic links gets them back, because the compiler and the checks follow them.
 # The arguments: what to say, the extra, and the stamps that then hold.
 define install
 @test -n "$(PYTHON)" || { echo "no Python >= 3.11 with venv found; try: make PYTHON=/path/to/python3.11" >&2; exit 1; }
 @echo "installing $(1) into $(VENV)"
+@for name in actors client; do test -d logeion/$$name || ln -sf ../$$name logeion/$$name; done
 @test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV)
 @$(PY) -m pip install -qq --disable-pip-version-check --upgrade pip 'setuptools>=77'
 @LOGEION_BUILD=plain $(PY) -m pip install -qq --disable-pip-version-check --no-build-isolation --editable '.$(2)'
@@ -134,8 +136,9 @@ format: install ## write what `make check` asks of the layout
 
 .PHONY: demo
 demo: $(VENV)/.for-nodes ## three nodes: publish the standard library's source, kill a leader half way, lose nothing
-	@$(PY) -m logeion.builds --fetch
 	$(BIN)/logeion demo
+	@$(PY) -c 'from logeion import builds; raise SystemExit(bool(builds.advice(builds.describe())))' \
+		|| echo 'The nodes ran as plain Python. After `make compile` they need less CPU.'
 
 .PHONY: mac
 mac: compile ## on a Mac: try the broker, and write what happens into mac-report.txt

@@ -1,10 +1,10 @@
-"""Adds the compiled hot path to the wheel if LOGEION_BUILD is `compiled`. All else is in setup.cfg."""
+"""Finds the packages, and compiles the hot path if LOGEION_BUILD is `compiled`. All else is in setup.cfg."""
 
 import shutil
 import sys
 from pathlib import Path
 
-from setuptools import setup
+from setuptools import find_packages, setup
 from setuptools.command.bdist_wheel import bdist_wheel
 
 sys.path.insert(0, str(Path(__file__).absolute().parent))
@@ -33,10 +33,19 @@ class Wheel(bdist_wheel):
         super().run()
 
 
+# logeion/actors and logeion/client are symbolic links. pip unpacks a ZIP without links, and some clones have none.
+unlinked = [name for name in ("actors", "client") if not Path("logeion", name).is_dir()]
+beside = [f"logeion.{package}" for name in unlinked for package in find_packages(include=[name, f"{name}.*"])]
+
 try:
     compiled = builds.wanted() == "compiled"
     if compiled and (reason := compiler.obstacle()):
         raise builds.BuildError(reason)
-    setup(cmdclass={"bdist_wheel": Wheel}, setup_requires=list(tools.TOOLS) if compiled else [])
+    setup(
+        packages=[*find_packages(include=["logeion", "logeion.*"]), *beside],
+        package_dir={f"logeion.{name}": name for name in unlinked},
+        cmdclass={"bdist_wheel": Wheel},
+        setup_requires=list(tools.TOOLS) if compiled else [],
+    )
 except builds.BuildError as error:
     sys.exit(f"error: {error}. Without {builds.VARIABLE}, the build is plain and needs no compiler.")

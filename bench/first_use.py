@@ -15,10 +15,10 @@ from pathlib import Path
 
 from tests.harness.tools import ROOT
 
-# The script, what counts, and the largest share of the earlier commit's figure. ../venv is new and empty.
+# The script, what counts, the earlier commit, and the largest share of its figure. ../venv is new and empty.
 STEPS = {
-    "pip": ("../venv/bin/pip install --quiet .", "CPU", 0.15),
-    "demo": ("make demo | tee ../said && grep -q ', build: compiled' ../said", "wall", 0.6),
+    "pip": ("../venv/bin/pip install --quiet .", "CPU", "c1e7f95c", 0.15),
+    "demo": ("make demo", "wall", "302745f6", 0.5),
 }
 
 
@@ -36,12 +36,12 @@ def seconds(commit: str, script: str) -> dict[str, float]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.first_use", description=__doc__)
-    parser.add_argument("--earlier", default="c1e7f95c", metavar="COMMIT")
+    parser.add_argument("--earlier", metavar="COMMIT")
     parser.add_argument("--only", choices=STEPS)
     options, missed = parser.parse_args(), False
     for name in [options.only] if options.only else STEPS:
-        script, kind, limit = STEPS[name]
-        now, earlier = (seconds(commit, script)[kind] for commit in ("HEAD", options.earlier))
+        script, kind, usual, limit = STEPS[name]
+        now, earlier = (seconds(commit, script)[kind] for commit in ("HEAD", options.earlier or usual))
         print(f"{name}: {now:.0f} s of {kind} time, earlier {earlier:.0f} s: {now / earlier:.2f} (limit {limit})")
         missed |= now / earlier > limit
     return int(missed)

@@ -159,6 +159,17 @@ def test_a_wheel_is_plain_unless_the_compiled_build_is_asked_for(wheel, tmp_path
     assert loaded(tmp_path / "site") == "plain (nothing has been compiled)\nfunction 1\n"
 
 
+@pytest.mark.parametrize("build", ["plain", pytest.param("compiled", marks=pytest.mark.release)])
+def test_a_tree_without_symbolic_links_gives_a_whole_wheel(tmp_path, build):
+    source = project(tmp_path / "source")
+    (source / "logeion/actors").unlink()
+    (source / "logeion/actors").write_text("../actors")
+    assert "FAILED" not in (said := make("wheel", source, LOGEION_BUILD=build)), said
+    said = loaded(unpacked(next(source.glob("dist/*.whl")), tmp_path / "installed"))
+    assert said.startswith(build) and said.endswith(" 1\n")
+    assert build == "plain" or "lacks its symbolic links" in compiled(source)
+
+
 def test_scripts_get_the_plain_build_without_a_compiler(tmp_path):
     said = python(project(tmp_path), "-m", "logeion.builds", "--fetch", CC="no-such-cc")
     assert said.startswith("build: plain (there is no ") and "FAILED" not in said
@@ -259,12 +270,15 @@ def test_the_log_and_the_doctor_name_the_build_that_runs(tmp_path):
         mapped = Path(f"/proc/{broker.pids('gateway')[0]}/maps").read_text()
     assert found["node 1", "build"].found == str(build) and f"build: {build}" in broker.log.read_text()
     assert ("/_compiled/logeion." in mapped) == (build.name == "compiled")
-    is_advised = build.name == "plain" and builds.wanted() != "plain"
+    is_advised = build.name == "plain" and builds.wanted() != "plain" and sys.version_info[:2] <= builds.NEWEST_PYTHON
     assert ("`logeion compile`" in found["node 1", "build"].advice) == is_advised
     assert broker.log.read_text().count("`logeion compile`") == is_advised
 
 
-def test_only_a_build_that_is_plain_unasked_gets_advice():
+def test_only_a_build_that_is_plain_unasked_gets_advice(monkeypatch):
+    monkeypatch.setattr(builds, "NEWEST_PYTHON", (3, 10))
+    assert builds.advice("plain (nothing has been compiled)") == ""
+    monkeypatch.setattr(builds, "NEWEST_PYTHON", sys.version_info[:2])
     assert "`logeion compile`" in builds.advice("plain (nothing has been compiled)")
     assert builds.advice("compiled") == builds.advice(str(builds.available("plain"))) == ""
 

@@ -23,6 +23,7 @@ FOLDER = "_compiled"
 RECORD = "build.json"
 LIBRARY = "logeion._compiled.hot__mypyc"
 SUFFIX: str = EXTENSION_SUFFIXES[0]
+NEWEST_PYTHON = (3, 14)
 # The folders that mypyc sees. It copies constants and types also out of modules that it does not compile.
 _SEEN = ("actors", "builds", "console", "host", "log", "wire")
 
@@ -131,8 +132,8 @@ def describe() -> str:
 
 
 def advice(build: str) -> str:
-    """What to do about a build that ``describe`` has named. Empty if it is compiled, or plain on request."""
-    if build.startswith("plain") and f"{VARIABLE}=plain" not in build:
+    """What to do about a build that ``describe`` has named. Empty if it is compiled, or has to be plain."""
+    if build.startswith("plain") and f"{VARIABLE}=plain" not in build and sys.version_info[:2] <= NEWEST_PYTHON:
         return "to save CPU, run `logeion compile` and restart the node"
     return ""
 

@@ -20,7 +20,6 @@ from logeion.builds.commands import COMMAND_S, run
 
 # Where mypy and its dependencies have wheels.
 _MACHINES = {"linux": ("x86_64", "aarch64"), "darwin": ("x86_64", "arm64")}
-_NEWEST_PYTHON = (3, 14)
 
 
 def obstacle() -> str:
@@ -28,7 +27,7 @@ def obstacle() -> str:
     if platform.machine() not in _MACHINES.get(sys.platform, ()):
         return f"there is no compiled build for {sys.platform} on {platform.machine()}"
     unusual = sys.implementation.name != "cpython" or sysconfig.get_config_var("Py_GIL_DISABLED")
-    if unusual or sys.version_info[:2] > _NEWEST_PYTHON:
+    if unusual or sys.version_info[:2] > builds.NEWEST_PYTHON:
         return "there is no compiled build for this Python"
     if not shutil.which(c_compiler.command()[0]):
         return "there is no C compiler (Debian: apt-get install gcc python3-dev)"
@@ -51,6 +50,8 @@ def build(package: Path, *, fetch: bool = False, keep: Path | None = None) -> No
     """
     if reason := obstacle():
         raise BuildError(reason)
+    if (package / "actors").is_file():
+        raise BuildError(f"{package} lacks its symbolic links; run `make compile`, or install without --editable")
     if not os.access(folder := package / FOLDER if (package / FOLDER).exists() else package, os.W_OK):
         raise BuildError(f"{folder} cannot be written; compile as the user who installed Logeion")
     try:

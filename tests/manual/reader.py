@@ -1,7 +1,7 @@
 """Follows pages as a new user would, in a sandbox: with an empty home folder, a fresh clone, and the default ports.
 
 The arguments are the pages; `A+B` continues page A with B. The README's installation comes first.
-With `--git` before them, it installs from a git URL. With `--wheel`, it installs a wheel that was built before.
+With `--git`, `--zip` or `--wheel` before them, it installs from a git URL, a ZIP of the source, or a wheel.
 Prints all that the user would see.
 """
 
@@ -143,12 +143,10 @@ def clone(folder: Path) -> Path:
 
 def installation(source: str, folder: Path) -> list[pages.Command]:
     """The commands that replace `pip install .`. The last one runs outside the clone."""
+    commit = "git init -q -b main && git add . && git -c user.name=reader -c user.email=reader@localhost commit -qm all"
     lines = {
-        "--git": [
-            "git init -q -b main && git add . && git -c user.name=reader -c user.email=reader@localhost commit -qm all",
-            "cd ~/hello",
-            f"pip install git+{folder.as_uri()}",
-        ],
+        "--git": [commit, "cd ~/hello", f"pip install git+{folder.as_uri()}"],
+        "--zip": [commit, "git archive --prefix=logeion/ -o ~/main.zip HEAD", "cd ~/hello", "pip install ~/main.zip"],
         "--wheel": ["pip wheel --no-deps --wheel-dir ~ .", "cd ~/hello", "pip install ~/logeion-*.whl"],
     }
     return [pages.Command(line, "") for line in lines[source]]

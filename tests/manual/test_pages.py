@@ -30,7 +30,7 @@ def test_the_readme_the_tutorial_and_the_web_recipes_run_as_written(tmp_path: Pa
 
 @pytest.mark.release
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("source", ["git", "wheel"])
+@pytest.mark.parametrize("source", ["git", "zip", "wheel"])
 def test_the_readme_runs_outside_the_checkout(tmp_path: Path, source: str) -> None:
     follow(tmp_path, f"--{source}", "README.md")
 

@@ -88,15 +88,14 @@ def passes(part: str, python: Path, folder: Path, instead: str | None) -> bool:
 
 def readme_works(part: str, folder: Path, instead: str | None) -> bool:
     """`make demo` and `make test` in a new clone of HEAD."""
-    build = "plain" if part == "readme-plain" else "compiled"
-    settings = without_compilers(folder) if build == "plain" else []
+    settings = without_compilers(folder) if part == "readme-plain" else []
     with tempfile.TemporaryDirectory(prefix="logeion-clone-") as clone:
         call("git", "clone", "--quiet", ROOT, clone)
         began = time.monotonic()
         print(said := call("env", *settings, "make", "demo", cwd=Path(clone)))
         print(f"make demo took {time.monotonic() - began:.0f} s", flush=True)
         tests = ["env", *settings, "sh", "-c", instead or "make test"]
-        return f", build: {build}" in said and subprocess.call(tests, cwd=clone) == 0
+        return ", build: plain" in said and "`make compile`" in said and subprocess.call(tests, cwd=clone) == 0
 
 
 def main() -> int:
