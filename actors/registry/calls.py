@@ -68,8 +68,11 @@ class Call:
         text = self.names["version"]
         number = LATEST if text.lower() == "latest" else _integer(text)
         if number is None or not (number == LATEST or number > 0):
-            message = f"'{shortened(text)}' is no version: give a number from 1 to {ID_MAX}, or latest"
-            raise RegistryError(Code.BAD_VERSION, message)
+            message = (
+                f"The specified version '{shortened(text)}' is not a valid version id. "
+                'Allowed values are between [1, 2^31-1] and the string "latest"'
+            )
+            raise RegistryError(Code.BAD_VERSION, message, verbatim=True)
         return number
 
     @property

@@ -44,6 +44,7 @@ class Code(IntEnum):
     OUTDATED = 40999
 
 
+_PERMANENT = "Set permanent=true to delete permanently"
 # How a message begins in the REST API. Programs match these words of Confluent's, so they keep their spelling.
 # NOT_PERMITTED has a phrase for each cause, which stands where it is raised.
 _PHRASES = {
@@ -56,9 +57,9 @@ _PHRASES = {
     Code.NO_SUBJECT: "Subject '{subject}' not found.",
     Code.NO_VERSION: "Version {version} not found.",
     Code.NO_SCHEMA: "Schema {identity}not found",
-    Code.SUBJECT_DELETED: "Subject '{subject}' was soft deleted.",
+    Code.SUBJECT_DELETED: "Subject '{subject}' was soft deleted." + _PERMANENT,
     Code.SUBJECT_NOT_DELETED: "Subject '{subject}' was not deleted first before being permanently deleted",
-    Code.VERSION_DELETED: "Subject '{subject}' Version {version} was soft deleted.",
+    Code.VERSION_DELETED: "Subject '{subject}' Version {version} was soft deleted." + _PERMANENT,
     Code.VERSION_NOT_DELETED: (
         "Subject '{subject}' Version {version} was not deleted first before being permanently deleted"
     ),
@@ -79,21 +80,24 @@ _PHRASES = {
 
 
 class RegistryError(LogeionError):
-    """A refusal, with a message for the client."""
+    """A refusal, with a message for the client. The REST API sends a ``verbatim`` message without a phrase."""
 
-    def __init__(self, code: Code, message: str) -> None:
+    def __init__(self, code: Code, message: str, *, verbatim: bool = False) -> None:
         super().__init__(message)
         self.code = code
+        self.verbatim = verbatim
 
     @property
     def status(self) -> int:
         return int(str(self.code.value)[:3])
 
     def phrased(self, names: Mapping[str, str]) -> str:
-        """The message behind the phrase of its code. ``names`` are the variable segments of the request's path."""
-        if self.code not in _PHRASES:
+        """The message for the REST API. ``names`` are the variable segments of the request's path."""
+        if self.verbatim or self.code not in _PHRASES:
             return str(self)
         identity = shortened(names.get("id") or names.get("guid", ""))
         subject, version = shortened(names.get("subject", ""), 1_000), shortened(names.get("version", ""))
         phrase = _PHRASES[self.code].format(subject=subject, version=version, identity=identity and f"{identity} ")
+        if self.status == 404:  # these phrases say all, and tests compare them in full
+            return phrase
         return f"{phrase} ({self})" if phrase.endswith(".") else f"{phrase}: {self}"

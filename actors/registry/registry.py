@@ -98,10 +98,11 @@ class Registry:
                         if among is kept:
                             self._warn_of_positions(version)
                         return version
-        hint = (
-            ", with its nested messages at the same positions; let the client register it once" if has_entries else ""
-        )
-        raise RegistryError(Code.NO_SCHEMA, f"no version of subject {subject!r} has this schema{hint}")
+        message = f"no version of subject {subject!r} has this schema"
+        if has_entries:
+            hint = "with its nested messages at the same positions; let the client register it once"
+            raise RegistryError(Code.NO_SCHEMA, f"Schema not found: {message}, {hint}", verbatim=True)
+        raise RegistryError(Code.NO_SCHEMA, message)
 
     def _warn_of_positions(self, version: Version) -> None:
         if version.id not in self._warned:

@@ -198,9 +198,8 @@ async def _version_text(registry: Registry, call: Call, store: Store) -> Bare:
 
 async def _referenced_by(registry: Registry, call: Call, store: Store) -> object:
     referrers = store.referrers(store.version(call.subject, call.version, deleted=call.version != LATEST))
-    return call.page(
-        sorted({version.id for version in referrers if not version.deleted and call.sees(version.subject)})
-    )
+    shown = [version for version in referrers if call.flag("deleted") or not version.deleted]
+    return call.page(sorted({version.id for version in shown if call.sees(version.subject)}))
 
 
 def _asked(call: Call, fields: SchemaFields, content: Content) -> Asked:
@@ -277,6 +276,9 @@ async def _mode(registry: Registry, call: Call, store: Store) -> object:
 def _choice(name: str, value: object, choices: tuple[object, ...], code: Code) -> object:
     chosen = value.upper() if isinstance(value, str) else value
     if chosen not in choices or type(chosen) is not type(choices[0]):
+        if name == "compatibility":
+            levels = "none, backward, forward, full, backward_transitive, forward_transitive, and full_transitive"
+            raise RegistryError(code, f"Invalid compatibility level. Valid values are {levels}", verbatim=True)
         raise RegistryError(code, f"{name} must be one of {', '.join(map(str, choices))}")
     return chosen
 

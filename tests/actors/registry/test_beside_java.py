@@ -268,7 +268,7 @@ def test_the_routes_that_tools_ask(rest: Rest, subject: str, logeion_registry: R
     assert rest.get("/v1/metadata/version")["version"][0].isdigit()
 
 
-def test_a_message_begins_with_confluents_phrase(rest: Rest, subject: str) -> None:
+def test_a_message_is_confluents_or_begins_with_its_phrase(rest: Rest, subject: str) -> None:
     rest.register(subject, '"int"')
     path = f"/subjects/{subject}"
     for method, where, body, phrase in [
@@ -276,6 +276,12 @@ def test_a_message_begins_with_confluents_phrase(rest: Rest, subject: str) -> No
         ("GET", f"{path}/versions/9", None, "Version 9 not found."),
         ("GET", "/schemas/ids/2000000000", None, "Schema 2000000000 not found"),
         ("POST", path, {"schema": '"null"'}, "Schema not found"),
+        ("GET", f"/mode/{subject}", None, f"Subject '{subject}' does not have subject-level mode configured"),
+    ]:
+        assert rest.ask(method, where, body).body["message"] == phrase
+    for method, where, body, phrase in [
+        ("GET", f"{path}/versions/x", None, "The specified version 'x' is not a valid version id. Allowed values"),
+        ("PUT", f"/config/{subject}", {"compatibility": "x"}, "Invalid compatibility level. Valid values are none"),
         ("POST", f"{path}/versions", {"schema": '"null"'}, "Schema being registered is incompatible"),
         ("POST", f"{path}/versions", {"schema": "?"}, "Invalid schema"),
         ("POST", f"{path}/versions", {"schema": '"null"', "id": 2**30}, f"Subject {subject} is not in import mode"),

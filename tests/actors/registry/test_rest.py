@@ -94,6 +94,9 @@ def test_references_may_have_a_slash_in_their_subject(rest: Rest, subject: str) 
     assert rest.register(subject, outer, references=[reference]) == added
     assert rest.get(f"/subjects/{subject}%2Fa.avsc/versions/1/referencedby") == [added["id"]]
     assert rest.ask("DELETE", f"/subjects/{subject}%2Fa.avsc").code == 42206
+    rest.ask("DELETE", f"/subjects/{subject}")
+    path = f"/subjects/{subject}%2Fa.avsc/versions/1/referencedby"
+    assert (rest.get(path), rest.get(f"{path}?deleted=true")) == ([], [added["id"]])
 
 
 def test_metadata_and_rules_are_kept_and_make_another_schema(rest: Rest, subject: str) -> None:
