@@ -18,4 +18,5 @@ EXPOSE 9092 9645
 HEALTHCHECK --interval=10s --start-period=60s \
     CMD ["/opt/logeion/bin/python", "-m", "logeion.console.probe", "/var/lib/logeion", "http://127.0.0.1:9644"]
 ENTRYPOINT ["logeion"]
-CMD ["up", "--data", "/var/lib/logeion", "--bind", "0.0.0.0", "--advertise", "127.0.0.1:9092"]
+# --advertise would override the user's variable, and an ENV the files of generated clusters.
+CMD ["up", "--data", "/var/lib/logeion", "--bind", "0.0.0.0", "--default-advertise", "127.0.0.1"]

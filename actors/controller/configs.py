@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from logeion.log.config import LIST, MIRROR_CONFIGS, TOPIC_CONFIGS, TopicConfig, validate
+from logeion.log.config import LIST, MIRROR_CONFIGS, TOPIC_CONFIGS, TopicConfig
 from logeion.wire.errors import (
     ConfigError,
     InvalidConfigError,
@@ -21,6 +21,8 @@ from logeion.wire.errors import (
 from ..messages import AlterConfigs, ConfigChange
 from ..metadata.image import CORDONED, THROTTLED, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged, Topic
 from ..metadata.safety import MIN_ISR, UNCLEAN
+from ..settings import hints
+from ..settings.config import keys
 from ..settings.resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, LOSSES, TABLES, TOPIC
 from . import elections, features, losses, mirrors, tiers
 
@@ -28,6 +30,8 @@ LEAST_LAG, MOST_LAG = "min.compaction.lag.ms", "max.compaction.lag.ms"
 
 # Limit for the length of the names of groups and client metrics. Their characters are free.
 NAME_MAX = 32_767
+# The most settings that one error names.
+HINTS_MAX = 20
 
 # The lowest and the highest value of a group's settings, by their keys.
 GroupLimits = Mapping[str, tuple[int, int]]
@@ -83,12 +87,8 @@ def _alter_broker(image: MetadataImage, request: AlterConfigs) -> list[MetadataR
     if request.name:
         _check_broker(image, request.name)
     table = TABLES[BROKER]
-    fixed = [change.key for change in request.changes if change.key not in table and change.operation != "delete"]
-    if fixed:
-        raise InvalidRequestError(
-            f"{', '.join(fixed)} cannot be changed while brokers run: what their file, LOGEION_… environment and flags "
-            "say counts from their start on"
-        )
+    if fixed := [change for change in request.changes if change.key not in table and change.operation != "delete"]:
+        raise _not_dynamic(fixed)
     if request.name and any(change.key == MIN_ISR for change in request.changes):
         raise InvalidConfigError(f"{MIN_ISR} is one for all brokers: leave out the broker's number")
     if not request.name and any(change.key == CORDONED for change in request.changes):
@@ -163,7 +163,7 @@ def _value(resource: str, change: ConfigChange, lookup: Mapping[str, str]) -> st
         raise InvalidRequestError(f"{change.key}: no value to {change.operation}")
     row = TABLES[resource].get(change.key)
     if row is None:
-        raise _unknown(resource, change.key)
+        raise _unknown(resource, change.key, change.value)
     if change.operation == "set":
         return _checked(row, change.value, resource)
     if row.type != LIST:
@@ -179,12 +179,19 @@ def _value(resource: str, change: ConfigChange, lookup: Mapping[str, str]) -> st
     return _checked(row, ",".join(items), resource)
 
 
-def _unknown(resource: str, key: str) -> KafkaError:
+def _not_dynamic(changes: Sequence[ConfigChange]) -> KafkaError:
+    own = {f"{prefix}{section}.{key}" for section, key in keys() for prefix in ("", "logeion.")}
+    each = [
+        f"{change.key} ({hints.for_running_broker(change.key, change.value, of_node=change.key in own)})"
+        for change in changes[:HINTS_MAX]
+    ]
+    more = f" and {len(changes) - HINTS_MAX} more" if len(changes) > HINTS_MAX else ""
+    return InvalidRequestError(f"Cannot update these configs dynamically: {', '.join(each)}{more}")
+
+
+def _unknown(resource: str, key: str, value: str | None = None) -> KafkaError:
     if resource == TOPIC:
-        try:
-            validate(key, "")
-        except ConfigError as error:
-            return InvalidConfigError(str(error))
+        return InvalidConfigError(hints.unknown_topic_config(key, value))
     reason = f"unknown {resource} config {key!r}; there are {', '.join(TABLES[resource])}"
     return InvalidRequestError(reason) if resource == CLIENT_METRICS else InvalidConfigError(reason)
 
@@ -194,7 +201,9 @@ def _checked(row: TopicConfig, value: str, resource: str) -> str:
         row.change(value)
     except ConfigError as error:
         request = resource == BROKER or (resource, row.name) == (CLIENT_METRICS, "interval.ms")
-        raise (InvalidRequestError if request else InvalidConfigError)(str(error)) from error
+        reason = str(error).removeprefix(f"{row.name}={value!r}").lstrip(": ")
+        message = f"Invalid value {repr(value)[1:-1]} for configuration {row.name}: {reason}"
+        raise (InvalidRequestError if request else InvalidConfigError)(message) from error
     return value
 
 
@@ -242,7 +251,7 @@ def checked(image: MetadataImage, configs: Mapping[str, str | None]) -> dict[str
             raise InvalidConfigError(f"{key}: a new topic's configuration has no value; leave it out for the default")
         row = TOPIC_CONFIGS.get(key)
         if row is None:
-            raise _unknown(TOPIC, key)
+            raise _unknown(TOPIC, key, value)
         found[key] = _checked(row, value, TOPIC)
     if LEAST_LAG in found or MOST_LAG in found:
         _check_lags({**image.defaults, **found})

@@ -36,6 +36,9 @@ from . import features, mirrors, tiers
 from .configs import GroupLimits, checked
 from .placement import place
 
+# Programs match the words of Kafka's common errors. So the messages with a capital letter keep Kafka's spelling.
+NOT_HOSTED = "This server does not host this topic-partition."
+
 
 class Defaults(msgspec.Struct, frozen=True, kw_only=True):
     """What a new topic gets if the request does not say, and the limit for the cluster's partitions.
@@ -56,10 +59,10 @@ def _check_free(image: MetadataImage, name: str, internal: bool, ignores_case: b
     if name in INTERNAL_TOPICS and not internal:
         raise InvalidTopicError(f"{name} is internal: the cluster creates it when it is needed")
     if image.topic(name) is not None:
-        raise TopicAlreadyExistsError(f"topic {name!r} already exists")
+        raise TopicAlreadyExistsError(f"Topic {name!r} already exists.")
     same = image.same_in_metrics(name)
     if same is not None:
-        raise InvalidTopicError(f"topic {name!r} collides with the existing topic {same!r}")
+        raise InvalidTopicError(f"Topic {name!r} collides with existing topic: {same}")
     for topic in image.topics.values() if ignores_case else ():
         if topic.name.lower() == name.lower():
             raise InvalidTopicError(
@@ -84,7 +87,7 @@ def create(
     else:
         partitions = defaults.partitions if wanted.partitions == -1 else wanted.partitions
         if partitions < 1:
-            raise InvalidPartitionsError(f"a topic needs at least one partition, {partitions} were asked for")
+            raise InvalidPartitionsError("Number of partitions was set to an invalid non-positive value.")
         _check_room(image, defaults, partitions)
         factor = _factor(defaults, wanted, internal)
         replicas = _place(image, partitions, min(REPLICAS, len(image.brokers)) if factor is None else factor)
@@ -117,7 +120,7 @@ def delete(image: MetadataImage, name: str, topic_id: str) -> list[MetadataRecor
     topic = image.topic(name) if name else image.topic_by_id(topic_id)
     if topic is None:
         if name:
-            raise UnknownTopicOrPartitionError(f"there is no topic {name!r}")
+            raise UnknownTopicOrPartitionError(f"there is no topic {name!r}. {NOT_HOSTED}")
         raise UnknownTopicIdError(f"there is no topic with id {topic_id}")
     if topic.internal:
         raise InvalidTopicError(f"{topic.name} is internal: its records are the cluster's own, it cannot be deleted")
@@ -128,15 +131,15 @@ def grow(image: MetadataImage, defaults: Defaults, wanted: GrowTopic) -> list[Me
     """The records of the partitions above those that exist; the replication factor is that of partition 0."""
     topic = image.topic(wanted.name)
     if topic is None:
-        raise UnknownTopicOrPartitionError(f"there is no topic {wanted.name!r}")
+        raise UnknownTopicOrPartitionError(f"there is no topic {wanted.name!r}. {NOT_HOSTED}")
     if topic.internal:
         raise InvalidTopicError(f"{topic.name} is internal: its number of partitions is fixed")
     present = len(topic.partitions)
     if wanted.count == present:
-        raise InvalidPartitionsError(f"topic {topic.name!r} already has {present} partitions")
+        raise InvalidPartitionsError(f"Topic already has {present} partition(s).")
     if wanted.count < present:
         raise InvalidPartitionsError(
-            f"topic {topic.name!r} has {present} partitions; it cannot shrink to {wanted.count}"
+            f"The topic {topic.name} currently has {present} partition(s); {wanted.count} would not be an increase."
         )
     added = wanted.count - present
     _check_room(image, defaults, added)
@@ -201,10 +204,11 @@ def _place(image: MetadataImage, partitions: int, factor: int) -> list[list[int]
 
 def _check_factor(image: MetadataImage, factor: int) -> None:
     if factor < 1 and any(map(image.eligible, image.brokers)):
-        raise InvalidReplicationFactorError(f"the replication factor must be at least 1, not {factor}")
+        raise InvalidReplicationFactorError("Replication factor must be larger than 0, or -1 to use the default value.")
     if factor > len(image.brokers):
         raise InvalidReplicationFactorError(
-            f"replication factor {factor} is more than the {len(image.brokers)} brokers that are registered"
+            f"Unable to replicate the partition {factor} time(s): The target replication factor of {factor} cannot be "
+            f"reached because only {len(image.brokers)} broker(s) are registered"
         )
     if not any(map(image.eligible, image.brokers)):
         raise InvalidReplicationFactorError("no broker is there that could lead a partition")

@@ -19,10 +19,15 @@ _NAME = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
 def check_name(name: str) -> None:
     """Kafka's rule for a topic's name; raises ``InvalidTopicError`` with the rule that is broken."""
     if not name:
-        raise InvalidTopicError("a topic's name is empty")
+        raise InvalidTopicError("Topic name is invalid: it is empty")
     if name in (".", ".."):
-        raise InvalidTopicError(f"a topic cannot be named {name!r}")
+        raise InvalidTopicError(f"Topic name is invalid: {name!r} is not allowed")
     if len(name) > NAME_MAX:
-        raise InvalidTopicError(f"the topic name {name[:40]!r}… has {len(name)} characters, {NAME_MAX} are allowed")
+        raise InvalidTopicError(
+            f"Topic name is invalid: {name[:40]!r}… has {len(name)} characters, {NAME_MAX} are allowed"
+        )
     if not _NAME.fullmatch(name):
-        raise InvalidTopicError(f"the topic name {name!r} may only have ASCII letters, digits, '.', '_' and '-'")
+        raise InvalidTopicError(
+            f"Topic name is invalid: {name!r} contains one or more characters other than "
+            "ASCII alphanumerics, '.', '_' and '-'"
+        )

@@ -23,17 +23,19 @@ from msgspec import Meta
 
 from logeion import host as this_host
 from logeion.addresses import canonical
-from logeion.log.config import MIRROR_CONFIGS, TIERED, is_on, validate
+from logeion.log.config import MIRROR_CONFIGS, TIERED, TOPIC_CONFIGS, is_on, validate
 from logeion.wire.errors import ConfigError
 
 from ..kinds import KINDS
-from . import as_typed
+from . import as_typed, hints
 from .listeners import Listener, ListenersSection, SaslSection, TlsSection
 from .section import INT_MAX, Bytes, Count, Milliseconds, NodeId, Port, Section
 from .tiering import TieringSection
 
 PREFIX = "LOGEION_"
 VOTERS_MAX = 9
+# ``logeion up -n`` chooses these for each of its nodes.
+OF_EACH_NODE = ("node.id", "cluster.voters", "cluster.secret_file", "cluster.bind", "cluster.port", "cluster.advertise")
 # Under a limit on memory, a node starts one worker for so many bytes.
 WORKER_BYTES = 256 * 1024 * 1024
 # The same for a Gateway, and the most Gateways by default: each one adds messages for every worker.
@@ -474,10 +476,11 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class Loaded(msgspec.Struct, frozen=True):
-    """A configuration, and for each ``section.key`` the origin of its value."""
+    """A configuration, and for each ``section.key`` the origin of its value. ``warnings`` name ignored variables."""
 
     config: Config
     origins: dict[str, str]
+    warnings: list[str] = []
 
 
 def load(
@@ -504,16 +507,20 @@ def load(
         _check_underscores(name, text)
         if name.startswith(PREFIX) and key:
             config = _overlaid(config, origins, {section: {key: text}}, f"environment {name}", texts=True)
+    warnings = hints.ignored_variables(environment or {})
     for flag, given in (flags or {}).items():
         if given is not None:
             section, _, key = flag.partition(".")
+            before, origin = config, origins.get(flag, "")
             config = _overlaid(config, origins, {section: {key: given}}, "flag")
+            if config != before and origin.startswith("environment"):
+                warnings.append(f"{origin} has no effect: a flag of the command sets {flag} to {given}")
     config = _without_schemes(config, origins)
     _check_meaning(config, origins)
     own = config.voters().get(config.node.id)
     if own is not None and origins["cluster.port"] == "default":
         config = _overlaid(config, origins, {"cluster": {"port": own[1]}}, origins["cluster.voters"])
-    return Loaded(config, origins)
+    return Loaded(config, origins, warnings)
 
 
 def keys() -> list[tuple[str, str]]:
@@ -590,13 +597,15 @@ def _overlaid(
 def _check_known(layer: Mapping[str, Any], where: str) -> None:
     for section, values in layer.items():
         if section not in Config.__struct_fields__:
-            raise ConfigError(f"{where}: unknown section [{section}]{_guess(section, Config.__struct_fields__)}")
+            hint = hints.for_node(section, values) or _guess(section, Config.__struct_fields__)
+            raise ConfigError(f"{where}: unknown section [{section}]{hint}")
         if not isinstance(values, Mapping):
-            raise ConfigError(f"{where}: [{section}] must be a table of settings")
+            raise ConfigError(f"{where}: [{section}] must be a table of settings{hints.for_node(section, values)}")
         known = _field_types(section)
         for key in values:
             if key not in known:
-                raise ConfigError(f"{where}: unknown setting {section}.{key}{_guess(key, known)}")
+                hint = hints.for_node(f"{section}.{key}", values[key]) or _guess(key, known)
+                raise ConfigError(f"{where}: unknown setting {section}.{key}{hint}")
 
 
 def _guess(name: str, known: typing.Iterable[str]) -> str:
@@ -642,6 +651,8 @@ def _check_meaning(config: Config, origins: Mapping[str, str]) -> None:
     _check_text(config, origins)
     for key, value in config.topics.configs.items():
         try:
+            if key not in TOPIC_CONFIGS:
+                raise ConfigError(hints.unknown_topic_config(key, value))
             validate(key, value)
             if key in MIRROR_CONFIGS or (key == TIERED and is_on(value)):
                 raise ConfigError(f"{key} belongs to one topic, and cannot be a default: remove it")

@@ -76,7 +76,7 @@ def run(
     stdio.install()
     try:
         check_tie(options.tied_to_fd)
-        config, directory = _checked_settings(options, defaults)
+        config, directory, warnings = _checked_settings(options, defaults)
         held = claim(directory, options.fresh)
         check_hard_links(directory)
         # Imported only now, so that errors in the arguments are reported without delay.
@@ -94,6 +94,8 @@ def run(
         return complain(error, config_file=options.config_file)
     own_logging(config.log, f"command/{config.node.id}")
     logging.getLogger("Thespian").setLevel(logging.WARNING)
+    for warning in warnings:
+        log.warning("%s", warning)
     announced = False
 
     def on_ready(details: dict[str, Any], took: float) -> None:
@@ -118,7 +120,7 @@ def check(options: Options, defaults: Mapping[str, object]) -> int:
     from .peer_check import check_peers
 
     try:
-        config, directory = _checked_settings(options, defaults)
+        config, directory, warnings = _checked_settings(options, defaults)
         if found := flaws(config):
             raise StartError(". Also, ".join(found), "replace the certificate; `logeion generate certs` makes one")
         node_runs = check_usable(directory)
@@ -131,7 +133,7 @@ def check(options: Options, defaults: Mapping[str, object]) -> int:
             generation.check(directory, config.cluster.generation)
         if config.tiering.on:
             check_store(config.tiering)
-        warnings = [*doubts(config), *check_peers(config, directory, node_runs=node_runs)]
+        warnings += [*doubts(config), *check_peers(config, directory, node_runs=node_runs)]
     except (ConfigError, StartError) as error:
         return complain(error, config_file=options.config_file)
     for warning in warnings:
@@ -142,8 +144,8 @@ def check(options: Options, defaults: Mapping[str, object]) -> int:
     return 0
 
 
-def _checked_settings(options: Options, defaults: Mapping[str, object] | None) -> tuple[Config, Path]:
-    """The settings and the data directory. Raises ``ConfigError`` and ``StartError``."""
+def _checked_settings(options: Options, defaults: Mapping[str, object] | None) -> tuple[Config, Path, list[str]]:
+    """The settings, the data directory, and warnings. Raises ``ConfigError`` and ``StartError``."""
     loaded = settings(options, defaults)
     config, directory = located(loaded.config)
     if config.cluster.voters and loaded.origins["node.id"] == "default":
@@ -155,7 +157,7 @@ def _checked_settings(options: Options, defaults: Mapping[str, object] | None) -
     if options.guarded:
         check_guarded(config)
     check_kind(options, directory, 1, held_by(directory))
-    return config, directory
+    return config, directory, loaded.warnings
 
 
 def complain(error: Exception, say: Callable[[str, str], int] | None = None, config_file: Path | None = None) -> int:

@@ -29,6 +29,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     registry_port: int | None = None
     bind: list[str] | None = None
     advertise: str | None = None
+    default_advertise: str | None = None
     data: Path | None = None
     fresh: bool = False
     ready_file: Path | None = None
@@ -46,6 +47,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             ("--registry-port", self.registry_port),
             *(("--bind", address) for address in self.bind or []),
             ("--advertise", self.advertise),
+            ("--default-advertise", self.default_advertise),
             ("--config", self.config_file),
             ("--data", data or self.data),
             ("--ready-file", self.ready_file),
@@ -71,6 +73,8 @@ def flags(options: Options) -> dict[str, object]:
 def settings(options: Options, defaults: Mapping[str, object] | None = None) -> Loaded:
     """The settings in force with these flags, this process's environment and the file. Raises ``StartError``."""
     defaults = {"chaos.enabled": not options.guarded, **(defaults or {})}
+    if options.default_advertise:
+        defaults["listeners.advertise"] = options.default_advertise
     try:
         return load(options.config_file, os.environ, flags(options), defaults)
     except ConfigError as error:

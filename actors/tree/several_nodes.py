@@ -34,7 +34,7 @@ from ..runtime import quiet_start, stdio
 from ..runtime.object_store import check_store_settings
 from ..runtime.processes import end_descendants, reap
 from ..runtime.thespian_traps import keep_open, own_logging
-from ..settings.config import Config, parse_address, show_address
+from ..settings.config import OF_EACH_NODE, Config, parse_address, show_address
 from .claim import NODES, Claim, StartError, check_hard_links, claim, erase
 from .command import (
     STOP_MAX_S,
@@ -74,7 +74,8 @@ def run(options: Options, count: int, announce: Announce, *, restart: bool = Tru
     stdio.install()
     try:
         check_tie(options.tied_to_fd)
-        base, directory = located(settings(options).config)
+        loaded = settings(options)
+        base, directory = located(loaded.config)
         check_kind(options, directory, count, held_by(directory))
         held = claim(directory, options.fresh, NODES)
         check_hard_links(directory)
@@ -82,6 +83,11 @@ def run(options: Options, count: int, announce: Announce, *, restart: bool = Tru
         return complain(error, config_file=options.config_file)
     try:
         own_logging(base.log, "up")
+        for warning in loaded.warnings:
+            log.warning("%s", warning)
+        for name in OF_EACH_NODE:
+            if loaded.origins[name] != "default":
+                log.warning("%s: %s has no effect: `up -n` chooses it for each node", loaded.origins[name], name)
         # Held until this command ends, so that no node chooses one of these ports for Thespian.
         ports = Ports()
         configs = plan(base, directory, count, ports, options)

@@ -9,9 +9,10 @@ from collections.abc import Iterator, Mapping
 
 import msgspec.inspect as types
 
-from logeion.actors.settings import resources
+from logeion.actors.settings import hints, resources
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.group_settings import group_ranges
+from logeion.actors.settings.kafka_names import ABSENT, KAFKA_SETTINGS
 from logeion.cli.node.serve import DEFAULTS
 from logeion.client import settings as client
 from logeion.log.config import BOOLEAN, BROKER_NAMES, LIST, LONG_MAX, TOPIC_CONFIGS, TopicConfig
@@ -111,6 +112,13 @@ def server_page() -> Iterator[str]:
         yield from (f"### `[{name}]`", prose(inspect.getdoc(section)), table(HEAD, node_rows(name, section)))
     for resource, (title, text) in AT_RUN_TIME.items():
         yield from (f"## {title}", text, table(HEAD, run_time_rows(resources.TABLES[resource])))
+    yield "## Kafka's broker settings"
+    yield (
+        "The [fixtures](../recipes/replace-kafka.md) accept Kafka's names. A node's file and environment need\n"
+        "Logeion's. `*` stands for the names that have no row of their own."
+    )
+    rows = sorted(KAFKA_SETTINGS.items(), key=lambda item: (item[1] is ABSENT, item[0]))
+    yield table(("in Kafka", "in Logeion"), ((code(name), hints.advice(row)) for name, row in rows))
 
 
 def client_page() -> Iterator[str]:

@@ -6,7 +6,6 @@
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -491,11 +490,10 @@ BROKER_NAMES: dict[str, str] = {row.broker: key for key, row in (TOPIC_CONFIGS |
 
 
 def validate(name: str, value: str) -> Value:
-    """The parsed value of a topic config; raises ``ConfigError`` with a did-you-mean for an unknown key."""
+    """The parsed value of a topic config; raises ``ConfigError``, also for an unknown key."""
     known = TOPIC_CONFIGS.get(name)
     if known is None:
-        close = difflib.get_close_matches(name, TOPIC_CONFIGS, n=1)
-        raise ConfigError(f"unknown topic config {name!r}" + (f", did you mean {close[0]}?" if close else ""))
+        raise ConfigError(f"Unknown topic config name: {name}")
     return known.parse(value)
 
 

@@ -94,6 +94,6 @@ def test_what_only_brokers_are_told_comes_with_a_topics_configuration_and_cannot
         validate("producer.id.expiration.ms", "5")
 
 
-def test_an_unknown_key_is_refused_with_a_suggestion() -> None:
-    with pytest.raises(ConfigError, match=r"did you mean retention\.ms\?"):
+def test_an_unknown_key_is_refused() -> None:
+    with pytest.raises(ConfigError, match="Unknown topic config name"):
         validate("retention.msec", "1")

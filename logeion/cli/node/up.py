@@ -43,6 +43,7 @@ from logeion.cli.kit.paths import UserPath
     metavar="FILE",
     help="Write this file once clients can connect: host:port on each line. FILE.json gets the details.",
 )
+@click.option("--default-advertise", hidden=True, help="For the image: --advertise, unless a file or variable sets it.")
 @click.option("--tied-to-fd", type=click.IntRange(0), hidden=True, help="Stop at the end of file of this pipe.")
 @click.option("--no-restart", is_flag=True, hidden=True, help="Do not restart a node that ends (with -n above 1).")
 @click.option("--config", "config_file", type=UserPath(dir_okay=False, path_type=Path), help="TOML settings.")
@@ -56,6 +57,7 @@ def up(
     data: Path | None,
     fresh: bool,
     ready_file: Path | None,
+    default_advertise: str | None,
     tied_to_fd: int | None,
     no_restart: bool,
     config_file: Path | None,
@@ -78,6 +80,7 @@ def up(
         registry_port=registry_port,
         bind=list(bind) or None,
         advertise=advertise,
+        default_advertise=default_advertise,
         data=data,
         fresh=fresh,
         ready_file=ready_file,

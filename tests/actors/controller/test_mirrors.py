@@ -81,7 +81,7 @@ def test_a_repeated_creation_changes_nothing_and_a_second_one_is_refused(world: 
     ("change", "reason"),
     [
         (create(RESTORE), "dot"),
-        (create("a b"), "ASCII letters"),
+        (create("a b"), "ASCII"),
         (create("x", source=Source("")), "address"),
         (create("x", source_cluster_id="test"), "this cluster itself"),
         (create("x", topics=("",)), "patterns"),

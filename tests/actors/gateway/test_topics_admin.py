@@ -221,7 +221,7 @@ def test_topics_grow(version: int) -> None:
 def test_topics_do_not_shrink() -> None:
     request = CreatePartitionsRequest(topics=[CreatePartitionsTopic(name="orders", count=2, assignments=None)])
     ours, _ = asyncio.run(governed().ask(create_partitions, 37, 3, request))
-    assert ours.results[0].error_code == 37 and "3 partitions" in ours.results[0].error_message
+    assert ours.results[0].error_code == 37 and "3 partition(s)" in ours.results[0].error_message
 
 
 def dying(world: World) -> None:

@@ -1,0 +1,104 @@
+"""What errors and warnings say to a user who gives a setting by Kafka's name. Pure."""
+
+from __future__ import annotations
+
+import contextlib
+import difflib
+import re
+from collections.abc import Mapping
+
+from logeion.log.config import TOPIC_CONFIGS
+
+from .kafka_names import KAFKA_SETTINGS, Equivalent, dotted, equivalent
+
+# Kafka's clients have settings that begin so, too.
+_ALSO_OF_CLIENTS = (
+    "compression.",
+    "confluent.",
+    "connections.max.idle.",
+    "socket.send.",
+    "socket.receive.",
+    "ssl.key",
+    "ssl.trust",
+)
+_OTHER_UNIT = re.compile(r"\.(d|days?|h|hrs?|hours?|mins?|minutes?|s|secs?|seconds?)$")
+
+
+def advice(row: Equivalent, value: str | None = None, *, to_node: bool = True) -> str:
+    """What to write instead. It shows a value only if that differs from the given one, so it shows no password."""
+    if not row.ours:
+        return row.note
+    place = " in `topics.configs`" if row.of_topics and to_node else ""
+    if row.note and value is not None:
+        with contextlib.suppress(ValueError):
+            return f"set `{row.ours}={row.convert(value)}`{place}"
+    return f"set `{row.ours}`{place}" + (f", {row.note}" if row.note else "")
+
+
+def for_node(name: str, value: object) -> str:
+    """The end of an error about an unknown name in a node's file or environment. Empty if it is not Kafka's."""
+    # TOML reads a dotted name as tables inside tables.
+    while isinstance(value, Mapping) and value:
+        key, value = next(iter(value.items()))
+        name = f"{name}.{key}"
+    for known in (dotted(name), dotted(name).partition(".")[2]):
+        if row := Equivalent(known) if known in TOPIC_CONFIGS else equivalent(known):
+            return f"; {known} is Kafka's name: {advice(row, str(value))}"
+    return ""
+
+
+def for_topic(name: str, value: str | None = None) -> str:
+    """The end of an error about an unknown topic setting.
+
+    The nearest spelling alone would delete records: for log.retention.ms it is local.retention.ms, and for
+    log.retention.hours it has another unit.
+    """
+    if (row := equivalent(name)) and not row.of_topics:
+        return f"; in Kafka it is a setting of brokers: {advice(row, value)}"
+    if row and row.note:
+        return f"; {advice(row, value, to_node=False)}"
+    in_ms, has_other_unit = _OTHER_UNIT.subn(".ms", dotted(name))
+    meant = {key: row.ours for key, row in KAFKA_SETTINGS.items() if row.of_topics}
+    meant |= {dotted(key): key for key in TOPIC_CONFIGS}
+    close = difflib.get_close_matches(in_ms, [key for key in meant if "local" not in key or "loc" in in_ms], n=1)
+    if not close:
+        return ""
+    if meant[close[0]].endswith(".ms") and (has_other_unit or not in_ms.endswith((".ms", ".msec"))):
+        return f"; the nearest setting is {meant[close[0]]}, in milliseconds"
+    return f"; did you mean {meant[close[0]]}?"
+
+
+def unknown_topic_config(name: str, value: str | None = None) -> str:
+    """The whole error, which begins with Kafka's phrase."""
+    return f"Unknown topic config name: {repr(name)[1:-1]}{for_topic(name, value)}"
+
+
+def for_running_broker(name: str, value: str | None, *, of_node: bool) -> str:
+    """What to do about a name that running brokers do not accept. ``of_node``: it is a node's own setting."""
+    restart = "in each node's file or LOGEION_… environment, and restart the node"
+    if of_node:
+        return f"set it {restart}"
+    row = Equivalent(name) if name in TOPIC_CONFIGS else equivalent(name)
+    if row is None:
+        return "Logeion has no such setting"
+    if not row.of_topics:
+        return f"{advice(row, value)} {restart}" if row.ours else row.note
+    if default := TOPIC_CONFIGS[row.ours].broker:
+        return advice(row._replace(ours=default), value, to_node=False)
+    return "set it on each topic"
+
+
+def ignored_variables(environment: Mapping[str, str]) -> list[str]:
+    """One warning that names all variables for Kafka's brokers, or none."""
+    rows = {
+        name: row
+        for name in sorted(environment)
+        if (name.startswith("KAFKA_") or (name.startswith("LOGEION_") and "__" not in name))
+        # For a service such as kafka-zookeeper, Kubernetes sets variables itself.
+        and not re.search(r"_SERVICE_|_PORT(_|$)", name)
+        and (row := equivalent(name))
+    }
+    if all(dotted(name).startswith(_ALSO_OF_CLIENTS) for name in rows):
+        return []
+    each = ", ".join(f"{name} ({advice(row, environment[name])})" for name, row in rows.items())
+    return [f"Kafka's variables have no effect: {each}. A setting section.key has the variable LOGEION_SECTION__KEY"]
