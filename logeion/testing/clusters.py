@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from logeion.actors.kinds import EACH_NODE, ROOT, WHILE_NEEDED, placed
 from logeion.actors.runtime import signals
+from logeion.actors.settings.config import OF_EACH_NODE
 from logeion.client import clock
 from logeion.client.admin.admin import Configs
 from logeion.client.arguments import checks_arguments
@@ -66,9 +67,11 @@ class Cluster(Running):
 
     title = "cluster"
 
-    def __init__(self, folder: Path, settings: Mapping[str, str] | None = None, *, nodes: int = NODES) -> None:
+    def __init__(self, folder: Path, settings: Mapping[str, object] | None = None, *, nodes: int = NODES) -> None:
         super().__init__(folder, settings)
         self.count = nodes
+        for setting in OF_EACH_NODE if nodes > 1 else ():
+            self._ignore(setting, "the cluster chooses it for each node")
         self._killed: set[int] = set()
         self._paused: dict[int, int] = {}  # pid -> node
         self._held: list[Actor] = []
@@ -77,7 +80,7 @@ class Cluster(Running):
     def start(self) -> None:
         """Starts the cluster. Returns when every node serves clients. Raises BrokerError."""
         try:
-            self._launch("-n", str(self.count), "--no-restart")
+            self._launch("-n", str(self.count), "--no-restart", *self._port_flags(self.count))
             self._await_ready()
         except BaseException:
             self.stop()
@@ -473,7 +476,7 @@ def _exists(pid: int) -> bool:
 
 
 @contextlib.contextmanager
-def cluster(n: int = NODES, settings: Mapping[str, str] | None = None) -> Iterator[Cluster]:
+def cluster(n: int = NODES, settings: Mapping[str, object] | None = None) -> Iterator[Cluster]:
     """A running cluster of ``n`` nodes for unittest and scripts; its data is deleted afterwards. Raises BrokerError."""
     with temporary_folder() as folder:
         running = Cluster(folder, settings, nodes=n)

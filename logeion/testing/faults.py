@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import difflib
 import json
+import os
 import socket
+import tempfile
 from typing import Any
 
 from logeion.wire.apis import APIS
@@ -20,18 +23,31 @@ class Control:
         sock.settimeout(ANSWER_S)
         self._sock = sock
         self._lines = sock.makefile("rb")
+        self._owner = os.getpid()
+        # Forked children share the socket. A lock on this file lets one process at a time use it.
+        self._turn = tempfile.TemporaryFile()  # noqa: SIM115
 
     def tell(self, **order: Any) -> dict[str, Any]:
         """Sends an order; returns the answer once the proxy has carried it out. Raises OSError if the proxy ended."""
-        self._sock.sendall(json.dumps(order).encode() + b"\n")
-        line = self._lines.readline()
+        if self._turn.closed:
+            raise ConnectionResetError("the broker has been stopped")
+        os.lockf(self._turn.fileno(), os.F_LOCK, 0)
+        try:
+            self._sock.sendall(json.dumps(order).encode() + b"\n")
+            line = self._lines.readline()
+        finally:
+            os.lockf(self._turn.fileno(), os.F_ULOCK, 0)
         if not line:
             raise ConnectionResetError("the fault proxy ended; the broker's log says why")
         answer: dict[str, Any] = json.loads(line)
         return answer
 
     def close(self) -> None:
-        """Closes the connection, which also ends the proxy."""
+        """Closes the connection. That ends the proxy, unless this is a forked child."""
+        if self._owner == os.getpid():
+            with contextlib.suppress(OSError):
+                self._sock.shutdown(socket.SHUT_RDWR)
+        self._turn.close()
         self._lines.close()
         self._sock.close()
 
@@ -101,13 +117,10 @@ class Faults:
             self._control.tell(do="remove", ids=gone)
 
     def _add(self, kind: str, api: str, *, code: int = 0, seconds: float = 0.0, at: str = "request") -> Fault:
-        number = Faults._last = Faults._last + 1
         key = _api(api)
-        self._control.tell(do="add", id=number, kind=kind, api=key, code=code, seconds=seconds, at=at, times=None)
+        number = self._control.tell(do="add", kind=kind, api=key, code=code, seconds=seconds, at=at, times=None)["id"]
         self._set.append(number)
         return Fault(self._control, number)
-
-    _last = 0
 
 
 def _api(name: str) -> int:

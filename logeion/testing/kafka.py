@@ -15,6 +15,8 @@ from logeion.client.arguments import checks_arguments
 from logeion.client.blocking.background import background
 from logeion.client.codecs.difference import difference
 from logeion.client.consumer.consumer import Consumer
+from logeion.client.consumer.resets import LATEST
+from logeion.client.forks import watch
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import Start, TopicPartition
 from logeion.client.producer.producer import Producer, RecordMetadata
@@ -22,12 +24,14 @@ from logeion.client.producer.record_bytes import checked_headers
 from logeion.client.registry.readers import Readers, SchemaNeededError
 from logeion.client.security import PLAINTEXT
 from logeion.client.topics import Topic, TopicName, name_of
-from logeion.wire.errors import KafkaError, LogeionError, UnknownTopicOrPartitionError
+from logeion.wire.errors import ConfigError, KafkaError, LogeionError, UnknownTopicOrPartitionError
 
 # Faults do not apply to the requests of this client.
 CLIENT_ID = "logeion-testing"
 CALL_S = 30.0
 POLL_S = 0.01
+# How long an exact count must hold: a double often follows its original closely.
+QUIET_S = 0.5
 
 T = TypeVar("T")
 
@@ -64,6 +68,11 @@ class Kafka:
         self._cluster: Cluster | None = None
         self._producer: Producer | None = None
         self._topics: list[str] = []
+        watch(self)
+
+    def forked(self) -> None:
+        """Internal: a forked child opens its own connections."""
+        self._cluster = self._producer = None
 
     # Topics
 
@@ -130,7 +139,10 @@ class Kafka:
         return self._call(work)
 
     def records(self, topic: str | Topic[Any, Any]) -> list[Read]:
-        """All records that the topic has now, sorted by partition and offset. Raises UnknownTopicOrPartitionError."""
+        """All records that the topic has now, also uncommitted ones, sorted by partition and offset.
+
+        Raises UnknownTopicOrPartitionError.
+        """
         return self._call(lambda cluster: _records(cluster, topic, Start("start")))
 
     def tail(self, topic: str | Topic[Any, Any], count: int) -> list[Read]:
@@ -144,13 +156,20 @@ class Kafka:
         *,
         value: object = None,
         key: object = None,
+        exactly: int | None = None,
         timeout_s: float = 5.0,
     ) -> list[Read]:
-        """Waits until the topic has ``count`` records with this value and key (None: any), and returns them.
+        """Waits for at least ``count`` committed records with this value and key (None: any), and returns them.
+
+        ``exactly`` also fails if there are more, and ``count=0`` means ``exactly=0``. Within ``timeout_s``, an exact
+        count must hold for half a second, and waits for open transactions to end.
 
         With a ``Topic``, value and key are objects of its types; the returned records still hold bytes.
-        After ``timeout_s`` raises AssertionError, which shows the topic's records.
+        Raises AssertionError, which shows what was wanted and the topic's records.
         """
+        if exactly is not None and (exactly < 0 or count not in (1, exactly)):
+            raise ConfigError(f"exactly={exactly}: give a number from 0 on, and leave out count")
+        is_exact, number = exactly is not None or count == 0, count if exactly is None else exactly
         typed: Topic[Any, Any] = topic if isinstance(topic, Topic) else Topic(topic)
         wanted = {
             part: _as(kind, given)
@@ -158,22 +177,36 @@ class Kafka:
             if given is not None
         }
 
-        async def work(cluster: Cluster) -> list[Read]:
-            seen: list[Read] = []
-
-            async def enough() -> list[Read] | None:
-                nonlocal seen
+        async def matching(cluster: Cluster, readers: Readers) -> list[Read]:
+            """The matching records, as soon as their number decides, or at the timeout."""
+            deadline = quiet_at = clock.now() + timeout_s
+            while True:
+                began = clock.now()
                 try:
-                    seen = await _records(cluster, typed.name, Start("start"))
+                    is_open = is_exact and await _has_open_transaction(cluster, typed.name)
+                    seen = await _records(cluster, typed.name, Start("start"), "read_committed")
                 except UnknownTopicOrPartitionError:
-                    return None  # the program under test may be about to create it
+                    is_open, seen = False, []  # the program under test may be about to create it
                 found = [record for record in seen if await _has(readers, typed, record, wanted)]
-                return found if len(found) >= count else None
+                if len(found) > number or began >= deadline:
+                    return found
+                if len(found) == number:
+                    if not is_exact or (began >= quiet_at and not is_open):
+                        return found
+                    quiet_at = min(quiet_at, clock.now() + QUIET_S)
+                await clock.sleep(QUIET_S / 5 if len(found) == number else POLL_S)
 
+        async def work(cluster: Cluster) -> list[Read]:
             with contextlib.closing(Readers(cluster)) as readers:
-                return await _until(
-                    enough, timeout_s, lambda: f"{count} such records in {typed.name!r}; there are: {_shown(seen)}"
-                )
+                found = await matching(cluster, readers)
+            if len(found) == number or (len(found) > number and not is_exact):
+                return found
+            such = " and".join(f" with {part} {given!r:.500}" for part, given in wanted.items())
+            raise AssertionError(
+                f"{f'waited {timeout_s:g} s for' if len(found) < number else 'wanted'} "
+                f"{'exactly' if is_exact else 'at least'} {number} record{'' if number == 1 else 's'}{such} "
+                f"in {typed.name!r}, but found {len(found)}.\n{await _contents(cluster, typed.name)}"
+            )
 
         return self._call(work, timeout_s + CALL_S)
 
@@ -222,7 +255,7 @@ class Kafka:
         """The last records of the topics that ``topic`` created, or of the broker's topics if it created none."""
         lines = []
         try:
-            for name in (self._topics or self._call(_names, 5.0))[:10]:
+            for name in (self._topics or self._call(topic_names, 5.0))[:10]:
                 lines.append(f"{name}:")
                 lines += [f"  {_line(record)}" for record in self.tail(name, count)] or ["  (no records)"]
         except (LogeionError, OSError, TimeoutError) as error:
@@ -246,15 +279,39 @@ class Kafka:
             await cluster.close()
 
 
-async def _records(cluster: Cluster, topic: str | Topic[Any, Any], start: Start) -> list[Read]:
+async def _records(
+    cluster: Cluster, topic: str | Topic[Any, Any], start: Start, isolation: str = "read_uncommitted"
+) -> list[Read]:
     topic = name_of(topic)
     await cluster.topic(topic, fresh=True)
     found = []
-    async with Consumer(cluster, fetch_max_wait_ms=50) as consumer:
+    async with Consumer(cluster, fetch_max_wait_ms=50, isolation_level=isolation) as consumer:
         await consumer.assign(topic, start, to_end=True)
         async for (_, partition), r in consumer:
             found.append(Read(partition, r.offset, r.key, r.value, r.headers, r.timestamp))
     return sorted(found, key=lambda record: record[:2])
+
+
+async def _has_open_transaction(cluster: Cluster, topic: str) -> bool:
+    """A commit returns before its markers are written. Until then, its transaction counts as open."""
+    partitions = [partition.index for partition in (await cluster.topic(topic, fresh=True)).partitions]
+    async with Consumer(cluster) as every, Consumer(cluster, isolation_level="read_committed") as committed:
+        ends = await every.offsets(topic, partitions, LATEST)
+        stable = await committed.offsets(topic, partitions, LATEST)
+    return any(stable[partition] < ends[partition] for partition in partitions)
+
+
+async def _contents(cluster: Cluster, topic: str) -> str:
+    """What a failed assertion says about the topic."""
+    try:
+        stored = await _records(cluster, topic, Start("start"))
+        committed = await _records(cluster, topic, Start("start"), "read_committed")
+    except UnknownTopicOrPartitionError:
+        return "The topic does not exist."
+    places = {record[:2] for record in committed}
+    hidden = [record for record in stored if record[:2] not in places]
+    more = f"\nAborted, or in or behind an open transaction: {_shown(hidden)}" if hidden else ""
+    return f"Committed records: {_shown(committed)}{more}"
 
 
 async def _has(readers: Readers, topic: Topic[Any, Any], record: Read, wanted: dict[str, object]) -> bool:
@@ -277,7 +334,7 @@ async def _has(readers: Readers, topic: Topic[Any, Any], record: Read, wanted: d
     return True
 
 
-async def _names(cluster: Cluster) -> list[str]:
+async def topic_names(cluster: Cluster) -> list[str]:
     return [info.name for info in await Admin(cluster).topics() if not info.name.startswith("__")]
 
 

@@ -27,6 +27,8 @@ BROKER, CLUSTER, REGISTRY = "logeion_broker", "logeion_cluster", "logeion_regist
 EITHER = {"logeion_topic", "logeion_client", "logeion_aclient"}
 OF_BROKER = {BROKER, "kafka_bootstrap", "faults"}
 RUNNING: pytest.StashKey[dict[str, Running]] = pytest.StashKey()
+UNREPORTED: pytest.StashKey[list[str]] = pytest.StashKey()
+IGNORED = "logeion settings without effect"
 LOG_AT: pytest.StashKey[dict[str, int]] = pytest.StashKey()
 
 
@@ -51,7 +53,7 @@ class TopicFactory(Protocol):
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini(
         "logeion_settings",
-        "settings of logeion_broker and logeion_cluster: section.key = value on each line",
+        "settings of logeion_broker and logeion_cluster: name = value on each line, by Logeion's or Kafka's names",
         type="linelist",
         default=[],
     )
@@ -112,6 +114,7 @@ def logeion_registry(request: pytest.FixtureRequest, tmp_path_factory: pytest.Te
 @contextlib.contextmanager
 def _running(request: pytest.FixtureRequest, name: str, running: R) -> Iterator[R]:
     running.start()
+    request.config.stash.setdefault(UNREPORTED, []).extend(f"{name}: {line}" for line in running.warnings)
     known = request.config.stash.setdefault(RUNNING, {})
     known[name] = running
     try:
@@ -163,9 +166,15 @@ def _logeion_of_test(request: pytest.FixtureRequest) -> Kafka:
 
 @pytest.fixture
 def logeion_topic(_logeion_of_test: Kafka) -> Iterator[TopicFactory]:
-    """Creates topics with unique names, in the cluster if the test uses it. They are deleted after the test."""
+    """Creates topics with unique names, in the cluster if the test uses it. They are deleted after the test.
+
+    So is the state of each stream processor that the test has started on them.
+    """
+    from .processors import delete_state, processors
+
     kafka = _logeion_of_test
-    made = []
+    made: list[str] = []
+    earlier: set[str] = set()
 
     def make(
         partitions: int = 1,
@@ -175,12 +184,16 @@ def logeion_topic(_logeion_of_test: Kafka) -> Iterator[TopicFactory]:
         replication_factor: int = -1,
     ) -> str:
         topic = kafka.topic(partitions, configs=configs, name=name, replication_factor=replication_factor)
+        if not made:
+            earlier.update(processors(kafka))
         made.append(topic)
         return topic
 
     yield make
     if made:
         kafka.delete_topics(made)
+        for name in processors(kafka) - earlier:
+            delete_state(kafka, name, made)
 
 
 @pytest.fixture
@@ -249,6 +262,9 @@ def pytest_runtest_makereport(
     """Attaches the log, topics and actors of the broker or cluster to the report of a failed test."""
     report = yield
     running = item.config.stash.get(RUNNING, {})
+    if warnings := item.config.stash.get(UNREPORTED, []):
+        report.sections.append((IGNORED, "\n".join(warnings)))  # a report also leaves a worker of xdist
+        warnings.clear()
     if not report.failed or call.when == "teardown" or not running:
         return report
     used = set(getattr(item, "fixturenames", ()))
@@ -259,3 +275,11 @@ def pytest_runtest_makereport(
 
             report.sections += sections(server, item.stash.get(LOG_AT, {}).get(name, 0))
     return report
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Shows the settings that had no effect, also if all tests pass."""
+    reports = (report for some in terminalreporter.stats.values() for report in some)
+    if texts := {text for report in reports for title, text in getattr(report, "sections", ()) if title == IGNORED}:
+        terminalreporter.section(IGNORED, yellow=True)
+        terminalreporter.line("\n".join(sorted(texts)))

@@ -78,9 +78,11 @@ class Proxy:
             case "target":
                 self.target = (order["host"], order["port"])
             case "add":
-                self.rules[order["id"]] = Rule(
+                number = len(self.rules) + len(self.removed) + 1
+                self.rules[number] = Rule(
                     order["kind"], order["api"], order["code"], order["seconds"], order["at"], order["times"]
                 )
+                return {"id": number}
             case "limit":
                 if order["id"] in self.rules:
                     self.rules[order["id"]].times = order["times"]
@@ -88,7 +90,7 @@ class Proxy:
                 rule = self.rules.get(order["id"])
                 return {"hits": self.removed.get(order["id"], 0) if rule is None else rule.hits}
             case "remove":
-                for number in order["ids"]:
+                for number in self.rules.keys() & order["ids"]:  # a forked child may have removed some
                     rule = self.rules.pop(number)
                     rule.gone.set()
                     self.removed[number] = rule.hits

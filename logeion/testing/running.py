@@ -5,6 +5,7 @@ from __future__ import annotations
 import abc
 import contextlib
 import json
+import logging
 import os
 import shutil
 import socket
@@ -15,13 +16,18 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from logeion.actors.settings.hints import ignored_variables
 from logeion.console import http_client, tokens
 from logeion.launcher import Launcher, await_end, spawn
 from logeion.wire.errors import LogeionError
 
 from .faults import Control, Faults
 from .kafka import CLIENT_ID, Kafka
+from .settings import translated
 
+log: logging.Logger = logging.getLogger("logeion.testing")
+
+HOST = "127.0.0.1"
 READY_S, STOP_S = 30.0, 5.0
 LOG_SHOWN = 20_000
 # Test data need not survive a crash of the machine, so no record waits for the disk. Groups need no setting: they have
@@ -32,24 +38,34 @@ DEFAULTS = {"LOGEION_NODE__GATEWAYS": "1"}
 
 
 class BrokerError(LogeionError):
-    """The broker did not become ready; the message ends with its log."""
+    """The broker did not become ready; the message says why, or ends with its log."""
 
 
 class Running(Kafka, abc.ABC):
     """The base of Broker and Cluster: ``logeion up`` as a child process with its data in ``folder``.
 
-    ``settings`` are those of ``logeion config``, such as {"limits.idle_ms": "500"}.
+    ``settings`` are those of ``logeion config``, such as {"limits.idle_ms": 500}, or those of a Kafka broker.
     """
 
     title: str = "broker"
     """What error messages and test reports call it."""
 
-    def __init__(self, folder: Path, settings: Mapping[str, str] | None = None) -> None:
+    def __init__(self, folder: Path, settings: Mapping[str, object] | None = None) -> None:
         super().__init__("")
         self.folder = folder
         self._launcher = Launcher(folder, log="broker.log")
         self.log: Path = self._launcher.log
-        self._settings = dict(settings or {})
+        self._settings, warnings = translated(settings or {})
+        self.warnings: list[str] = []
+        """A line for each given setting that has no effect. The lines are also logged."""
+        for warning in (*warnings, *ignored_variables(os.environ)):
+            self._warn(warning)
+        self._ignore("node.data_dir", f"the data is in {folder}")
+        if self._settings.get("listeners.bind") != HOST:
+            self._ignore("listeners.bind", f"a test broker listens on {HOST}")
+        if os.environ.get("LOGEION_STORAGE__FLUSH", "os") != "os" and "storage.flush" not in self._settings:
+            self._warn("LOGEION_STORAGE__FLUSH has no effect: give the setting storage.flush")
+        self._owner = os.getpid()
         self._tie = -1
         self.details: dict[str, Any] = {}
 
@@ -60,7 +76,43 @@ class Running(Kafka, abc.ABC):
     def stop(self) -> None:
         """Shuts everything down; kills it if that takes 5 s. Returns when all processes have ended."""
         self.close()
-        self._end_up()
+        if self._owner == os.getpid():  # a forked child leaves the broker to its parent
+            self._end_up()
+
+    def _warn(self, warning: str) -> None:
+        # Not Python's warnings, which many test suites turn into errors.
+        self.warnings.append(warning)
+        log.warning("logeion %s: %s", self.title, warning)
+
+    def _ignore(self, setting: str, reason: str) -> None:
+        if self._settings.pop(setting, None) is not None:
+            self._warn(f"{setting} has no effect: {reason}")
+
+    def _listen(self, setting: str, nodes: int = 1) -> socket.socket | None:
+        """A socket at the setting's port, if that is set and each node has a free port from there on.
+
+        A port in use is no error, because all fixtures and all workers of xdist get the same settings.
+        """
+        try:
+            if port := int(self._settings.get(setting, 0)):
+                for further in range(port + 1, port + nodes):
+                    socket.create_server((HOST, further)).close()
+                return socket.create_server((HOST, port), backlog=256)
+        except (ValueError, OverflowError) as error:
+            raise BrokerError(f"{setting}={self._settings[setting]} is not a port (0 to 65535)") from error
+        except OSError as error:
+            self._warn(f"{setting}={port} has no effect, and a free port is used: {error.strerror}")
+        return None
+
+    def _port(self, setting: str, nodes: int = 1) -> str:
+        """The setting's port for a flag, or 0 for any free port."""
+        if (listener := self._listen(setting, nodes)) is None:
+            return "0"
+        with listener:
+            return str(listener.getsockname()[1])
+
+    def _port_flags(self, nodes: int = 1) -> list[str]:
+        return ["--port", self._port("listeners.port", nodes), "--admin-port", self._port("http.port", nodes)]
 
     def _end_up(self) -> None:
         tree = self._launcher.terminate()
@@ -98,9 +150,10 @@ class Running(Kafka, abc.ABC):
 
     def _launch(self, *arguments: str) -> None:
         """Starts ``logeion up`` with these arguments and the common ones."""
+        self._owner = os.getpid()
         tied, self._tie = os.pipe()
         try:
-            command = self._launcher.up("--bind", "127.0.0.1", *arguments, "--tied-to-fd", str(tied))
+            command = self._launcher.up("--bind", HOST, *arguments, "--tied-to-fd", str(tied))
             self._launcher.launch(command, **self._options(tied))
         finally:
             os.close(tied)
@@ -108,6 +161,7 @@ class Running(Kafka, abc.ABC):
     def _options(self, *inherited: int) -> dict[str, Any]:
         """How a child process is started that inherits these descriptors."""
         settings = {"LOGEION_" + name.upper().replace(".", "__"): value for name, value in self._settings.items()}
+        settings.pop("LOGEION_LISTENERS__PORT", None)  # it is a flag, or the port of the proxy
         # A session of its own keeps Ctrl-C from the broker: the tests receive it and shut the broker down.
         return {"env": DEFAULTS | os.environ | PROFILE | settings, "pass_fds": inherited, "start_new_session": True}
 
@@ -120,7 +174,7 @@ class Running(Kafka, abc.ABC):
 class Broker(Running):
     """A broker of one node. ``bootstrap`` is the fault proxy's address, the only one that the broker advertises."""
 
-    def __init__(self, folder: Path, settings: Mapping[str, str] | None = None) -> None:
+    def __init__(self, folder: Path, settings: Mapping[str, object] | None = None) -> None:
         super().__init__(folder, settings)
         self._proxy: subprocess.Popen[bytes] | None = None
         self._control: Control | None = None
@@ -133,12 +187,14 @@ class Broker(Running):
 
     def start(self) -> None:
         """Starts the broker and its proxy. Returns when clients can be served. Raises BrokerError."""
-        listener = socket.create_server(("127.0.0.1", 0), backlog=256)
-        self.bootstrap: str = f"127.0.0.1:{listener.getsockname()[1]}"
+        listener = self._listen("listeners.port") or socket.create_server((HOST, 0), backlog=256)
+        self.bootstrap: str = f"{HOST}:{listener.getsockname()[1]}"
+        if self._settings.get("listeners.advertise") != self.bootstrap:
+            self._ignore("listeners.advertise", f"clients are told {self.bootstrap}")
         ours, theirs = socket.socketpair()
         self._control = Control(ours)
         try:
-            self._launch("--advertise", self.bootstrap)
+            self._launch("--advertise", self.bootstrap, "--admin-port", self._port("http.port"))
             inherited = listener.fileno(), theirs.fileno()
             proxy = [sys.executable, "-m", "logeion.testing.proxy", *map(str, inherited), CLIENT_ID]
             self._proxy = spawn(proxy, self.log, **self._options(*inherited))
@@ -160,7 +216,8 @@ class Broker(Running):
             if self._control is not None:
                 self._control.close()
                 self._control = None
-        await_end(self._proxy, STOP_S)
+        if self._owner == os.getpid():
+            await_end(self._proxy, STOP_S)
         self._proxy = None
 
     def actors(self) -> list[dict[str, Any]]:
@@ -172,7 +229,7 @@ class Broker(Running):
 class Registry(Broker):
     """A broker with a schema registry."""
 
-    def __init__(self, folder: Path, settings: Mapping[str, str] | None = None) -> None:
+    def __init__(self, folder: Path, settings: Mapping[str, object] | None = None) -> None:
         super().__init__(folder, {"registry.port": "0", **(settings or {})})
 
     @property
@@ -193,7 +250,7 @@ def actors_at(admin: str, timeout_s: float = 5.0, token_file: str = "") -> list[
 
 
 @contextlib.contextmanager
-def broker(settings: Mapping[str, str] | None = None) -> Iterator[Broker]:
+def broker(settings: Mapping[str, object] | None = None) -> Iterator[Broker]:
     """A running broker for unittest and scripts; its data is deleted afterwards. Raises BrokerError."""
     with temporary_folder() as folder:
         running = Broker(folder, settings)
@@ -207,8 +264,9 @@ def broker(settings: Mapping[str, str] | None = None) -> Iterator[Broker]:
 @contextlib.contextmanager
 def temporary_folder() -> Iterator[Path]:
     """A temporary folder, deleted afterwards with everything in it."""
-    folder = Path(tempfile.mkdtemp(prefix="logeion-"))
+    folder, owner = Path(tempfile.mkdtemp(prefix="logeion-")), os.getpid()
     try:
         yield folder
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        if owner == os.getpid():
+            shutil.rmtree(folder, ignore_errors=True)

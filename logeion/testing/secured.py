@@ -23,7 +23,7 @@ class SecuredBroker(Running):
     ``admin`` has the settings of a client of that user, by kafka-python's names.
     """
 
-    def __init__(self, folder: Path, settings: Mapping[str, str] | None = None) -> None:
+    def __init__(self, folder: Path, settings: Mapping[str, object] | None = None) -> None:
         authority = Authority(folder / "certs")
         cert_file, key_file = authority.issue("node", hosts=LOOPBACK)
         self.ca_file: str = str(authority.cert_file)
@@ -41,7 +41,8 @@ class SecuredBroker(Running):
             "acls.enabled": "true",
             "acls.super_users": f"User:{ADMIN}",
         }
-        super().__init__(folder, {**secured, **(settings or {})})
+        super().__init__(folder, settings)
+        self._settings = secured | self._settings
         self._security = security_of(self.admin)
 
     @property
@@ -69,7 +70,7 @@ class SecuredBroker(Running):
     def start(self) -> None:
         """Starts the broker. Returns when clients can be served. Raises BrokerError."""
         try:
-            self._launch()
+            self._launch(*self._port_flags())
             self._await_ready()
         except BaseException:
             self.stop()
@@ -82,7 +83,7 @@ class SecuredBroker(Running):
 
 
 @contextlib.contextmanager
-def secured_broker(settings: Mapping[str, str] | None = None) -> Iterator[SecuredBroker]:
+def secured_broker(settings: Mapping[str, object] | None = None) -> Iterator[SecuredBroker]:
     """A running secured broker for unittest and scripts; its data is deleted afterwards. Raises BrokerError."""
     with temporary_folder() as folder:
         running = SecuredBroker(folder, settings)

@@ -1,0 +1,97 @@
+"""A setting of a test broker takes effect, by Logeion's name or Kafka's, or gets a warning."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+import pytest
+
+import logeion
+import logeion.testing
+from logeion.actors.settings.kafka_names import equivalent
+from logeion.testing.settings import translated
+
+pytest_plugins = ["pytester"]
+
+
+@pytest.fixture
+def reserved():
+    """A port that a server can take, but that the kernel gives to nobody."""
+    with socket.socket() as holder:
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.bind(("127.0.0.1", 0))
+        yield holder
+
+
+def test_values_need_not_be_texts():
+    given = {
+        "TOPICS__PARTITIONS": (3, "3"),
+        "limits.idle_ms": (5e3, "5000"),
+        "topics.auto_create": (False, "false"),
+        "tls.ca_file": (Path("ca"), "ca"),
+        "topics.configs": ({"cleanup.policy": ["compact", "delete"]}, "cleanup.policy=compact,delete"),
+        "listeners.more": ([{"port": 0}], '[{"port": 0}]'),
+    }
+    for name, (value, text) in given.items():
+        assert translated({name: value}) == ({name.lower().replace("__", "."): text}, [])
+    with pytest.raises(logeion.errors.ConfigError, match=r"node\.rack is None"):
+        translated({"node.rack": None})
+
+
+def test_milliseconds_win_over_hours_and_each_ignored_setting_is_named():
+    ignored = {
+        "log.retention.hours": 1,
+        "num.partitions": 2,
+        "log.cleaner.backoff.ms": 1,
+        "listeners": "SSL://:1",
+        "colour": 1,
+    }
+    settings, warnings = translated(
+        ignored | {"log.retention.ms": -1, "topics.partitions": 3, "topics.configs": "segment.ms=5"}
+    )
+    assert (settings["topics.configs"], settings["topics.partitions"]) == ("segment.ms=5,retention.ms=-1", "3")
+    assert {warning.split()[0].partition("=")[0] for warning in warnings} == set(ignored)
+
+
+def test_a_broker_describes_the_settings_that_it_got_by_kafkas_names(logeion_client, reserved, monkeypatch, caplog):
+    usual = {row.name: row.value for row in logeion_client.admin.broker_configs(1) if "logeion." not in row.name}
+    assert [name for name in usual if not equivalent(name)] == []
+    given = {
+        name: int(value) + 1
+        for name, value in usual.items()
+        if equivalent(name).ours and (value or "").isdigit() and int(value) < 2**31 - 1
+    }
+    assert len(given) > 40
+    port = reserved.getsockname()[1]
+    monkeypatch.setenv("KAFKA_PROCESS_ROLES", "broker")
+    with logeion.testing.broker(given | {"listeners.port": port, "node.data_dir": "elsewhere"}) as broker:
+        with logeion.connect(f"127.0.0.1:{port}") as client:
+            assert {row.name: int(row.value) for row in client.admin.broker_configs(2, given)} == given
+        assert broker.log.read_text().count("KAFKA_PROCESS_ROLES") == 1
+    assert len(broker.warnings) == 2 and "node.data_dir has no effect" in caplog.text
+
+
+@pytest.mark.second_tier
+def test_a_port_in_use_is_named_in_the_summary_of_tests_that_pass(pytester, reserved, monkeypatch):
+    reserved.listen()
+    port = reserved.getsockname()[1]
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    pytester.makeini(f"[pytest]\nusefixtures = logeion_broker\nlogeion_settings = listeners.port = {port}")
+    pytester.makepyfile("def test_nothing(): pass")
+    done = pytester.runpytest_subprocess("-q", "-Werror", "-p", "logeion.testing.plugin", "-p", "xdist.plugin", "-n1")
+    done.assert_outcomes(passed=1)
+    done.stdout.fnmatch_lines([f"logeion_broker: listeners.port={port} has no effect*in use*"])
+
+
+@pytest.mark.release
+def test_the_other_fixtures_take_their_ports(reserved, monkeypatch):
+    port = reserved.getsockname()[1]
+    with logeion.testing.secured_broker({"http.port": port, "sasl.enabled.mechanisms": "SCRAM-SHA-512"}) as broker:
+        assert (broker.details["nodes"][0]["admin"], broker.warnings) == ([f"127.0.0.1:{port}"], [])
+    monkeypatch.setenv("KAFKA_PROCESS_ROLES", "broker")
+    with logeion.testing.cluster(1, {"KAFKA_LISTENERS": f"PLAINTEXT://:{port}"}) as cluster:
+        assert cluster.bootstrap == f"127.0.0.1:{port}"
+    with logeion.testing.cluster(3, {"broker.id": 7}) as cluster:
+        assert "node.id has no effect" in cluster.warnings[-1]
+        assert cluster.log.read_text().count("KAFKA_PROCESS_ROLES") == 1
