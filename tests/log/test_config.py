@@ -90,7 +90,7 @@ def test_an_index_has_room_for_two_entries_however_small_it_may_be() -> None:
 
 def test_what_only_brokers_are_told_comes_with_a_topics_configuration_and_cannot_be_set_on_one() -> None:
     assert LogConfig.from_topic({"producer.id.expiration.ms": "5"}).producer_id_expiration_ms == 5
-    with pytest.raises(ConfigError, match="unknown"):
+    with pytest.raises(ConfigError, match="Unknown"):
         validate("producer.id.expiration.ms", "5")
 
 
