@@ -52,7 +52,8 @@ class GroupIndex:
         A later version may have written such a record. Skipping the record keeps the other groups readable.
         """
         if header.is_control:
-            marker = read_marker(batch, header)
+            # Compaction keeps a marker for a day longer than its records.
+            marker = read_marker(batch, header) if self._pending.is_open(header.producer_id) else None
             if marker is not None:
                 self.end(header.producer_id, marker.commit)
             return []

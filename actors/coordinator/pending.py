@@ -28,6 +28,10 @@ class Pending:
     def __contains__(self, group: str) -> bool:
         return group in self._writes
 
+    def is_open(self, producer_id: int) -> bool:
+        """Whether this producer has written a record since its last marker."""
+        return producer_id in self._keys
+
     def add(self, producer_id: int, group: str, record: Stored) -> None:
         """Take a record of this producer's open transaction."""
         writes = self._writes.setdefault(group, {}).setdefault(record.key, {})

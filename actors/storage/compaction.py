@@ -15,6 +15,8 @@ from logeion.log.steps import Claim, Need, Steps, Syncs, Wait
 from logeion.wire.errors import StorageError
 
 from ..component import Component
+from ..rules.offsets_topic import OFFSETS_TOPIC
+from ..rules.transactions_topic import TRANSACTIONS_TOPIC
 from ..runtime.pacer import Line, Pacer
 from .disk_jobs import DiskJobs
 
@@ -25,6 +27,11 @@ CHECK_S = 15.0
 # Only an attempt shows the size of a copy, and a copy that does not fit takes the producers' room. So the next attempt
 # waits until the room has grown by this factor, or for this long.
 MORE_ROOM, NO_ROOM_S = 1.25, 3600.0
+# A new coordinator reads its whole log, and compaction skips the active segment. So in these topics that segment is
+# closed once it has this many bytes, and more than all closed segments together.
+REPLAYED_TOPICS, REPLAYED_BYTES = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC), 1024 * 1024
+# The time until such a segment is closed at a start, and from then until its compaction.
+SOON_S = 1.0
 
 
 class Compaction(Component):
@@ -55,6 +62,8 @@ class Compaction(Component):
         self.pacer = pacer
         self._jobs = jobs
         self._log = of
+        self._is_replayed = of.store.directory.rpartition("/")[2].rpartition("-")[0] in REPLAYED_TOPICS
+        self._soon = self._has_long_history()
         self._name = name
         self._now_ms = now_ms
         self._sync = sync
@@ -70,7 +79,8 @@ class Compaction(Component):
     def arm(self) -> None:
         """Schedule the next compaction of a compacted log, unless the log rests or one is under way or due."""
         if self._log.config.compact and not self._log.resting and self._line is None and self._timer is None:
-            self._timer = self.after(CHECK_S, self.begin)
+            self._timer = self.after(SOON_S if self._soon else CHECK_S, self.begin)
+            self._soon = False
 
     def begin(self) -> None:
         """Start a compaction now."""
@@ -83,6 +93,9 @@ class Compaction(Component):
 
     def _work(self) -> Steps[None]:
         try:
+            if self._has_long_history():
+                self._log.roll()
+                self._soon = True
             # A look that finds no work must not keep the log from resting.
             if self._log.failed is not None or (self._may_fit() and is_due(self._log, self._now_ms())):
                 with Claim("a map of keys") as claim:
@@ -123,6 +136,10 @@ class Compaction(Component):
                         raise result
                     need = result
                 yield need
+
+    def _has_long_history(self) -> bool:
+        active = self._log.active.size
+        return self._is_replayed and active > max(REPLAYED_BYTES, self._log.size - active)
 
     def _may_fit(self) -> bool:
         return self.loop.time() >= self._too_little_until or self._room() > self._too_little
