@@ -10,6 +10,7 @@ from pathlib import Path
 
 from logeion.log.disk.store import DamageError
 from logeion.log.log import Log
+from logeion.log.steps import Steps
 from logeion.wire.errors import StorageError
 
 from ..lanes.alarm import Alarm
@@ -91,13 +92,23 @@ class Upkeep:
         self._tiers_alarm = Alarm(loop, self._check_tiers)
         # The base offset of the active segment at the last check.
         self._checked_base = -1
+        # Set while large producer snapshots are written.
+        self._snapshotting: Line | None = None
+        of.producer_state.write_in_steps()
         self.wake()
+        self._write_snapshots()
 
     def rest(self) -> bool:
         """Close the log's files and stop its timers. Returns False if the log is in use; see ``Log.rest``."""
         if self.jobs.busy:
             return False
-        if self.compaction.busy or self._retaining is not None or not self._log.rest():
+        self._write_snapshots()
+        if (
+            self.compaction.busy
+            or self._retaining is not None
+            or self._snapshotting is not None
+            or not self._log.rest()
+        ):
             if self._log.links.spent or (self._log.unsynced and self._log.failed is None):
                 self._syncer.background()
             return False
@@ -182,12 +193,15 @@ class Upkeep:
                 log.warning("removal of deleted records of %s: %s", self._name, error)
 
     def _retain_the_rest(self) -> None:
+        self._write_snapshots()
         if self._log.retention.unfinished:
             self._alarm.set(self._loop.time())
 
     def written(self) -> None:
         """Note that the log has grown. With flush=interval this plans the next sync; with flush=os, closed segments are
         synced, so that the next start is quick."""
+        if self._log.producer_state.snapshots.pending:
+            self._write_snapshots()
         flush = self._log.config.flush
         if self._late is None and (flush == "interval" or (flush == "os" and self._log.unsynced)):
             self._sync_late()
@@ -212,6 +226,26 @@ class Upkeep:
         self.jobs.close()
         self.unlink_tiers()
         self._stop_timers()
+        if self._snapshotting is not None:
+            self._snapshotting.close()
+        self._log.producer_state.write_at_once()
+
+    def _write_snapshots(self) -> None:
+        if self._log.snapshots.pending and self._snapshotting is None:
+            self._snapshotting = Line(self._pacer, self._loop, background=True)
+            self._snapshotting.add(self._snapshot_steps())
+
+    def _snapshot_steps(self) -> Steps[None]:
+        of = self._log
+        while of.snapshots.pending:
+            try:
+                of.snapshots.write_piece(of.segments)
+            except StorageError as error:
+                log.warning("producer snapshot of %s: %s", self._name, error)
+            yield None
+        self._snapshotting = None
+        if of.retention.first_is_deleted():
+            self._alarm.set(self._loop.time())
 
     def _stop_timers(self) -> None:
         self._alarm.cancel()

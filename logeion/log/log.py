@@ -65,6 +65,9 @@ class Log:
         self.config: LogConfig = config
         segments = Segments(store, found.segments, found.log_start, found.next_offset, found.synced, found.floor)
         self.segment_files: Segments = segments
+        self.producer_state: ProducerStateManager = ProducerStateManager(
+            segments, found.replayed, found.snapshots, found.synced, now_ms
+        )
         durability = Durability(
             store,
             opened.boot_id,
@@ -72,13 +75,11 @@ class Log:
             certain=found.certain,
             end=segments.end,
             saved_end=found.saved_end,
+            prepare_point=self.producer_state.prepare_point,
         )
         self.durability: Durability = durability
         self.lock: WriterLock = WriterLock(lock_fd, segments, durability)
         self.links: JournalLinks = JournalLinks(segments, durability, opened.links, journals)
-        self.producer_state: ProducerStateManager = ProducerStateManager(
-            segments, found.replayed, found.snapshots, now_ms
-        )
         self.watermark: Watermark = Watermark(segments, self.producer_state, saved.high_watermark)
         self.state: StateFiles = StateFiles(segments, durability, self.lock, self.watermark, found.epochs, saved.epoch)
         self._appender = Appender(segments, durability, self.links, self.producer_state, self.watermark, self.state)

@@ -77,6 +77,7 @@ class Survey:
         # Whether the log was in use when the host crashed, and has not been opened since.
         self.crashed: bool = rebooted and names.CLEAN_SHUTDOWN not in self.sizes
         self.recovery_point: int = point.offset if point else 0
+        self.indexed: checkpoints.Indexed | None = point.indexed if point else None
         self.committed: int = self.state.high_watermark if self.state else 0
         self.certain: int = max(saved_end, self.recovery_point if rebooted else self.committed)
         deleted = store.decoded(names.LOG_START, checkpoints.decode_offset)
@@ -313,6 +314,10 @@ class Sieve:
 
     def _seek(self, offset: int) -> None:
         data, entry = self._index(), indexes.OFFSET_ENTRY
+        indexed = self._survey.indexed
+        if indexed is not None and indexed.segment == self._base and offset <= self._survey.recovery_point:
+            # A power cut may have left zeros behind these entries, which would mislead the search.
+            data = data[: indexed.offsets * entry.size]
         found = indexes.floor(
             lambda size, at: data[at : at + size], entry, len(data) // entry.size, offset - self._base
         )

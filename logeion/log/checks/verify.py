@@ -275,7 +275,7 @@ class Verifier:
                 try:
                     ProducerStates.decode_snapshot(data)
                 except MalformedError as error:
-                    # Snapshots are never synced, and a start removes only those that it tries to read.
+                    # Only a recovery point syncs snapshots, and earlier releases never did.
                     self._problem(name, -1, str(error), harmless=self._survey.crashed or not any(data))
             elif parts is None and entry.regular and names.looks_like_segment(name) and not names.is_known(name):
                 self._problem(name, -1, "a foreign file: the name is similar to a segment's, but not valid")

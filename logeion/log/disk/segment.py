@@ -11,12 +11,15 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from struct import Struct
 from typing import Final, final
 
+import fastcrc
+
 from logeion.wire.batch import BatchHeader, verify_crc
 from logeion.wire.errors import CorruptMessageError, StorageError
 from logeion.wire.markers import Marker, read_marker
 from logeion.wire.native import mypyc_attr
 
 from ..formats import index as indexes
+from ..formats.checkpoints import Indexed
 from ..formats.names import INDEX, LOG, SEGMENT_FILES, TIME_INDEX, stem
 from .files import Data
 from .store import DamageError, Store, failed
@@ -53,6 +56,7 @@ class Segment:
         "fd",
         "index_count",
         "index_fd",
+        "indexed",
         "indexed_time",
         "name",
         "since_index",
@@ -78,6 +82,8 @@ class Segment:
         self.torn: bool = False
         # The timestamp of the time index's last entry, -1 without one.
         self.indexed_time: int = -1
+        # The entries that the last recovery point has described. The next one continues their CRCs.
+        self.indexed: Indexed | None = None
         self._first_timestamp: int | None = None
         self._newest: tuple[int, int] | None = None
 
@@ -323,6 +329,49 @@ class Segment:
 
     # Indexes ---------------------------------------------------------------------------------------------------------
 
+    def indexed_below(self, offset: int) -> Indexed:
+        """Describe the index entries from which a start can go on to ``offset``. Raises ``StorageError``."""
+        offsets, last = self._rank(INDEX, indexes.OFFSET_ENTRY, self.index_count, offset - 1 - self.base, 0)
+        times = self._rank(TIME_INDEX, indexes.TIME_ENTRY, self.time_count, last[0], 1)[0]
+        known = self.indexed
+        if known is None or not (0 <= known.offsets <= offsets and 0 <= known.times <= times):
+            known = Indexed(self.base)
+        offsets_crc = _crc(self._entries(INDEX, indexes.OFFSET_ENTRY, known.offsets, offsets), known.offsets_crc)
+        times_crc = _crc(self._entries(TIME_INDEX, indexes.TIME_ENTRY, known.times, times), known.times_crc)
+        self.indexed = Indexed(self.base, offsets, offsets_crc, times, times_crc)
+        return self.indexed
+
+    def _rank(self, suffix: str, entry: Struct, count: int, key: int, field: int) -> tuple[int, tuple[int, int]]:
+        if not count:
+            return 0, (-1, -1)
+        with self.reading(suffix) as fd:
+            return indexes.rank(lambda size, at: self._pread(fd, suffix, size, at), entry, count, key, field=field)
+
+    def _entries(self, suffix: str, entry: Struct, first: int, end: int) -> bytes:
+        return self.read(first * entry.size, (end - first) * entry.size, suffix) if first < end else b""
+
+    def _resume(self, builder: indexes.IndexBuilder, below: int) -> int:
+        """Give the builder the entries that ``indexed`` describes. Returns the position of their last batch.
+
+        Returns 0, and gives no entry, unless the indexes have exactly those entries and the batch lies ``below``.
+        """
+        known = self.indexed
+        if known is None or not (0 < known.offsets <= self.index_count and 0 <= known.times <= self.time_count):
+            return 0
+        try:
+            offsets = self._entries(INDEX, indexes.OFFSET_ENTRY, 0, known.offsets)
+            times = self._entries(TIME_INDEX, indexes.TIME_ENTRY, 0, known.times)
+            if (_crc(offsets, 0), _crc(times, 0)) != (known.offsets_crc, known.times_crc):
+                return 0
+            relative, position = indexes.OFFSET_ENTRY.unpack(offsets[-indexes.OFFSET_ENTRY.size :])
+            found = next(self.walk(position), None)
+        except StorageError:
+            return 0  # a walk from the beginning needs no index, and reports damage of the log
+        if found is None or not found[1].last_offset == self.base + relative < below:
+            return 0
+        builder.resume(offsets, times)
+        return found[0]
+
     def rebuild_indexes(
         self,
         interval: int,
@@ -333,14 +382,16 @@ class Segment:
         """Write both indexes anew from the log file, and return the walk that did it.
 
         The walk's ``position`` is the end of the last good batch; the caller decides whether to cut off the rest.
+        With ``check_from``, the walk skips the batches whose index entries match ``indexed``.
         """
         builder = indexes.IndexBuilder(self.base, interval)
+        begin = 0 if check_from is None else self._resume(builder, check_from)
         with self.reading() as fd:
             # An index holds offsets as 32 bits, relative to the base.
             walk = Walk(
                 self.store.files,
                 fd,
-                0,
+                begin,
                 self.size,
                 next_offset=self.base,
                 check_from=check_from,
@@ -371,6 +422,7 @@ class Segment:
         self.time_count = len(builder.times) // indexes.TIME_ENTRY.size
         self.since_index, self._newest, self._first_timestamp = builder.since, builder.newest, builder.first_timestamp
         self.indexed_time = builder.indexed_time
+        self.indexed = None
 
     def cut(self, position: int, last_offset: int) -> None:
         """Cut the open segment in place to its first ``position`` bytes, whose last offset is ``last_offset``."""
@@ -383,10 +435,17 @@ class Segment:
         relative = last_offset - self.base
         self.time_count = self._cut_index(self.time_fd, TIME_INDEX, indexes.TIME_ENTRY, self.time_count, relative, 1)
         self._newest, self.indexed_time = None, -1
+        if self.indexed is not None and self.indexed.offsets > self.index_count:
+            self.indexed = None
         if not position:
             self._first_timestamp = None
 
     def _cut_index(self, fd: int, suffix: str, entry: Struct, count: int, key: int, field: int) -> int:
-        kept = indexes.rank(lambda size, at: self._pread(fd, suffix, size, at), entry, count, key, field=field)[0]
+        kept = self._rank(suffix, entry, count, key, field)[0]
         self.store.cut(fd, self.name + suffix, kept * entry.size)
         return kept
+
+
+def _crc(data: bytes, before: int) -> int:
+    """The CRC-32C of earlier bytes with the CRC ``before``, followed by these."""
+    return int(fastcrc.crc32.iscsi(data, before & 0xFFFFFFFF))

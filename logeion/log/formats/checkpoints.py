@@ -24,12 +24,26 @@ _STATE_CRC = struct.Struct(">I")
 _SYNCED_END = struct.Struct(">Iq")
 
 
+class Indexed(msgspec.Struct, frozen=True):
+    """The first entries of a segment's offset index and time index: their numbers and their CRC-32C."""
+
+    segment: int
+    offsets: int = 0
+    offsets_crc: int = 0
+    times: int = 0
+    times_crc: int = 0
+
+
 class RecoveryPoint(msgspec.Struct, frozen=True, kw_only=True):
-    """All records below ``offset`` are on the device; the others were written during the boot ``boot_id``."""
+    """All records below ``offset`` are on the device; the others were written during the boot ``boot_id``.
+
+    ``indexed`` describes the index entries below ``offset``. Earlier releases neither write nor read it.
+    """
 
     offset: int
     boot_id: str
     version: int = 0
+    indexed: Indexed | None = None
 
 
 class CleanShutdown(msgspec.Struct, frozen=True, kw_only=True):

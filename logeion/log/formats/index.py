@@ -72,9 +72,16 @@ class IndexBuilder:
         self.since: int = 0
         self.first_timestamp: int | None = None
 
+    def resume(self, offsets: bytes, times: bytes) -> None:
+        """Begin with these entries. The next batch to add is that of the last entry of ``offsets``."""
+        self.offsets, self.times = bytearray(offsets), bytearray(times)
+        if times:
+            self.indexed_time, relative = TIME_ENTRY.unpack(times[-TIME_ENTRY.size :])
+            self.newest = (self.indexed_time, self.base + relative)
+
     def add(self, last_offset: int, position: int, size: int, max_timestamp: int) -> None:
         """Add the next batch, which begins at ``position``."""
-        if self.first_timestamp is None:
+        if not position:
             self.first_timestamp = max_timestamp
         if max_timestamp > self.newest[0]:
             self.newest = (max_timestamp, last_offset)

@@ -6,6 +6,7 @@ This module is not compiled: a thread may decode a large snapshot, and a compile
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 import fastcrc
@@ -17,6 +18,8 @@ from .producer import BATCH, MAX_SEQUENCE, Producer, with_batch
 _HEAD = struct.Struct(">hIi")
 _ENTRY = struct.Struct(">qhiqiqiq")
 _CRC_FROM = 6
+# The producers in one piece of a snapshot. Each takes 1 to 5 µs.
+PIECE_PRODUCERS = 500
 
 # A snapshot has this in place of the batches of a producer that has none.
 _NO_BATCH: Final = BATCH.pack(-1, -1, -1, -1)
@@ -28,9 +31,29 @@ def encode(producers: dict[int, Producer]) -> bytes:
     Kafka keeps only the last batch of a producer. Logeion writes one entry for each remembered batch, oldest first.
     Kafka can read this too: of several entries for one producer it keeps the last.
     """
-    entries = bytearray()
+    entries = _entries(producers.items())
+    count = len(entries) // _ENTRY.size
+    return _HEAD.pack(1, fastcrc.crc32.iscsi(count.to_bytes(4, "big") + entries), count) + entries
+
+
+def pieces(ids: list[int], states: list[Producer]) -> Iterator[tuple[int, bytes]]:
+    """``encode`` in short steps. Each gives a position in the file and the bytes there, which may be none."""
+    steps = [slice(first, first + PIECE_PRODUCERS) for first in range(0, len(ids), PIECE_PRODUCERS)]
     count = 0
-    for producer_id, state in producers.items():
+    for step in steps:
+        count += sum(len(state.recent or _NO_BATCH) for state in states[step]) // BATCH.size
+        yield 0, b""
+    position, crc = _HEAD.size, fastcrc.crc32.iscsi(count.to_bytes(4, "big"))
+    for step in steps:
+        entries = _entries(zip(ids[step], states[step], strict=True))
+        yield position, entries
+        position, crc = position + len(entries), fastcrc.crc32.iscsi(entries, crc)
+    yield 0, _HEAD.pack(1, crc, count)
+
+
+def _entries(producers: Iterable[tuple[int, Producer]]) -> bytes:
+    entries = bytearray()
+    for producer_id, state in producers:
         for _, last_sequence, first_offset, last_offset in BATCH.iter_unpack(state.recent or _NO_BATCH):
             entries += _ENTRY.pack(
                 producer_id,
@@ -42,9 +65,7 @@ def encode(producers: dict[int, Producer]) -> bytes:
                 state.coordinator_epoch,
                 state.transaction_start,
             )
-            count += 1
-    body = count.to_bytes(4, "big") + entries
-    return _HEAD.pack(1, fastcrc.crc32.iscsi(body), count) + entries
+    return bytes(entries)
 
 
 def check(data: bytes) -> None:

@@ -274,7 +274,9 @@ def _sync_past_gaps(scrub: Scrub) -> None:
     if point is None or not bases or bases[-1] <= point.offset:
         return
     index_anew(store, survey.config, bases[:-1])
-    for base, suffix in product(bases[:-1], names.SEGMENT_FILES):
+    for base, suffix in product(bases[:-1], names.ALL_SEGMENT_FILES):
+        if suffix == names.TXN_INDEX and names.stem(base) + suffix not in survey.sizes:
+            continue
         write_again(Segment(store, base), suffix, 0)
         fd = store.open_write(names.stem(base) + suffix)
         try:

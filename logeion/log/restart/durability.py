@@ -16,6 +16,8 @@ written again, but the doubt stays, also through a clean shutdown, until the top
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from logeion.wire.errors import StorageError
 
 from ..checks import held
@@ -25,6 +27,7 @@ from ..disk.segments import Segments
 from ..disk.store import Store, is_out_of_files
 from ..disk.sync import SyncHandle
 from ..formats import checkpoints, epochs, names
+from .point_plan import PointPlan
 
 # The log grows by about this much between two recovery points. A start has to read what was appended after the last.
 CHECKPOINT_BYTES = 64 * 1024 * 1024
@@ -44,10 +47,21 @@ class Durability:
     not match the memory.
     """
 
-    def __init__(self, store: Store, boot_id: str, *, synced: int, certain: int, end: int, saved_end: int) -> None:
+    def __init__(
+        self,
+        store: Store,
+        boot_id: str,
+        *,
+        synced: int,
+        certain: int,
+        end: int,
+        saved_end: int,
+        prepare_point: Callable[[int, int], PointPlan],
+    ) -> None:
         """As recovery found it: all below ``synced`` is on the device, from ``certain`` to ``end`` all is in doubt."""
         self._store = store
         self._boot_id = boot_id
+        self._prepare_point = prepare_point
         self.synced_end: int = min(synced, certain)
         self.stored_end: int = self.synced_end
         self.recovery_point: int = synced
@@ -64,7 +78,7 @@ class Durability:
         # Whether the directory has the file ``rolled``.
         self._marked = not store.is_blank and store.files.exists(store.path(names.ROLLED))
         # The sync that covers the next recovery point's file, and the offset in that file.
-        self._next_point: tuple[SyncHandle, int] | None = None
+        self._next_point: tuple[SyncHandle, int, PointPlan] | None = None
         self.unsynced_records: int = 0
         self._since_point = 0
         # The first sync ends the doubt. Otherwise the doubt would grow with each of many quick restarts.
@@ -121,20 +135,27 @@ class Durability:
                 self._overwrite(name, data)
                 if not (name == names.METADATA and store.id_dirty):
                     handle.add_for_point(store.path(name))
+        plan = self._prepare_point(self.recovery_point, offset)
+        for name in plan.indexes:
+            handle.add_file(store.path(name))
+        for name in plan.others:
+            handle.add_for_point(store.path(name))
         store.unlink(_NEXT_POINT)
-        self._overwrite(_NEXT_POINT, self._encode_point(offset), create=True)
+        self._overwrite(_NEXT_POINT, self._encode_point(offset, plan.indexed), create=True)
         handle.add_for_point(store.path(_NEXT_POINT))
-        self._next_point = handle, offset
+        self._next_point = handle, offset, plan
 
     def adopt_point(self, handle: SyncHandle) -> bool:
         """Let the point of this successful sync count, if it has one that is still valid. Raises ``StorageError``."""
         if self._next_point is None or self._next_point[0] is not handle:
             return False
-        offset, self._next_point = self._next_point[1], None
+        _, offset, plan = self._next_point
+        self._next_point = None
         if handle.point_error is not None:
             raise handle.point_error
         self._store.rename(_NEXT_POINT, names.RECOVERY_POINT)
         self.recovery_point = offset
+        plan.done()
         self._loose.clear()
         self._unmark()
         return True
@@ -148,8 +169,27 @@ class Durability:
             if data is not None:
                 self._store.replace(name, data, durable=True)
             self._loose.discard(name)
-        self._write_recovery_point(offset, durable=True)
+        if offset and offset >= self.recovery_point:
+            plan = self._prepare_point(self.recovery_point, offset)
+            self._sync_planned(plan)
+            self._write_recovery_point(offset, durable=True, indexed=plan.indexed)
+            plan.done()
+        else:
+            self._write_recovery_point(offset, durable=True)
         self._unmark()
+
+    def _sync_planned(self, plan: PointPlan) -> None:
+        store = self._store
+        for name in plan.indexes + plan.others:
+            with store.reading(name) as fd:
+                try:
+                    store.sync(fd, name)
+                except StorageError as error:
+                    if name in plan.indexes:
+                        self.fail_sync(error)
+                    raise
+        if any(name.endswith(names.TXN_INDEX) for name in plan.others):
+            store.sync_names()
 
     def begin(self) -> None:
         """Write the recovery point of a new log, without a sync: if a host crash takes it, the next start checks the
@@ -197,11 +237,11 @@ class Durability:
         finally:
             self._store.files.close(fd)
 
-    def _encode_point(self, offset: int) -> bytes:
-        return checkpoints.encode_json(checkpoints.RecoveryPoint(offset=offset, boot_id=self._boot_id))
+    def _encode_point(self, offset: int, indexed: checkpoints.Indexed | None) -> bytes:
+        return checkpoints.encode_json(checkpoints.RecoveryPoint(offset=offset, boot_id=self._boot_id, indexed=indexed))
 
-    def _write_recovery_point(self, offset: int, *, durable: bool) -> None:
-        self._store.replace(names.RECOVERY_POINT, self._encode_point(offset), durable=durable)
+    def _write_recovery_point(self, offset: int, *, durable: bool, indexed: checkpoints.Indexed | None = None) -> None:
+        self._store.replace(names.RECOVERY_POINT, self._encode_point(offset, indexed), durable=durable)
         self.recovery_point = offset
 
     def cut(self, end: int) -> None:

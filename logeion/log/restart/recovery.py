@@ -5,8 +5,9 @@ by header, and an incomplete last batch is cut off (SIGKILL can interrupt a larg
 names and sizes are read, so the cost does not depend on the size of the log.
 
 After a crash of the host (the boot id differs) all data above the recovery point is suspect. Each batch's CRC is
-checked, the log is cut at the first bad batch, and the indexes are written anew. The same check follows a
-failed sync, because the page cache may have dropped the pages that never reached the device.
+checked, the log is cut at the first bad batch, and the indexes are written anew. The recovery point has the CRCs of the
+index entries below it. If they match, the read begins at the last of these entries, otherwise at the segment's start.
+The same check follows a failed sync, because the page cache may have dropped the pages that never reached the device.
 
 A crash cannot damage data *below* the recovery point, nor any data if only the process crashed. Such damage is reported
 as an error, never cut off.
@@ -36,7 +37,7 @@ from ..formats.epochs import EpochCache
 from ..formats.tier_state import TierState
 from .replay import Replayed, replay
 from .snapshots import drop_merged
-from .tier import restore_snapshot, with_remote_epochs
+from .tier import restore_snapshot, sound_snapshot, with_remote_epochs
 
 
 @dataclass
@@ -107,6 +108,7 @@ class Recovery:
         self._boot_id = boot_id
         self._now_ms = now_ms
         self._epochs_seen: list[tuple[int, int]] = []
+        self._saw_marker = False
 
     def run(self, listed: list[Entry], tier: TierState | None, *, tiered: bool, sync_failed: bool) -> Recovered:
         """Recover the log, whose directory has these entries. Raises ``StorageError`` that names the file at fault.
@@ -118,12 +120,13 @@ class Recovery:
         segments, log_start, floor = self._find_segments(listing, state, tier, tiered=tiered)
         stop = self._read_stop(segments, sync_failed=sync_failed)
         end = self._find_end(segments, listing, stop)
-        snapshots = self._snapshots_up_to(listing, end)
+        snapshots = self._sound_snapshots(listing, stop, end)
         epochs = self._epochs(segments, end, max(stop.trusted, floor) if stop.host_crash and not stop.clean else None)
         if tier is not None:
             epochs = with_remote_epochs(epochs, tier, log_start)
             restore_snapshot(self._store, tier, segments.peekitem(0)[0], snapshots)
-        replayed = replay(self._store, segments, snapshots, end, state.high_watermark if state else 0, self._now_ms)
+        committed, trusted = state.high_watermark if state else 0, self._aborts_end(segments, stop, end)
+        replayed = replay(self._store, segments, snapshots, end, committed, self._now_ms, trusted)
         # A crash in a compaction leaves such snapshots, as earlier releases did.
         drop_merged(self._store, snapshots, segments)
         return Recovered(
@@ -193,6 +196,9 @@ class Recovery:
 
     def _find_end(self, segments: SortedDict[int, Segment], listing: _Listing, stop: _Stop) -> int:
         """Truncate what a crash has torn, and open the last segment. Returns the log's end."""
+        indexed = stop.point.indexed if stop.point is not None and not stop.sync_failed else None
+        if indexed is not None and indexed.segment in segments:
+            segments[indexed.segment].indexed = indexed
         if stop.may_have_lost_pages:
             if not stop.host_crash or segments.peekitem(-1)[0] < stop.trusted:
                 self._drop_failed_roll(segments)
@@ -206,12 +212,28 @@ class Recovery:
             last.open_for_append()
         return end
 
-    def _snapshots_up_to(self, listing: _Listing, end: int) -> list[int]:
-        """Remove the producer snapshots above the log's end. Returns the others."""
+    def _sound_snapshots(self, listing: _Listing, stop: _Stop, end: int) -> list[int]:
+        """Remove the producer snapshots that lie above the log's end, or that a crash has torn. Returns the others."""
+        kept = []
         for offset in listing.snapshots:
-            if offset > end:
+            suspect = stop.may_have_lost_pages and offset >= stop.trusted
+            if offset > end or (suspect and not sound_snapshot(self._store, offset)):
                 self._store.unlink(names.stem(offset) + names.SNAPSHOT)
-        return [offset for offset in listing.snapshots if offset <= end]
+            else:
+                kept.append(offset)
+        return kept
+
+    def _aborts_end(self, segments: SortedDict[int, Segment], stop: _Stop, end: int) -> int:
+        """The offset up to which the indexes of aborted transactions can be trusted: see ``transactions/aborts.py``."""
+        if not stop.may_have_lost_pages:
+            return end
+        suspects = segments.values()[max(segments.bisect_left(stop.trusted) - 1, 0) :]
+        if not (self._saw_marker or stop.sync_failed or any(segment.abort_count for segment in suspects)):
+            return end
+        # Earlier releases synced the entries with each snapshot, and not with the recovery point. This release may
+        # since have written a snapshot exactly there.
+        trusted = stop.trusted if stop.point is not None and stop.point.indexed is not None else stop.trusted - 1
+        return max(trusted, int(segments.peekitem(0)[0]))
 
     # The directory -------------------------------------------------------------------------------------------------
 
@@ -335,7 +357,8 @@ class Recovery:
 
     # Segments --------------------------------------------------------------------------------------------------------
 
-    def _note_epoch(self, header: BatchHeader) -> None:
+    def _note_batch(self, header: BatchHeader) -> None:
+        self._saw_marker |= header.is_control
         if not self._epochs_seen or self._epochs_seen[-1][0] != header.leader_epoch:
             self._epochs_seen.append((header.leader_epoch, header.base_offset))
 
@@ -357,7 +380,7 @@ class Recovery:
                 end = segment.base
                 continue
             walk = segment.rebuild_indexes(
-                self._config.index_interval_bytes, check_from=trusted, on_batch=self._note_epoch
+                self._config.index_interval_bytes, check_from=trusted, on_batch=self._note_batch
             )
             end = walk.next_offset
             if walk.fault or walk.position < segment.size:
@@ -390,12 +413,12 @@ class Recovery:
                 )
         self._drop_failed_roll(segments)
         last: Segment = segments.peekitem(-1)[1]
-        walk = walk_tail(self._store, last, self._note_epoch)
+        walk = walk_tail(self._store, last, self._note_batch)
         if walk is None:
             self._store.warn(
                 f"{self._store.path(last.name + names.INDEX)} does not match the log; the index was written again"
             )
-            walk = last.rebuild_indexes(self._config.index_interval_bytes, on_batch=self._note_epoch)
+            walk = last.rebuild_indexes(self._config.index_interval_bytes, on_batch=self._note_batch)
         if walk.fault and walk.fault != "torn":
             path = self._store.path(last.name + names.LOG)
             raise DamageError(
@@ -442,6 +465,10 @@ class Recovery:
                 f"{self._store.path(names.EPOCHS)}: {error}; the leader epochs are read from the log instead"
             )
             cache, known = EpochCache(), False
+        if suspect_from is not None and self._epochs_seen:
+            # If the file lacks an epoch that began below the recovery point, the check may not have seen its start.
+            epoch, start = self._epochs_seen[0]
+            known &= start >= suspect_from or epoch <= cache.latest
         if not known and segments.peekitem(-1)[1].size + len(segments) > 1:
             for segment in segments.values():
                 for _position, header in segment.walk(0):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
+from functools import partial
 from typing import NamedTuple
 
 from sortedcontainers import SortedDict
@@ -14,12 +15,13 @@ from logeion.wire.errors import MalformedError
 from ..disk.segment import Segment
 from ..disk.segments import Segments
 from ..disk.store import Store
-from ..formats import names
+from ..formats import names, producer_snapshot
 from ..formats.producer import REMEMBERED
 from ..formats.txn_index import Ended
 from ..transactions.aborts import Aborts
 from ..transactions.producers import ProducerStates
 from ..transactions.stability import Stability
+from .point_plan import PointPlan
 from .snapshots import Snapshots
 
 
@@ -39,33 +41,83 @@ class ProducerStateManager:
     aborts: Aborts
     stability: Stability
 
-    def __init__(self, segments: Segments, replayed: Replayed, snapshots: list[int], now_ms: int) -> None:
+    def __init__(
+        self, segments: Segments, replayed: Replayed, snapshots: list[int], recovery_point: int, now_ms: int
+    ) -> None:
         self._segments = segments
         self.producers, self.aborts, self.stability, batches = replayed
-        self.snapshots: Snapshots = Snapshots(segments.store, snapshots, batches, now_ms)
+        self.snapshots: Snapshots = Snapshots(segments.store, snapshots, batches, recovery_point, now_ms)
+        self._in_steps = False
+
+    def write_in_steps(self) -> None:
+        """From now on, leave large snapshots pending for a caller of ``Snapshots.write_piece``."""
+        self._in_steps = True
+        segments = self._segments
+        if self._is_large() and self.snapshots.newest_up_to(segments.end) < segments.active.base:
+            # The last roll's snapshot was not finished. Retention would remove the batches that it stands for.
+            self.snapshots.begin(segments.end, self.producers.snapshot_pieces())
+
+    def write_at_once(self) -> None:
+        """Undo ``write_in_steps``, and give up the pending snapshots."""
+        self._in_steps = False
+        self.snapshots.give_up()
+
+    def _is_large(self) -> bool:
+        return len(self.producers) > producer_snapshot.PIECE_PRODUCERS
 
     def write_snapshot(self, offset: int) -> None:
-        """Write the producers' state as of this offset. Raises ``StorageError``."""
-        self.aborts.sync()
-        self.snapshots.write(offset, self.producers.encode_snapshot(), self._segments.by_base)
+        """Write the producers' state as of this offset, without a sync. Raises ``StorageError``."""
+        self.aborts.drop_surplus(self._segments.active)
+        if self._in_steps and (self._is_large() or self.snapshots.pending):
+            self.snapshots.begin(offset, self.producers.snapshot_pieces())
+        else:
+            self.snapshots.write(offset, self.producers.encode_snapshot(), self._segments.by_base)
+
+    def prepare_point(self, before: int, offset: int) -> PointPlan:
+        """Prepare the recovery point's rise from ``before`` to ``offset``, without a sync. Raises ``StorageError``."""
+        by_base, store = self._segments.by_base, self._segments.store
+        segment: Segment = by_base.peekitem(max(by_base.bisect_right(offset) - 1, 0))[1]
+        if offset == self._segments.end:
+            # A start does not check a segment that ends at the point. So a roll there must find nothing to write.
+            segment.seal()
+        indexed, indexes = segment.indexed_below(offset), list[str]()
+        if offset > segment.base:
+            counts = {names.INDEX: segment.index_count, names.TIME_INDEX: segment.time_count}
+            indexes = [segment.name + suffix for suffix, count in counts.items() if count]
+        aborts = self.aborts.prepare_sync(before, offset)
+        newest = self.snapshots.keep_for_point(offset)
+        due = [names.stem(at) + names.SNAPSHOT for at in self.snapshots.offsets if before < at < newest or at == newest]
+        snapshots = [name for name in due if store.files.exists(store.path(name))]
+        return PointPlan(indexes, aborts + snapshots, indexed, partial(self._note_point, newest))
+
+    def _note_point(self, snapshot: int) -> None:
+        self.aborts.note_synced()
+        self.snapshots.note_synced(snapshot)
 
     def rebuild(self, high_watermark: int, now_ms: int) -> None:
         """Replay the log after a cut. Raises ``StorageError``."""
         segments = self._segments
         self.producers, self.aborts, self.stability, _ = replay(
-            segments.store, segments.by_base, self.snapshots.offsets, segments.end, high_watermark, now_ms
+            segments.store, segments.by_base, self.snapshots.offsets, segments.end, high_watermark, now_ms, segments.end
         )
 
 
 def replay(
-    store: Store, segments: SortedDict[int, Segment], snapshots: list[int], end: int, high_watermark: int, now_ms: int
+    store: Store,
+    segments: SortedDict[int, Segment],
+    snapshots: list[int],
+    end: int,
+    high_watermark: int,
+    now_ms: int,
+    trusted: int,
 ) -> Replayed:
     """The state as of ``end``. The indexes of aborted transactions are brought in line. Raises ``StorageError``.
 
+    The replay begins at the newest snapshot up to offset ``trusted``.
     Snapshots that cannot be read are removed, from ``snapshots`` too. A producer that is found in a batch header counts
     as having appended now: the header says when the batch was made, not when it arrived.
     """
-    start, producers = _newest_snapshot(store, snapshots, end)
+    start, producers = _newest_snapshot(store, snapshots, min(trusted, end))
     batches, ended = _apply(producers, _headers(segments, start, end), high_watermark, now_ms)
     aborts = Aborts(store, segments)
     aborts.rewrite(start, [marker for marker in ended if not marker.commit])

@@ -32,7 +32,7 @@ def sound_snapshot(store: Store, offset: int) -> bytes:
 def snapshot_at(store: Store, base: int, now_ms: int) -> bytes:
     """The producer snapshot at the base of a segment. Takes no lock and changes no file.
 
-    Snapshots are not synced. One that a power cut has torn is made again from an earlier one and the batch headers.
+    A snapshot that is missing or torn is made again from an earlier one and the batch headers.
     """
     if data := sound_snapshot(store, base):
         return data

@@ -1,8 +1,12 @@
 """The writer's side of the indexes of aborted transactions (``txn_index``).
 
-One rule makes them safe: **a producer snapshot is written only when all entries below its offset are on the device.**
-A start or a truncation replays the log from a snapshot, and writes all entries above that snapshot again. So an abort
-waits for no sync of its own.
+A start or a truncation replays the log from a producer snapshot, and writes all entries above that snapshot again. Two
+rules make the entries below it safe:
+
+- The recovery point rises only when all entries below it are on the device.
+- After a host crash or a failed sync, the replay begins at or below the recovery point.
+
+So neither an abort nor a snapshot waits for a sync.
 """
 
 from __future__ import annotations
@@ -26,13 +30,14 @@ class Aborts:
     whose markers were not written.
     """
 
-    __slots__ = ("_segments", "_store", "_unsynced", "last_offset", "surplus")
+    __slots__ = ("_in_doubt", "_segments", "_store", "_syncing", "last_offset", "surplus")
 
     def __init__(self, store: Store, segments: SortedDict[int, Segment]) -> None:
         self._store = store
         self._segments = segments
-        # For each index that needs a sync: its last entries, which may not be on the device.
-        self._unsynced: dict[Segment, list[Ended]] = {}
+        # Whether a sync may have failed, also in an earlier process, and the indexes as that sync was to store them.
+        self._in_doubt = True
+        self._syncing: dict[Segment, bytes] = {}
         self.last_offset: int = -1
         self.surplus: bool = False
 
@@ -47,40 +52,53 @@ class Aborts:
     def prepare(self, segment: Segment, aborted: Sequence[Ended]) -> None:
         """Write entries before their markers, so that a marker never lacks its entry. ``confirm`` makes them count."""
         self.surplus = True
-        self._unsynced.setdefault(segment, [])
-        self._write(segment, segment.abort_count or 0, aborted)
+        self._write(segment, segment.abort_count or 0, txn_index.encode(aborted))
 
     def confirm(self, segment: Segment, aborted: Sequence[Ended]) -> None:
         """The markers of these prepared entries are in the segment."""
         self.surplus = False
         segment.abort_count = (segment.abort_count or 0) + len(aborted)
-        self._unsynced.setdefault(segment, []).extend(aborted)
         if aborted:
             self.last_offset = aborted[-1].last_offset
 
-    def sync(self) -> None:
-        """Put all entries on the device. They are written again first, so a failed sync may be repeated."""
-        if not self._unsynced:
-            return
-        for segment, entries in self._unsynced.items():
-            if self._segments.get(segment.base) is segment:
-                self._write(segment, (segment.abort_count or 0) - len(entries), entries, sync=True)
-        self._store.sync_names()
-        self._unsynced.clear()
-        self.surplus = False
+    def drop_surplus(self, active: Segment) -> None:
+        """Remove the entries whose markers were not written."""
+        if self.surplus:
+            self._write(active, active.abort_count or 0, b"")
+            self.surplus = False
+
+    def prepare_sync(self, start: int, end: int) -> list[str]:
+        """The names of the indexes to sync for these offsets. ``note_synced`` follows a success.
+
+        Otherwise the next call writes the entries again, so a failed sync may be repeated.
+        """
+        syncing: dict[Segment, bytes] = {}
+        for segment in self._from(start - 1):
+            if segment.abort_count is not None and segment.base < end:
+                known = self._syncing.get(segment, b"")
+                syncing[segment] = known + _read(segment, segment.abort_count * ENTRY.size - len(known), len(known))
+                if self._in_doubt:
+                    self._write(segment, 0, syncing[segment])
+        self._in_doubt, self._syncing = True, syncing
+        return [segment.name + TXN_INDEX for segment in syncing]
+
+    def note_synced(self) -> None:
+        """The indexes of the last ``prepare_sync`` are on the device."""
+        self._in_doubt, self._syncing = False, {}
 
     def rewrite(self, start: int, aborted: Sequence[Ended]) -> None:
         """Replace all entries from offset ``start`` on by those that a replay of the log has found."""
         by_base: dict[int, list[Ended]] = {}
         for abort in aborted:
             by_base.setdefault(next(self._from(abort.last_offset)).base, []).append(abort)
-        for segment in self._from(start):
-            entries = by_base.get(segment.base, [])
-            if segment.abort_count:
-                segment.abort_count = _count_below(segment, start)
+        # A power cut can bring back truncated entries, also in a segment that ends at ``start``.
+        for segment in self._from(start - 1):
+            entries, found = by_base.get(segment.base, []), segment.abort_count or 0
             if entries or segment.abort_count is not None:
-                self.prepare(segment, entries)
-                self.confirm(segment, entries)
+                kept = _count_below(segment, start)
+                # Entries are missing after damage, and may then lie below the recovery point. No later sync has those.
+                self._write(segment, kept, txn_index.encode(entries), sync=kept + len(entries) > found)
+                segment.abort_count = kept + len(entries)
         newest = next((segment for segment in reversed(self._segments.values()) if segment.abort_count), None)
         self.last_offset = -1 if newest is None else _entry(newest, (newest.abort_count or 0) - 1).last_offset
 
@@ -89,7 +107,7 @@ class Aborts:
         first = max(self._segments.bisect_right(offset) - 1, 0)
         return (self._segments[base] for base in self._segments.islice(first))
 
-    def _write(self, segment: Segment, kept: int, entries: Sequence[Ended], *, sync: bool = False) -> None:
+    def _write(self, segment: Segment, kept: int, entries: bytes, *, sync: bool = False) -> None:
         """Let ``entries`` follow the first ``kept`` entries, and end the file there."""
         store, name = self._store, segment.name + TXN_INDEX
         fd = store.open_write(name, create=segment.abort_count is None)
@@ -97,10 +115,11 @@ class Aborts:
         try:
             # The cut comes last: a Gateway may be reading the entries that are written again.
             if entries:
-                store.write(fd, name, [txn_index.encode(entries)], kept * ENTRY.size)
-            store.cut(fd, name, (kept + len(entries)) * ENTRY.size)
+                store.write(fd, name, [entries], kept * ENTRY.size)
+            store.cut(fd, name, kept * ENTRY.size + len(entries))
             if sync:
                 store.sync(fd, name)
+                store.sync_names()
         finally:
             store.files.close(fd)
 

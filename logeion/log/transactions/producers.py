@@ -5,6 +5,7 @@ Pure: no I/O, no clock. ``ProducerStates`` decides, the log writes.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from logeion.wire.batch import TRANSACTIONAL, BatchHeader
@@ -166,6 +167,10 @@ class ProducerStates:
     def encode_snapshot(self) -> bytes:
         """The bytes of a ``.snapshot`` file."""
         return producer_snapshot.encode(self._producers)
+
+    def snapshot_pieces(self) -> Iterator[tuple[int, bytes]]:
+        """See ``producer_snapshot.pieces``. They show the state as it is now, whatever is appended meanwhile."""
+        return producer_snapshot.pieces(list(self._producers), list(self._producers.values()))
 
     @classmethod
     def decode_snapshot(cls, data: bytes) -> ProducerStates:

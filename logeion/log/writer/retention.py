@@ -68,7 +68,7 @@ class Retention:
 
     def is_due(self, config: LogConfig, now_ms: int) -> bool:
         """Whether ``apply`` would remove files or roll. A log at rest stays at rest."""
-        if self._segments.purge_is_due(now_ms) or self._first_is_deleted():
+        if self._segments.purge_is_due(now_ms) or self.first_is_deleted():
             return True
         if self._tier.is_on and (self._must_roll(config, now_ms) or self._next_floor(config, now_ms) is not None):
             return True
@@ -178,16 +178,20 @@ class Retention:
             if self._durability.failed is not None or not is_full(error):
                 raise
 
-    def _first_is_deleted(self) -> bool:
+    def first_is_deleted(self) -> bool:
         """Whether the oldest segment lies wholly below the local start, and is not the active one."""
         by_base = self._segments.by_base
         return len(by_base) > 1 and by_base.peekitem(1)[0] <= self._segments.local_start
 
     def _remove_below_start(self) -> None:
         for _ in range(REMOVALS_MAX):
-            if not self._first_is_deleted():
+            if not self.first_is_deleted():
                 return
-            self._snapshots.drop(self._segments.drop_first().base)
+            snapshots, following = self._snapshots, self._segments.by_base.peekitem(1)[0]
+            if snapshots.pending and snapshots.newest_up_to(self._segments.end) < following:
+                return  # until the snapshot is written, a start needs this segment for the producers' state
+            self._segments.drop_first()
+            snapshots.drop_through(following - 1)
         self.unfinished = True
 
     def _removable(self) -> Iterator[Segment]:

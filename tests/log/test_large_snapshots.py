@@ -1,0 +1,76 @@
+"""A snapshot of many producers is written in steps, while the log goes on."""
+
+from __future__ import annotations
+
+import errno
+
+import pytest
+
+from logeion.log.formats import names
+from logeion.log.log import Log
+from logeion.wire.errors import StorageError
+from tests.log.disk import MemoryDisk
+from tests.log.world import NOW, append, open_log, settle
+
+
+@pytest.fixture
+def log(monkeypatch: pytest.MonkeyPatch) -> Log:
+    """A log that has just rolled at offset 20, with ten producers."""
+    monkeypatch.setattr("logeion.log.formats.producer_snapshot.PIECE_PRODUCERS", 3)
+    log = open_log(MemoryDisk(), segment_bytes=1 << 20)
+    log.become_leader(1)
+    log.producer_state.write_in_steps()
+    for number in range(20):
+        append(log, b"v", producer=(number % 10, 0, number // 10))
+    settle(log)
+    return log
+
+
+def write_pieces(log: Log, most: int = 1000) -> None:
+    for _ in range(most):
+        if log.snapshots.pending:
+            log.snapshots.write_piece(log.segments)
+
+
+def snapshot_files(log: Log) -> list[str]:
+    return [entry.name for entry in log.store.list() if names.SNAPSHOT in entry.name]
+
+
+def test_the_snapshot_has_the_state_as_of_its_offset(log: Log) -> None:
+    expected, steps = log.producers.encode_snapshot(), 0
+    while log.snapshots.pending:
+        append(log, b"v", producer=(9, 0, 2 + steps))
+        write_pieces(log, 1)
+        steps += 1
+    assert steps > 4
+    assert [log.store.read(name, 1 << 20) for name in snapshot_files(log)] == [expected]
+
+
+def test_a_truncation_gives_the_snapshot_up(log: Log) -> None:
+    write_pieces(log, 6)
+    assert snapshot_files(log)
+    log.truncate(5)
+    assert (log.snapshots.pending, snapshot_files(log), len(log.producers)) == ([], [], 5)
+
+
+def test_a_full_disk_gives_the_snapshot_up(log: Log) -> None:
+    log.store.files.fail("write", names.SNAPSHOT, errno.ENOSPC)
+    with pytest.raises(StorageError):
+        write_pieces(log)
+    assert (log.snapshots.pending, snapshot_files(log)) == ([], [])
+
+
+def test_deleted_segments_stay_until_a_snapshot_has_their_producers(log: Log) -> None:
+    disk = log.store.files
+    log.delete_before(20)
+    write_pieces(log, 6)
+    disk.crash_process()
+    log = open_log(disk)
+    log.producer_state.write_in_steps()
+    log.apply_retention(NOW)
+    assert list(log.segments) == [0, 20]
+    write_pieces(log)
+    log.apply_retention(NOW)
+    assert list(log.segments) == [20]
+    disk.crash_process()
+    assert len(open_log(disk).producers) == 10
