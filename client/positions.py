@@ -13,6 +13,8 @@ from logeion.wire.errors import CorruptMessageError, LogeionError
 from logeion.wire.fields import ZERO_UUID
 from logeion.wire.records import Record, batch_records
 
+from .progress import Progress
+
 RECORDS_BYTES_MAX = 256 * 1024 * 1024
 # The number of leader epoch changes that a position remembers.
 EPOCHS_MAX = 64
@@ -50,17 +52,14 @@ def are_ids(topic_ids: Iterable[str]) -> bool:
 
 
 class Position:
-    """A consumer's state in one partition: the next offset to fetch, the fetched batches, and what is finished.
+    """A consumer's state in one partition: the next offset to fetch, the fetched batches, and the program's progress.
 
-    A seek or a new assignment makes a new Position. So a record of the old one that the program finishes late does not
-    count for the new one.
+    A seek, a new assignment, or a pause that drops fetched records makes a new Position.
     """
 
     __slots__ = (
         "batches",
         "buffered",
-        "committed",
-        "done",
         "doubtful",
         "epochs",
         "error",
@@ -72,16 +71,11 @@ class Position:
         "next_fetch",
         "next_record",
         "out_of_range",
-        "passed",
         "paused",
+        "progress",
         "quiet_until",
-        "records_end",
         "remade",
-        "settled",
-        "sought",
         "stop_at",
-        "stored",
-        "taken_end",
         "topic_id",
         "tp",
     )
@@ -98,17 +92,7 @@ class Position:
         # The batches of each answer, with the aborted transactions in them: (producer id, first offset).
         self.batches: deque[tuple[memoryview, list[tuple[int, int]]]] = deque()
         self.buffered: int = 0
-        self.done: int = -1  # the program has finished all records before this offset; -1: none
-        # The offsets after the last record and after the last batch that ``take`` has seen. Only markers, aborted
-        # records and gaps lie between the two.
-        self.records_end: int = -1
-        self.taken_end: int = -1
-        self.passed: int = -1  # the ``progress`` before the last ``take``
-        self.committed: int = -1
-        # (offset, metadata, leader epoch) of the group's last commit, unless this position's progress was that commit.
-        self.stored: tuple[int, str, int] | None = None
-        self.settled: int = offset  # the start or the last commit: after an aborted transaction, reading returns here
-        self.sought: int = -1  # the offset of the seek that made this position, until the next commit
+        self.progress: Progress = Progress(offset)
         self.error: LogeionError | None = None  # raised once the records before it are handed out
         self.out_of_range: bool = False  # the broker's answer; fetched records are handed out first
         self.quiet_until: float = 0.0  # until then it is not fetched, and raises no error again
@@ -126,17 +110,6 @@ class Position:
         return self.stop_at is not None and self.next_record >= self.stop_at
 
     @property
-    def progress(self) -> int:
-        """The offset to commit: past the finished records, and the markers and aborted records after them; -1: none."""
-        done = self.done
-        return max(done, self.passed, self.taken_end if done >= self.records_end else -1)
-
-    @property
-    def ahead(self) -> bool:
-        """Whether the program has finished records that are not committed."""
-        return self.done > self.settled
-
-    @property
     def fetchable(self) -> bool:
         """Whether there is something to fetch now."""
         if self.gone or self.paused or self.moving or self.error is not None or (self.out_of_range and self.batches):
@@ -145,9 +118,8 @@ class Position:
 
     def follow(self, before: Position) -> None:
         """Takes over the state of ``before``, whose records this position reads again."""
-        self.done, self.committed, self.settled = before.done, before.committed, before.settled
-        self.passed, self.records_end, self.stored = before.progress, self.next_record, before.stored
-        self.epochs, self.topic_id, self.sought = list(before.epochs), before.topic_id, before.sought
+        self.progress, self.epochs, self.topic_id = before.progress, list(before.epochs), before.topic_id
+        self.progress.drop_fetched()
 
     def epoch_before(self, offset: int) -> int:
         """The leader epoch of the last record before this offset; -1 if unknown."""
@@ -234,11 +206,9 @@ class Position:
         if self.stop_at is not None and after > self.stop_at:
             records = [record for record in records if record.offset < self.stop_at]
             after = self.stop_at  # a commit must not pass the records that were left out
-        self.passed = self.progress
-        if records:
-            self.records_end = records[-1].offset + 1
         if after > self.next_record:
-            self.next_record = self.taken_end = after
+            self.progress.fetch(records[-1].offset + 1 if records else None, after)
+            self.next_record = after
         return records, freed
 
 

@@ -46,25 +46,30 @@ SETTLING_S = 0.25
 
 # (the record's Position, the record as fetched, the record as handed out)
 Taken = tuple[Position, RawRecord, Record[K, V]]
+# By partition, the offset after the last record that was handed out.
+Ends = dict[TopicPartition, int]
 
 
 class Batch(list[Record[K, V]]):
     """Records that count as finished together: when the loop asks for the next batch, or at ``commit``."""
 
-    def __init__(self, records: Iterable[Record[K, V]], subscriber: Subscriber[K, V]) -> None:
+    def __init__(self, records: Iterable[Record[K, V]], subscriber: Subscriber[K, V], ends: Ends | None = None) -> None:
         """Internal: ``Subscriber.batches`` makes it."""
         super().__init__(records)
-        self._subscriber = subscriber
+        self._subscriber, self._ends = subscriber, ends
 
     def __reduce__(self) -> tuple[Any, ...]:
         return list, (list(self),)  # unpickled as a plain list: another process has no consumer to commit with
 
     def __copy__(self) -> Batch[K, V]:
-        return Batch(self, self._subscriber)
+        return Batch(self, self._subscriber, self._ends)
 
     async def commit(self) -> None:
-        """Marks these records as finished and commits them now. Does nothing without a group. Raises KafkaError."""
-        await self._subscriber.commit()
+        """Marks these records as finished, and commits them and those before them now. Raises KafkaError.
+
+        Later batches are left out. Does nothing without a group, or if a later batch is committed already.
+        """
+        await self._subscriber.commit_to(self._ends)
 
 
 class Subscriber(Generic[K, V]):
@@ -106,15 +111,16 @@ class Subscriber(Generic[K, V]):
         self._consumer = Consumer(cluster, **fetch)
         self._consumer.endless = True
         self._chunks: deque[tuple[Position, deque[RawRecord]]] = deque()
-        # By position, the offset after the records that the program is working on. Empty unless ``_tracks``.
-        self._handed: dict[Position, int] = {}
+        # The positions whose records the program is working on.
+        self._in_use: set[Position] = set()
+        self._ends: Ends = {}  # as of the last batch or ``finish``; each batch gets a copy for its ``commit``
         self._tracks = self._group is not None  # whether finished records can be committed
-        self._passed: dict[Position, int] = {}  # after skipped and dead-letter records: finished with the next record
+        self._skips = any(topic.policy != "raise" for topic in topics)  # then batches need their progress, too
         # Records of plain bytes topics are made without ``Topic.read``, which a subclass of Topic may override.
         self._made: Any = Record
         self._raw = {topic.name for topic in topics if topic.is_raw and type(topic) is Topic}
         self._stopped = False
-        self._dead: DecodeError | None = None
+        self._dead: tuple[Position, DecodeError] | None = None  # the dead letter to send before the next record
         self._dead_letters: Producer | None = None
         self._started = self._placed = False
         self._steps: dict[str, asyncio.Task[Any]] = {}
@@ -239,7 +245,10 @@ class Subscriber(Generic[K, V]):
                     until = now + max_wait if until is None else until
                     if now >= until or self._stopped or not self._life.rules.hands_out or self._consumer.finished:
                         break
+                    drops = self._consumer.drops
                     await self.fill(until - now, idle=False)
+                    if self._consumer.drops != drops:  # by another task's seek, or a lost partition
+                        gathered = [taken for taken in gathered if self._successor(taken[0]) is not None]
                 else:
                     await self.fill()
                     if self._at_end:
@@ -247,7 +256,7 @@ class Subscriber(Generic[K, V]):
         except BaseException:
             self._put_back(gathered)
             raise
-        return Batch(self._hand_out(gathered), self)
+        return Batch(self._hand_out(gathered), self, self._ends.copy())
 
     def ready_batch(self, max_records: int) -> list[Record[K, V]]:
         """Internal: up to ``max_records`` records that are already fetched. Records handed out before count as
@@ -257,7 +266,11 @@ class Subscriber(Generic[K, V]):
         """
         self.finish()
         gathered: list[Taken[K, V]] = []
-        self._gather(gathered, max_records)
+        try:
+            self._gather(gathered, max_records)
+        except BaseException:
+            self._put_back(gathered)
+            raise
         return self._hand_out(gathered)
 
     def _gather(self, gathered: list[Taken[K, V]], most: int) -> bool:
@@ -277,6 +290,7 @@ class Subscriber(Generic[K, V]):
                         raw = pop()
                         record = self._made(*tp, raw.offset, raw.timestamp, raw.key, raw.value, raw.headers)
                         gathered.append((position, raw, record))
+                    position.progress.gathered = gathered[-1][1].offset + 1
                     if len(gathered) == most:
                         return True
                 if (found := self._next()) is None:
@@ -289,25 +303,23 @@ class Subscriber(Generic[K, V]):
         return len(gathered) > had
 
     def _hand_out(self, gathered: Sequence[Taken[K, V]]) -> list[Record[K, V]]:
-        if self._tracks:
-            for position, raw, _ in gathered:
-                self._handed[position] = raw.offset + 1
-            self._hand_passed()
+        if self._tracks or self._skips:
+            for position, last in {position: raw for position, raw, _ in gathered}.items():
+                position.progress.handed = self._ends[position.tp] = last.offset + 1
+                self._in_use.add(position)
         return [record for _, _, record in gathered]
 
-    def _hand_passed(self) -> None:
-        for position, offset in self._passed.items():
-            self._handed[position] = max(offset, self._handed.get(position, 0))
-        self._passed.clear()
+    def _successor(self, position: Position) -> Position | None:
+        """This position, or the one that a pause has made of it. None after a seek, a reset or a revocation."""
+        current = self._consumer.at(position.tp)
+        return current if current is not None and current.progress is position.progress else None
 
     def _put_back(self, gathered: Sequence[Taken[K, V]]) -> None:
-        first: dict[Position, int] = {}
-        for position, raw, _ in gathered:
-            first.setdefault(position, raw.offset)
-        for position, offset in first.items():
-            self._passed.pop(position, None)  # the skipped record may come after those put back
-            if position.paused and not position.gone:
-                self._read_again(position, offset)
+        firsts = {position.progress: (position, raw.offset) for position, raw, _ in reversed(gathered)}
+        for position, offset in firsts.values():
+            current = self._successor(position)
+            if current is not None and not current.gone and (current.paused or current is not position):
+                self._read_again(current, offset)
         for position, raw, _ in reversed(gathered):
             if self._chunks and self._chunks[0][0] is position:
                 self._chunks[0][1].appendleft(raw)
@@ -322,14 +334,14 @@ class Subscriber(Generic[K, V]):
         A record counts as finished when the next one is asked for. Raises DecodeError, and again at every call until
         the program seeks past the record.
         """
-        tracks, life, handed, now, make = self._tracks, self._life, self._handed, clock.now, self._made
+        tracks, life, in_use, now, make = self._tracks, self._life, self._in_use, clock.now, self._made
         while True:
             # The same as repeated calls of ``take``, inlined for speed.
             while (chunk := self._chunk()) is not None:
-                if handed:
+                if in_use:
                     self.finish()
                 position, records = chunk
-                tp = position.tp
+                tp, progress = position.tp, position.progress
                 topic, partition = tp
                 raw_topic, read, pop = topic in self._raw, self._reads[topic], records.popleft
                 while records and not (position.gone or position.paused):
@@ -346,10 +358,11 @@ class Subscriber(Generic[K, V]):
                     if not tracks:
                         yield record
                         continue
-                    handed[position] = offset + 1
+                    progress.handed = end = offset + 1
+                    in_use.add(position)
                     yield record
-                    if handed.pop(position, 0):  # 0: ``_read_again`` moved the entry to a new Position
-                        position.done = offset + 1
+                    if end > progress.finished:
+                        progress.finished = end
                     life.asked_at = now()
                     if not life.rules.hands_out:
                         return
@@ -369,15 +382,15 @@ class Subscriber(Generic[K, V]):
         Records handed out before count as finished. Raises DecodeError, and again at every call until the program seeks
         past the record.
         """
-        if self._handed:
+        if self._in_use:
             self.finish()
-        found = self._next()
+        if (found := self._next()) is None:
+            return None
+        position, raw, record = found
+        position.progress.handed = raw.offset + 1
         if self._tracks:
-            if found is not None:
-                self._handed[found[0]] = found[1].offset + 1
-            if self._passed:
-                self._hand_passed()
-        return None if found is None else found[2]
+            self._in_use.add(position)
+        return record
 
     def _chunk(self) -> tuple[Position, deque[RawRecord]] | None:
         """The position and fetched records to take the next record from; None if no record may be handed out now."""
@@ -410,26 +423,29 @@ class Subscriber(Generic[K, V]):
                 self._lacking = lacking
                 return None
             except DecodeError as error:
-                telemetry.FAILED.add(1, self._group or "", topic.name, telemetry.error_type(error))
-                if topic.policy == "raise":
-                    raise
-                if topic.policy == "dead-letter":
-                    self._dead = error
-                    return None
+                if not position.progress.has_skipped(raw.offset):
+                    telemetry.FAILED.add(1, self._group or "", topic.name, telemetry.error_type(error))
+                    if topic.policy == "raise":
+                        raise
+                    if topic.policy == "dead-letter":
+                        self._dead = position, error
+                        return None
+                    position.progress.skip(raw.offset)
                 records.popleft()
-                self._passed[position] = raw.offset + 1
                 continue
             records.popleft()
+            position.progress.gathered = raw.offset + 1
             return position, raw, record
         return None
 
     def finish(self) -> None:
         """Internal: marks all records handed out so far as finished."""
-        if self._handed:
+        if self._in_use:
             # A copy: ``close`` may run in another thread, or in a signal handler that interrupts this loop.
-            for position, offset in list(self._handed.items()):
-                position.done = offset
-            self._handed.clear()
+            for position in tuple(self._in_use):
+                progress = position.progress
+                progress.finished = self._ends[position.tp] = progress.handed
+            self._in_use.clear()
 
     async def fill(self, timeout_s: float | None = None, *, idle: bool = True) -> None:
         """Internal: waits until there is a record to take, the consumer is ``at_end``, or ``timeout_s`` is over.
@@ -462,11 +478,10 @@ class Subscriber(Generic[K, V]):
                     raise
                 return  # an outage: the next read tries again
         if self._dead is not None:
-            self._buried(await self._step(self._bury, self._dead))
+            self._buried(*await self._step(self._bury, *self._dead))
         elif not idle:
             await self._fetch(idle=False)
         else:
-            self._hand_passed()
             self.finish()
             if self.member is None:
                 await self._fetch(idle=True)
@@ -521,21 +536,20 @@ class Subscriber(Generic[K, V]):
                 lags[labels] = max(at.high_watermark - at.next_record, 0) + waiting.get(at, 0)
         return lags
 
-    async def _bury(self, error: DecodeError) -> DecodeError:
+    async def _bury(self, position: Position, error: DecodeError) -> tuple[Position, DecodeError]:
         topic = self._topics[error.where.topic]
         if self._dead_letters is None:
             self._dead_letters = await Producer(self._cluster, linger_ms=0).__aenter__()
         raw = error.raw
         # With the record's own timestamp, retention might delete the letter at once.
         await self._dead_letters.send(topic.dead_letters, raw.value, raw.key, headers=dead_letter_headers(error))
-        return error
+        return position, error
 
-    def _buried(self, error: DecodeError) -> None:
+    def _buried(self, position: Position, error: DecodeError) -> None:
         self._dead = None
+        position.progress.skip(error.raw.offset)
         if self._chunks and self._chunks[0][1] and self._chunks[0][1][0] is error.raw:
-            position, records = self._chunks[0]
-            records.popleft()
-            self._passed[position] = error.raw.offset + 1
+            self._chunks[0][1].popleft()
 
     @checks_arguments
     def assign(
@@ -605,13 +619,12 @@ class Subscriber(Generic[K, V]):
     def stand(self, *, finished: bool = False) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
         """Internal: the ``position`` of each assigned partition, and the leader epoch of the record before it (-1:
         unknown). With ``finished``, a partition stands before the records that the program is working on."""
-        # In this order, because the program's thread may hand out a record meanwhile.
-        where = {tp: self._position(tp) for tp in self.assignment}
-        for position in list(self._handed) if finished else ():
-            if self._consumer.at(position.tp) is position:
-                where[position.tp] = max(position.progress, position.settled)
-        known = {tp: self._consumer.at(tp) for tp in where}
-        return where, {tp: at.epoch_before(where[tp]) for tp, at in known.items() if at is not None}
+        positions = self._consumer.positions
+        where = {
+            at.tp: max(at.progress.committable, at.progress.start) if finished else self._position(at.tp)
+            for at in positions
+        }
+        return where, {at.tp: at.epoch_before(where[at.tp]) for at in positions}
 
     @property
     def ready(self) -> bool:
@@ -656,6 +669,21 @@ class Subscriber(Generic[K, V]):
         if self.member is not None:
             await self.member.commit()
 
+    async def commit_to(self, ends: Ends | None) -> None:
+        """Internal: ``commit`` without the records that were handed out after a batch, whose ``ends`` these are."""
+        if ends is None or self.member is None:
+            return await self.commit()
+        self.closing.check_end()
+        limits: Ends = {}
+        for position in self._consumer.positions:
+            tp, handed = position.tp, position.progress.handed
+            end = ends.get(tp, -1)
+            if handed > end or self._ends.get(tp, -1) != end:
+                limits[tp] = end
+            elif self.commits_current:
+                position.progress.finish(handed)
+        await self.member.commit(ends=limits)
+
     async def committed(self) -> dict[TopicPartition, int]:
         """The group's committed offsets by partition; empty without a group."""
         return await GroupOffsets(self._cluster).offsets(self._group, stable=True) if self._group is not None else {}
@@ -676,7 +704,7 @@ class Subscriber(Generic[K, V]):
             raise KeyError(tp)
 
     def _seek(self, tp: TopicPartition, offset: int) -> None:
-        if self._dead is not None and self._dead.where == tp:
+        if self._dead is not None and self._dead[0].tp == tp:
             self._dead = None
         self._at_end = False
         self._consumer.seek(tp, offset)
@@ -735,11 +763,7 @@ class Subscriber(Generic[K, V]):
 
     def _read_again(self, before: Position, offset: int) -> None:
         """Fetches the partition again from ``offset``. Finished records and those handed out keep their state."""
-        position = self._consumer.place(before.tp, offset)
-        position.follow(before)
-        for offsets in (self._handed, self._passed):
-            if before in offsets:
-                offsets[position] = offsets.pop(before)
+        self._consumer.place(before.tp, offset).follow(before)
 
     async def close(self) -> None:
         """Commits the finished records (not the current one), leaves the group and stops reading.

@@ -11,7 +11,7 @@ from typing import Any, Generic, TypeVar, Unpack, overload
 from logeion.wire.errors import LogeionError
 
 from .. import clock, crashes, instance, telemetry
-from ..aio.subscriber import Subscriber, check_callbacks, typed
+from ..aio.subscriber import Ends, Subscriber, check_callbacks, typed
 from ..arguments import checked_argument, checks_arguments
 from ..consumer.member import Callback
 from ..consumer.spans import HandedSpans
@@ -31,20 +31,23 @@ CLOSE_S = 10.0
 class Batch(list[Record[K, V]]):
     """Records that count as finished together: when the loop asks for the next batch, or at ``commit``."""
 
-    def __init__(self, records: Iterable[Record[K, V]], consumer: Consumer[K, V]) -> None:
+    def __init__(self, records: Iterable[Record[K, V]], consumer: Consumer[K, V], ends: Ends | None = None) -> None:
         """Internal: ``Consumer.batches`` makes it."""
         super().__init__(records)
-        self._consumer = consumer
+        self._consumer, self._ends = consumer, ends
 
     def __reduce__(self) -> tuple[Any, ...]:
         return list, (list(self),)  # unpickled as a plain list: another process has no consumer to commit with
 
     def __copy__(self) -> Batch[K, V]:
-        return Batch(self, self._consumer)
+        return Batch(self, self._consumer, self._ends)
 
     def commit(self) -> None:
-        """Marks these records as finished and commits them now. Does nothing without a group. Raises KafkaError."""
-        self._consumer.commit()
+        """Marks these records as finished, and commits them and those before them now. Raises KafkaError.
+
+        Later batches are left out. Does nothing without a group, or if a later batch is committed already.
+        """
+        self._consumer._background.run(self._consumer.subscriber.commit_to(self._ends))
 
 
 class Consumer(Generic[K, V]):
@@ -212,8 +215,8 @@ class Consumer(Generic[K, V]):
         self._core.usable()
         with self._core.closing:
             self._start()
-            while batch := Batch(self._background.run(self._core.next_batch(max_records, max_wait)), self):
-                yield from self._spans.around([batch], self._spans.begin_batch)
+            while batch := self._background.run(self._core.next_batch(max_records, max_wait)):
+                yield from self._spans.around([Batch(batch, self, batch._ends)], self._spans.begin_batch)
 
     def poll(self, timeout: float | None = 0.0) -> Record[K, V] | None:
         """The next record, or None if none arrives within ``timeout`` seconds or before the consumer is closed.

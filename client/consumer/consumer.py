@@ -85,6 +85,7 @@ class Consumer:
         self._positions: dict[TopicPartition, Position] = {}
         self.endless = False  # True: more partitions may be assigned later, so reading never finishes
         self.ends: dict[TopicPartition, int] | None = None  # if set, where every partition stops; 0 if it is not named
+        self.drops = 0  # how often a Position was dropped or replaced
         self._buffered = 0
         self._fetchers: dict[int, asyncio.Task[None]] = {}
         self._sessions: dict[int, FetchSession] = {}
@@ -165,8 +166,10 @@ class Consumer:
         # Records handed out before the seek belong to the old Position, so finishing them does not affect the new one.
         before = self._positions.get(tp)
         position = self.place(tp, offset)
-        position.done = position.sought = offset
-        position.committed = -1 if before is None else before.committed
+        position.progress.finish(offset)
+        position.progress.sought = offset
+        if before is not None:
+            position.progress.replace(before.progress)
         return position
 
     def _put(self, position: Position) -> Position:
@@ -183,6 +186,7 @@ class Consumer:
         if position is None:
             return False
         position.gone = True
+        self.drops += 1
         self._buffered -= position.buffered
         return position.paused
 
@@ -306,7 +310,8 @@ class Consumer:
             if idle and self._resets.ready:
                 for before, anew in self._resets.take():
                     if not before.gone:
-                        anew.committed = -1 if before.remade else before.committed
+                        if not before.remade:
+                            anew.progress.replace(before.progress)
                         self._put(anew)
             self._raise_trouble()
             found = []

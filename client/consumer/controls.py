@@ -44,7 +44,7 @@ class Controls:
 
     def revoked(self, positions: Iterable[Position], generation: int) -> None:
         """Keeps the seeks after which nothing was finished or committed: an eager rebalance would undo them."""
-        self._unused = {at.tp: (generation, at.sought) for at in positions if 0 <= at.sought == at.done == at.settled}
+        self._unused = {at.tp: (generation, at.progress.sought) for at in positions if at.progress.has_unused_seek}
 
     def take_seeks(self, at_time: dict[TopicPartition, int], generation: int) -> dict[TopicPartition, int]:
         """The offsets at which new partitions begin. ``at_time`` has the offsets of ``time``. Each seek counts once."""

@@ -126,6 +126,8 @@ class GroupOffsets:
         offsets: Mapping[TopicPartition, int],
         metadata: Mapping[TopicPartition, str] | None = None,
         epochs: Mapping[TopicPartition, int] | None = None,
+        *,
+        deadline_s: float | None = None,
     ) -> None:
         """Sets committed offsets of a group without members. Raises UnknownMemberIdError if the group has members."""
         notes, wrote = metadata or {}, epochs or {}
@@ -145,7 +147,7 @@ class GroupOffsets:
                 group_id=group,
                 topics=[apis.OffsetCommitRequestTopic(name=name, partitions=rows) for name, rows in topics.items()],
             )
-            answer = await self.ask(group, OFFSET_COMMIT, request, apis.OffsetCommitResponse)
+            answer = await self.ask(group, OFFSET_COMMIT, request, apis.OffsetCommitResponse, deadline_s)
             for topic in answer.topics:
                 for partition in topic.partitions:
                     if partition.error_code:
@@ -155,10 +157,10 @@ class GroupOffsets:
 
     # The coordinator
 
-    async def ask(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
+    async def ask(self, group: str, api_key: int, request: Struct, kind: type[R], deadline_s: float | None = None) -> R:
         """The coordinator's answer. After a retriable error of the whole answer, the current coordinator is asked."""
         return await self._cluster.retrying(
-            lambda: self.ask_once(group, api_key, request, kind), what=f"group {group!r}"
+            lambda: self.ask_once(group, api_key, request, kind), what=f"group {group!r}", deadline_s=deadline_s
         )
 
     async def ask_once(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:

@@ -14,8 +14,9 @@ import inspect
 import itertools
 import logging
 import weakref
+from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from logeion.wire import apis
 from logeion.wire.errors import (
@@ -38,6 +39,7 @@ from ..net.cluster import Cluster
 from ..net.retries import advise, backoff_s
 from ..positions import Position, TopicPartition, are_ids
 from .classic_membership import ClassicMembership
+from .commits import Commits
 from .consumer import Consumer
 from .consumer_membership import ConsumerMembership
 from .group_offsets import OFFSET_COMMIT, CommittedOffset, GroupOffsets
@@ -58,6 +60,15 @@ _callback_task: contextvars.ContextVar[object] = contextvars.ContextVar("logeion
 
 class _InterruptedError(Exception):
     """Ends a round whose member was expelled, or has failed, in the middle of a step."""
+
+
+class _Wanted(NamedTuple):
+    """An offset to commit, and what held for its partition when the program asked for that."""
+
+    offset: CommittedOffset
+    position: Position | None
+    topic_id: str  # "": not known
+    drops: int
 
 
 class Member(abc.ABC):
@@ -111,7 +122,8 @@ class Member(abc.ABC):
         self._callback: asyncio.Task[None] | None = None
         self._revoked: set[TopicPartition] | None = None  # of the last on_revoked, until they are dropped
         self._expelled = False  # from the expulsion until the partitions are dropped
-        self._drops = 0  # how often partitions were dropped
+        self._drops: Counter[TopicPartition] = Counter()  # how often each partition was dropped
+        self.commits: Commits[_Wanted] = Commits(membership.group, self._send_commit)
         self._changed = asyncio.Event()
         # Positions in partitions that were revoked or lost. A transaction with their uncommitted records must fail.
         self.given_up: dict[TopicPartition, Position] = {}
@@ -222,32 +234,30 @@ class Member(abc.ABC):
         state = "<stable>" if member.stable else "<rebalancing>"
         return member.generation, member.member_id, member.instance_id, state
 
-    async def commit(self, deadline_s: float | None = None) -> None:
-        """Commits finished records that are not committed yet. Raises KafkaError.
+    async def commit(self, deadline_s: float | None = None, ends: Mapping[TopicPartition, int] | None = None) -> None:
+        """Commits finished records that are not committed yet, but none past ``ends``. Raises KafkaError.
 
         Only partitions that this member still reads are committed. ``on_revoked`` can still commit, because revoked
         partitions are dropped after it. A record that is finished after its partition was lost is not committed: that
         would overwrite the new owner's offset. Nor is a record of a topic that was deleted and created again.
         """
-        if news := self.uncommitted():
-            epochs = {position.tp: position.epoch_before(offset) for position, offset in news.items()}
-            await self.commit_offsets(
-                {position.tp: offset for position, offset in news.items()}, {}, deadline_s, epochs
-            )
+        if news := self.uncommitted(ends):
             for position, offset in news.items():
-                position.settled = position.committed = offset
-                position.stored = None
+                position.progress.begin_commit(offset)
+            offsets = {at.tp: CommittedOffset(offset, "", at.epoch_before(offset)) for at, offset in news.items()}
+            await self.commit_offsets(offsets, deadline_s)
+            for position, offset in news.items():
+                position.progress.end_commit(offset)
 
-    def uncommitted(self) -> dict[Position, int]:
+    def uncommitted(self, ends: Mapping[TopicPartition, int] | None = None) -> dict[Position, int]:
         """The offsets that ``commit`` would commit now."""
-        known = self._cluster.metadata
-        return {
-            position: offset
-            for position in self._consumer.positions
-            if (offset := position.progress) >= 0
-            and offset != position.committed
-            and known.is_still(position.tp.topic, position.topic_id)
-        }
+        found = {}
+        for position in self._consumer.positions:
+            tp, progress = position.tp, position.progress
+            offset = progress.committable_to(ends[tp]) if ends and tp in ends else progress.committable
+            if 0 <= offset != progress.committed and self._cluster.metadata.is_still(tp.topic, position.topic_id):
+                found[position] = offset
+        return found
 
     @staticmethod
     def note_chosen(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
@@ -257,50 +267,51 @@ class Member(abc.ABC):
             if member and (member.group, member._cluster.metadata.cluster_id) == (group, cluster.metadata.cluster_id):
                 for tp, offset in offsets.items():
                     if (position := member._consumer.at(tp)) is not None:
-                        position.stored = offset.offset, offset.metadata, offset.leader_epoch
-                        position.sought = -1
+                        position.progress.stored = offset.offset, offset.metadata, offset.leader_epoch
+                        position.progress.sought = -1
 
     def standing(self) -> dict[TopicPartition, CommittedOffset]:
         """The commit that changes nothing, for each partition with a valid position."""
         known = self._cluster.metadata
         return {
-            position.tp: CommittedOffset(
-                *(position.stored or (position.settled, "", position.epoch_before(position.settled)))
+            at.tp: CommittedOffset(
+                *(at.progress.stored or (at.progress.settled, "", at.epoch_before(at.progress.settled)))
             )
-            for position in self._consumer.positions
-            if not isinstance(position.error, OffsetOutOfRangeError)
-            and known.is_still(position.tp.topic, position.topic_id)
+            for at in self._consumer.positions
+            if not isinstance(at.error, OffsetOutOfRangeError) and known.is_still(at.tp.topic, at.topic_id)
         }
 
-    async def commit_offsets(
-        self,
-        news: Mapping[TopicPartition, int],
-        metadata: Mapping[TopicPartition, str],
-        deadline_s: float | None = None,
-        epochs: Mapping[TopicPartition, int] | None = None,
-    ) -> None:
-        """Commits these offsets, whether the records before them are finished or not. Raises KafkaError.
+    def commit_offsets(
+        self, offsets: Mapping[TopicPartition, CommittedOffset], deadline_s: float | None = None, *, merge: bool = False
+    ) -> asyncio.Task[None]:
+        """Commits these offsets, whether the records before them are finished or not; see ``Commits.add``.
 
-        ``epochs`` are the leader epochs of the records before the offsets, where known. An offset belongs to the topic
-        that is being read at the call. It is dropped if another topic has taken that name, as the old topic's committed
-        offsets are.
+        An offset belongs to the topic that is being read at the call. It is dropped if another topic has taken that
+        name, as the old topic's committed offsets are.
         """
+        news = {}
+        for tp, offset in offsets.items():
+            position = self._consumer.at(tp)
+            news[tp] = _Wanted(offset, position, "" if position is None else position.topic_id, self._drops[tp])
+        return self.commits.add(news, self._cluster.deadline_s if deadline_s is None else deadline_s, merge=merge)
+
+    async def _send_commit(self, news: Mapping[TopicPartition, _Wanted], deadline_s: float) -> None:
         known = self._cluster.metadata
-        topics: dict[tuple[str, str], list[apis.OffsetCommitRequestPartition]] = {}  # by name and id; "": not known
-        for tp, offset in news.items():
+        topics: dict[tuple[str, str], list[apis.OffsetCommitRequestPartition]] = {}  # by name and id
+        for tp, wanted in news.items():
             entry = apis.OffsetCommitRequestPartition(
                 partition_index=tp.partition,
-                committed_offset=offset,
-                committed_leader_epoch=-1 if epochs is None else epochs.get(tp, -1),
-                committed_metadata=metadata.get(tp, ""),
+                committed_offset=wanted.offset.offset,
+                committed_leader_epoch=wanted.offset.leader_epoch,
+                committed_metadata=wanted.offset.metadata,
             )
-            position = self._consumer.at(tp)
-            topics.setdefault((tp.topic, "" if position is None else position.topic_id), []).append(entry)
+            topics.setdefault((tp.topic, wanted.topic_id), []).append(entry)
 
-        what, drops = f"a commit of group {self._membership.group!r}", self._drops
+        what = f"a commit of group {self._membership.group!r}"
 
         async def attempt() -> None:
-            if self._expelled or (self._drops != drops and not all(map(self._consumer.at, news))):
+            # Also if a partition has come back: another member may have committed a later offset meanwhile.
+            if self._expelled or any(self._drops[tp] != wanted.drops for tp, wanted in news.items()):
                 raise IllegalGenerationError(f"{what}: a rebalance has taken the partitions from the consumer")
             # Decided for each attempt: the topic may be gone by now.
             doubtful = [(name, its_id) for name, its_id in topics if its_id and not known.is_still(name, its_id)]
@@ -328,8 +339,9 @@ class Member(abc.ABC):
                 await clock.sleep(backoff_s(tries))
 
         await self._cluster.retrying(ask, what=what, deadline_s=deadline_s)
-        for position in filter(None, map(self._consumer.at, news)):
-            position.sought = -1
+        for wanted in news.values():
+            if wanted.position is not None:
+                wanted.position.progress.sought = -1
 
     @property
     def _is_joining(self) -> bool:
@@ -377,6 +389,7 @@ class Member(abc.ABC):
                 if self._auto_commit:
                     await self._within(LAST_COMMIT_S, self._last_commit(), "its last positions may not be committed")
                 failure = await self._last_callbacks()
+                await self.commits.wait(LAST_COMMIT_S)
             await cancel(self._joining, self._beating, self._leaving)
             # If the coordinator cannot be reached, it removes this member when the session times out.
             await self._within(LEAVE_S, self._leave(), "the coordinator may not know that it has left")
@@ -637,6 +650,7 @@ class Member(abc.ABC):
             self._expect(State.REVOKING)
             self._revoked = set(partitions)
             await self._call_back("on_revoked", partitions)
+            await self.commits.wait(GIVE_UP_S)
             self._expect(State.REVOKING)
         self.life.controls.revoked(filter(None, map(self._consumer.at, partitions)), self._membership.generation)
         self._forget(partitions)
@@ -668,11 +682,14 @@ class Member(abc.ABC):
 
     def _forget(self, partitions: list[TopicPartition]) -> None:
         self._membership.released(partitions)
-        self._drops, self._revoked = self._drops + 1, None
+        self._drops.update(partitions)
+        self._revoked = None
         for tp in partitions:
             position, earlier = self._consumer.at(tp), self.given_up.get(tp)
             self._consumer.drop(tp)
-            if position is not None and position.next_record > position.settled and not (earlier and earlier.ahead):
+            if earlier is not None and earlier.progress.ahead:
+                continue
+            if position is not None and position.next_record > position.progress.settled:
                 position.batches.clear()
                 self.given_up[tp] = position
         self._consumer.release(partitions)

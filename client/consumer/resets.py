@@ -136,7 +136,7 @@ class Resets:
         if not position.gone:
             log.warning("%s; reading continues at offset %d", reason, anew.next_record)
             position.moving = True
-            anew.done = anew.next_record
+            anew.progress.finish(anew.next_record)
             self.ready[position] = anew
 
 

@@ -63,7 +63,7 @@ class Starts:
                 position = consumer.seek(tp, seeks[tp])
             elif (stored := committed.get(tp)) is not None:
                 position = consumer.place(tp, stored.offset, epoch=stored.leader_epoch)
-                position.stored = stored.offset, stored.metadata, stored.leader_epoch
+                position.progress.stored = stored.offset, stored.metadata, stored.leader_epoch
             else:
                 position = consumer.place(tp, resets.get(tp, 0))
                 if self._reset == "none":
@@ -74,7 +74,7 @@ class Starts:
                 elif self._reset == "latest":
                     # Commit this start at the end, too. Otherwise the next owner would start at a later end, and skip
                     # the records that arrive while no member reads.
-                    position.done = position.next_record
+                    position.progress.keep_start()
             position.paused = controls.is_paused(tp)
 
 

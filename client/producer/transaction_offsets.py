@@ -62,16 +62,17 @@ class TransactionSource:
         return {
             position: at
             for position, at in self._member.uncommitted().items()
-            if position.ahead or not self._is_chosen(position)
+            if position.progress.ahead or not self._is_chosen(position)
         }
 
     def _is_chosen(self, position: Position) -> bool:
-        return position.tp in self._chosen or (position.stored is not None and position.stored[0] != position.settled)
+        stored = position.progress.stored
+        return position.tp in self._chosen or (stored is not None and stored[0] != position.progress.settled)
 
     def has_moved(self) -> bool:
         """Whether the consumer has read anything that is not committed."""
         self._finish()
-        return bool(self._progress()) or any(position.ahead for position in self._member.given_up.values())
+        return bool(self._progress()) or any(position.progress.ahead for position in self._member.given_up.values())
 
     def offsets(self) -> Offsets:
         """The offsets after all records that were handed out, in all of the consumer's partitions.
@@ -84,7 +85,7 @@ class TransactionSource:
         """
         self._finish()
         self._sent = self._progress()
-        lost = [position for position in self._member.given_up.values() if position.ahead]
+        lost = [position for position in self._member.given_up.values() if position.progress.ahead]
         if self.identity.generation < 0:
             lost += self._reader.positions
         if lost:
@@ -92,7 +93,7 @@ class TransactionSource:
             raise IllegalGenerationError(f"a rebalance of group {self._member.group!r} took {names} from the consumer")
         # A transaction may begin before its consumer has joined again, if it then processes the new member's records.
         if self._member.life.losses != self._losses or (
-            self._began_expelled and not any(position.ahead for position in self._sent)
+            self._began_expelled and not any(position.progress.ahead for position in self._sent)
         ):
             raise IllegalGenerationError(
                 f"group {self._member.group!r} has expelled the consumer, which joins again when it reads on"
@@ -106,16 +107,14 @@ class TransactionSource:
     def committed(self) -> None:
         """Notes that the last ``offsets`` are committed."""
         for position, offset in self._sent.items():
-            before = position.settled
-            for current in (position, self._reader.at(position.tp)):  # a pause replaces the Position
-                if current is not None and current.settled == before:
-                    current.settled = current.committed = offset
-                    current.stored = None
+            position.progress.end_commit(offset)
+            if (current := self._reader.at(position.tp)) is not None:  # another one after a seek
+                current.progress.committed = offset
 
     async def rewind(self) -> None:
         """Makes the consumer hand out its uncommitted records again."""
         self._finish()
         self._member.given_up.clear()
         for position in self._reader.positions:
-            if position.ahead and not position.gone:
-                await self._seek(position.tp, position.settled)
+            if position.progress.ahead and not position.gone:
+                await self._seek(position.tp, position.progress.settled)

@@ -20,7 +20,7 @@ from logeion.client.consumer import member, starts
 from logeion.client.consumer.life import State
 from logeion.compat.kafka import ConsumerRebalanceListener, KafkaConsumer
 from logeion.compat.kafka import consumer as compat
-from logeion.compat.kafka.errors import KafkaTimeoutError
+from logeion.compat.kafka.errors import GroupAuthorizationFailedError, KafkaTimeoutError
 from tests.harness.command import run_logeion
 from tests.harness.polling import until
 
@@ -303,7 +303,86 @@ def test_a_callback_that_takes_too_long_is_named(node, name, caplog):
     assert "its callback on_assigned has not returned within max_poll_interval_ms (500)" in caplog.text
 
 
+# Commits
+
+
+def test_the_commit_of_a_batch_leaves_out_the_next_batch(client, name):
+    with client.consume(name, group=name, enable_auto_commit=False, until="end") as consumer:
+        first, _ = itertools.islice(consumer.batches(max_records=4), 2)
+        first.commit()
+    assert committed(client, name) == len(first)
+
+
+@pytest.mark.parametrize("assigned", [False, True])
+def test_commit_async_does_not_wait_and_keeps_its_order(node, client, name, faults, assigned):
+    results, tp = [], TopicPartition(name, 0)
+    with Compat(node, name, "eager", enable_auto_commit=False) as reader:
+        consumer = reader.consumer
+        if assigned:
+            consumer.unsubscribe()
+            consumer.assign([tp])
+        reader.take(1)
+        stall(faults, "OffsetCommit")
+        with in_time():
+            for offset in (5, 6, 4):
+                consumer.commit_async({tp: offset}, lambda *result: results.append((*result, threading.get_ident())))
+            reader.take(1)
+        assert results == []
+        faults.clear()
+        assert consumer.committed(tp) == 4
+        assert results == [({tp: offset}, None, threading.get_ident()) for offset in (5, 6, 4)]
+        faults.error("OffsetCommit", "COORDINATOR_LOAD_IN_PROGRESS").times(2)
+        consumer.commit_async({tp: 6})
+        consumer.commit({tp: 1})
+        assert consumer.committed(tp) == 1
+        faults.error("OffsetCommit", "COORDINATOR_LOAD_IN_PROGRESS").times(3)
+        consumer.commit_async()
+    assert committed(client, name) == 2, "close waits"
+
+
+def test_the_callback_of_a_failed_commit_async_may_commit_again(node, client, name, faults, monkeypatch, caplog):
+    errors = []
+
+    def again(_, error):
+        errors.append(type(error))
+        reader.consumer.commit()
+
+    monkeypatch.setattr(compat, "CALLBACKS_MAX", 1)
+    with Compat(node, name, "eager", enable_auto_commit=False) as reader:
+        reader.take(3)
+        faults.error("OffsetCommit", GroupAuthorizationFailedError).once()
+        reader.consumer.commit_async(callback=again)
+        reader.consumer.commit_async({}, again)
+    assert errors == [GroupAuthorizationFailedError, type(None)] and "not committed" in caplog.text
+    assert committed(client, name) == 3
+
+
+def test_a_rebalance_and_a_close_wait_for_commit_async_in_on_revoked(node, client, name, faults):
+    def revoked(_):
+        faults.error("OffsetCommit", "COORDINATOR_LOAD_IN_PROGRESS").times(3)
+        first.consumer.commit_async()
+
+    with Compat(node, name, "eager", enable_auto_commit=False, on_revoked=revoked) as first:
+        first.take(2 * COUNT)
+        with Blocking(node, name, "eager", enable_auto_commit=False) as second:
+            until(lambda: (first.poll(), second.poll(), second.core.assignment)[2], HANG_S)
+            assert committed(client, name) == 2 * COUNT
+            send(client, name, range(2))
+            first.take(1)
+            first.consumer.close()
+            assert committed(client, name) == 2 * COUNT + 1
+
+
 # Pauses and seeks
+
+
+def test_kafka_pythons_pause_and_resume_of_no_partitions_do_nothing(node, name):
+    with Compat(node, name, "eager") as reader:
+        reader.take(1)
+        reader.consumer.pause(tp := TopicPartition(name, 0))
+        for call in (reader.consumer.pause, reader.consumer.resume):
+            call()
+            assert reader.consumer.paused() == {tp}
 
 
 @each_face
@@ -314,12 +393,12 @@ def test_a_pause_before_the_assignment_outlasts_a_rebalance(node, name, face, pr
         return all(each.state is State.READING and len(each.core.assignment) == 2 // len(readers) for each in readers)
 
     with face(node, name, protocol) as first:
-        first.consumer.pause()
+        first.consumer.pause(*(TopicPartition(name, index) for index in range(2) if face is Compat))
         until(lambda: settled(first), HANG_S)
         with Blocking(node, name, protocol) as second:
             until(lambda: (second.poll(), settled(first, second))[1], HANG_S)
             assert first.poll(0.2) is None
-            first.consumer.resume()
+            first.consumer.resume(*(first.core.assignment if face is Compat else ()))
             assert [record.offset for record in first.take(COUNT)] == list(range(COUNT))
 
 

@@ -8,6 +8,7 @@ import inspect
 import re
 import sys
 import threading
+from collections import deque
 from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping
 from typing import Any, cast
 
@@ -17,13 +18,14 @@ from logeion.client.arguments import checked_argument, checks_arguments
 from logeion.client.blocking.background import EXIT_S, closed, log, opened, own_cluster
 from logeion.client.blocking.consumer import on_thread
 from logeion.client.consumer.closing import Closing
+from logeion.client.consumer.commits import Commits
 from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
-from logeion.client.consumer.group_offsets import GroupOffsets
+from logeion.client.consumer.group_offsets import CommittedOffset, GroupOffsets
 from logeion.client.consumer.spans import HandedSpans
 from logeion.client.consumer.tasks import begin, cancel
 from logeion.client.settings import StandaloneConsumerSettings, checked
 from logeion.client.topics import Topic, TopicName, name_of
-from logeion.wire.errors import KafkaError, LogeionError, OffsetOutOfRangeError, UnknownTopicOrPartitionError
+from logeion.wire.errors import LogeionError, OffsetOutOfRangeError, UnknownTopicOrPartitionError
 from logeion.wire.records import Record as RawRecord
 
 from .configs import Coder, deserializer, taken
@@ -65,6 +67,8 @@ OWN = {"key_deserializer", "value_deserializer", "max_poll_records", "consumer_t
 PATTERN_S = 5.0
 # The time limit, in seconds, for an automatic commit and for the last commit in ``close``.
 COMMIT_S = 5.0
+# With so many callbacks of unanswered commits, ``commit_async`` waits.
+CALLBACKS_MAX = 100_000
 ONE_WAY = "You must choose only one way to configure your consumer: topics, a pattern, or assigned partitions"
 
 
@@ -138,6 +142,10 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._listener: ConsumerRebalanceListener | None = None
         self._manual = False
         self._committing: asyncio.Task[None] | None = None
+        self._commits = Commits(self._group or "", self._commit_from_outside)  # a member has its own
+        self._last_async: asyncio.Task[None] | None = None
+        self._callbacks: deque[tuple[asyncio.Task[None], Callable[[Any, Any], object], Any]] = deque()
+        self._calling_back = threading.Lock()
         self._closing = Closing("KafkaConsumer")
         self._spans = HandedSpans(self._group)
         self._gone = False
@@ -260,6 +268,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
     async def _end(self, *, autocommit: bool, finished: bool) -> None:
         await cancel(self._watching, self._committing)
+        await self._async_commits()
         core = self._core
         if core is None:
             return
@@ -267,7 +276,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             core.finish()
         if core.member is None:
             if autocommit and self._auto_commit:
-                await self._commit_positions(*core.stand(finished=True), COMMIT_S)
+                await asyncio.wait([self._commit_positions(core)])
         elif not autocommit:
             core.member.keep_uncommitted()
         try:
@@ -301,6 +310,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             timeout_ms = checked_argument("poll(): timeout_ms", timeout_ms, float)
             max_records = checked_argument("poll(): max_records", max_records, int | None)
         self._spans.end()
+        self._call_back()
         core, self._reader = self._reading(), threading.get_ident()
         if max_records is not None and max_records <= 0:
             raise IllegalArgumentError("max_records must be at least 1")
@@ -325,6 +335,8 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
     def __next__(self) -> ConsumerRecord:
         self._spans.end()
+        if self._callbacks:
+            self._call_back()
         if self._closing.begun:
             raise StopIteration
         core, self._reader = self._reading(), threading.get_ident()
@@ -343,6 +355,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
     def _wait(self, core: Subscriber[Any, Any], timeout_s: float) -> None:
         with translated(), self._closing:
             self._background.run(core.fill(timeout_s))
+        self._call_back()
 
     def _reading(self) -> Subscriber[Any, Any]:
         if self._closing.begun:
@@ -402,13 +415,15 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
     @checks_arguments
     def pause(self, *partitions: TopicPartition) -> None:
-        """Returns no records of these partitions until ``resume``."""
-        self._run(self._subscriber().pause(*(TopicPartition(*tp) for tp in partitions)))
+        """Returns no records of these partitions until ``resume``. Without partitions it does nothing."""
+        if partitions:
+            self._run(self._subscriber().pause(*(TopicPartition(*tp) for tp in partitions)))
 
     @checks_arguments
     def resume(self, *partitions: TopicPartition) -> None:
-        """Returns records of these paused partitions again."""
-        self._run(self._subscriber().resume(*(TopicPartition(*tp) for tp in partitions)))
+        """Returns records of these paused partitions again. Without partitions it does nothing."""
+        if partitions:
+            self._run(self._subscriber().resume(*(TopicPartition(*tp) for tp in partitions)))
 
     def paused(self) -> set[TopicPartition]:
         """The partitions that are paused."""
@@ -459,40 +474,91 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
         In a listener, and once ``close`` has begun, records that are not processed yet are left out.
         """
-        if self._group is None:
-            raise IllegalStateError("Requires group_id")
-        if self._gone:
-            raise IllegalStateError("KafkaConsumer is closed")
-        core = self._core
-        if offsets is None:
-            if core is None:
-                return
-            if core.commits_current:
-                core.finish()
-            wanted, epochs = core.stand(finished=True)
-            notes: dict[TopicPartition, str] = {}
-        else:
-            wanted = {TopicPartition(*tp): int(getattr(offset, "offset", offset)) for tp, offset in offsets.items()}
-            notes = {TopicPartition(*tp): getattr(offset, "metadata", "") or "" for tp, offset in offsets.items()}
-            epochs = {TopicPartition(*tp): getattr(offset, "leader_epoch", -1) for tp, offset in offsets.items()}
-        if core is not None and core.member is not None:
-            self._run(core.member.commit_offsets(wanted, notes, epochs=epochs), timeout_ms)
-        else:
-            self._run(GroupOffsets(self._cluster).commit(self._group, wanted, notes, epochs), timeout_ms)
+
+        async def commit() -> None:
+            await self._add_commit(offsets, merge=False)
+
+        self._call_back()
+        self._run(commit(), timeout_ms)
+        self._call_back()
 
     def commit_async(
         self,
         offsets: Mapping[TopicPartition, Any] | None = None,
         callback: Callable[[Any, Any], object] | None = None,
     ) -> None:
-        """The same as ``commit``, but the callback gets (offsets, None or the error). Waits until that is done."""
-        error: Exception | None = None
+        """Like ``commit``, but does not wait. Commits keep their order, and ``committed`` and ``close`` wait for them.
+
+        The callback gets (offsets, None or the error). It runs in a later call that reads, commits or closes. A failed
+        commit is also logged. The call waits only if 100,000 callbacks are waiting for their commits.
+        """
+        wanted = checked_argument("commit_async(): offsets", offsets, Mapping[TopicPartition, Any] | None)
+
+        async def add() -> None:
+            if len(self._callbacks) >= CALLBACKS_MAX:
+                await self._async_commits()
+            task = self._add_commit(wanted, merge=True)
+            if task is not self._last_async:
+                task.add_done_callback(self._log_failure)
+                self._last_async = task
+            if callback is not None:
+                self._callbacks.append((task, callback, offsets))
+
+        self._call_back()
+        self._run(add())
+
+    def _add_commit(self, offsets: Mapping[TopicPartition, Any] | None, *, merge: bool) -> asyncio.Task[None]:
+        """Runs on the client's loop, so that no automatic commit comes between reading the offsets and adding them."""
+        if self._group is None:
+            raise IllegalStateError("Requires group_id")
+        if self._gone:
+            raise IllegalStateError("KafkaConsumer is closed")
+        core = self._core
+        if offsets is None and core is not None:
+            if core.commits_current:
+                core.finish()
+            wanted = _finished(core)
+        else:
+            wanted = {
+                TopicPartition(*tp): CommittedOffset(
+                    int(getattr(at, "offset", at)), getattr(at, "metadata", "") or "", getattr(at, "leader_epoch", -1)
+                )
+                for tp, at in (offsets or {}).items()
+            }
+        if core is not None and core.member is not None:
+            return core.member.commit_offsets(wanted, merge=merge)
+        return self._commits.add(wanted, self._cluster.deadline_s, merge=merge)
+
+    async def _commit_from_outside(self, wanted: Mapping[TopicPartition, CommittedOffset], limit_s: float) -> None:
+        assert self._group is not None
+        offsets = {tp: at.offset for tp, at in wanted.items()}
+        notes = {tp: at.metadata for tp, at in wanted.items()}
+        epochs = {tp: at.leader_epoch for tp, at in wanted.items()}
+        await GroupOffsets(self._cluster).commit(self._group, offsets, notes, epochs, deadline_s=limit_s)
+
+    async def _async_commits(self, timeout_s: float | None = None) -> None:
+        """Waits for the results of ``commit_async``. Each commit has its own deadline."""
+        if self._last_async is not None and not self._last_async.done():
+            await clock.first_done([self._last_async], timeout_s)
+
+    def _call_back(self) -> None:
+        """Runs the callbacks of the commits that have ended, in order. A callback may commit again."""
+        if not self._callbacks or (self._core is not None and self._core.in_callback):
+            return
+        if not self._calling_back.acquire(blocking=False):
+            return
         try:
-            self.commit(offsets)
-        except KafkaError as refused:
-            error = refused
-        if callback is not None:
-            callback(offsets, error)
+            while self._callbacks and self._callbacks[0][0].done():
+                task, callback, offsets = self._callbacks.popleft()
+                error: LogeionError | None = None
+                try:
+                    with translated():
+                        task.result()
+                except LogeionError as failure:
+                    error = failure.with_traceback(None)  # merged commits raise the same error many times
+                callback(offsets, error)
+        finally:
+            self._calling_back.release()
 
     @checks_arguments
     def committed(
@@ -502,7 +568,13 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         if self._group is None:
             raise IllegalStateError("Requires group_id")
         tp = TopicPartition(*partition)
-        found = self._run(GroupOffsets(self._cluster).committed(self._group, [tp], stable=True), timeout_ms).get(tp)
+
+        async def ask(group: str) -> CommittedOffset | None:
+            await self._async_commits()
+            return (await GroupOffsets(self._cluster).committed(group, [tp], stable=True)).get(tp)
+
+        found = self._run(ask(self._group), timeout_ms)
+        self._call_back()
         if found is None:
             return None
         return OffsetAndMetadata(found.offset, found.metadata, found.leader_epoch) if metadata else int(found.offset)
@@ -517,18 +589,16 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
     def _begin_commit(self, core: Subscriber[Any, Any]) -> None:
         """Commits in the background, so that records still arrive while the coordinator is not available."""
         if self._committing is None or self._committing.done():
-            self._committing = asyncio.create_task(self._commit_positions(*core.stand(), COMMIT_S))
+            self._committing = self._commit_positions(core)
 
-    async def _commit_positions(
-        self, wanted: Mapping[TopicPartition, int], epochs: Mapping[TopicPartition, int], timeout_s: float
-    ) -> None:
-        assert self._group is not None
-        try:
-            async with clock.timeout(timeout_s):
-                await GroupOffsets(self._cluster).commit(self._group, wanted, epochs=epochs)
-        except (LogeionError, TimeoutError) as error:
-            why = str(error) or f"not done within {timeout_s:g} s"
-            log.warning("the positions of group %r are not committed: %s", self._group, why)
+    def _commit_positions(self, core: Subscriber[Any, Any]) -> asyncio.Task[None]:
+        task = self._commits.add(_finished(core), COMMIT_S)
+        task.add_done_callback(self._log_failure)
+        return task
+
+    def _log_failure(self, commit: asyncio.Task[None]) -> None:
+        if not commit.cancelled() and (error := commit.exception()) is not None:
+            log.warning("the positions of group %r are not committed: %s", self._group, error)
 
     # The cluster
 
@@ -575,17 +645,29 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._spans.end()
         if self._gone or (self._closing.begun and self._core is not None and self._core.in_callback):
             return
+        until = None if timeout_ms is None else clock.now() + timeout_ms / 1000
+
+        def left_s() -> float | None:
+            return None if until is None else max(until - clock.now(), 0.0)
 
         async def end() -> None:
             task = begin(self._closing.close(lambda: self._disconnect(autocommit, finished)))
-            if (await clock.first_done([task], None if timeout_ms is None else timeout_ms / 1000))[0]:
+            if (await clock.first_done([task], left_s()))[0]:
                 return task.result()
             log.warning("a consumer is not closed yet after %g ms: its positions may not be committed", timeout_ms)
 
-        closed(self)
-        with translated():
-            self._background.end(end())
-        self._gone |= self._background.elsewhere
+        try:
+            if self._callbacks and finished and not self._background.elsewhere:
+                self._run(self._async_commits(left_s()))
+                self._call_back()  # while the consumer is open: a callback may repeat a failed commit
+        finally:
+            closed(self)
+            with translated():
+                self._background.end(end())
+        if self._background.elsewhere:
+            self._gone = True
+        else:
+            self._call_back()
 
     async def _disconnect(self, autocommit: bool, finished: bool) -> None:
         try:
@@ -602,6 +684,14 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             self._close(autocommit=True, finished=False, timeout_ms=EXIT_S * 1000)
         except (LogeionError, TimeoutError) as error:
             log.warning("a consumer could not be closed at exit: %s", error)
+
+
+def _finished(core: Subscriber[Any, Any]) -> dict[TopicPartition, CommittedOffset]:
+    """The offsets after the processed records of all assigned partitions, for a commit that begins now."""
+    offsets, epochs = core.stand(finished=True)
+    for position in core.reader.positions:
+        position.progress.begin_commit(offsets[position.tp])
+    return {tp: CommittedOffset(offset, "", epochs[tp]) for tp, offset in offsets.items()}
 
 
 async def _make(build: Callable[[], Any]) -> Any:

@@ -1,0 +1,124 @@
+"""How far a program has come in one partition, and which offset a commit may have. Pure."""
+
+from __future__ import annotations
+
+# (after, end): there is no record for the program from offset ``after`` up to ``end``. A gap is replaced as a whole,
+# because the program's thread may read records while the client's thread commits.
+Gap = tuple[int, int]
+
+
+class Progress:
+    """A record is fetched, then handed out or skipped, then finished, then committed.
+
+    Each stage is one offset: that after its last record, or -1 for none. So a batch costs as much as one record.
+    ``committable`` never falls, and never passes an unfinished record.
+
+    A pause keeps the Progress. A seek, a reset or a new assignment makes a new one, so a record that the program
+    finishes late does not count for the new position.
+    """
+
+    __slots__ = (
+        "_fetched",
+        "_floor",
+        "_reached",
+        "_skipped",
+        "_skips",
+        "committed",
+        "finished",
+        "gathered",
+        "handed",
+        "settled",
+        "sought",
+        "start",
+        "stored",
+    )
+
+    def __init__(self, start: int) -> None:
+        self.start: int = start
+        self._fetched: Gap = (-1, -1)  # the markers and aborted records after the last fetched record
+        self.gathered: int = -1  # decoded for the program; a batch that still waits has not handed them out
+        self._skipped: Gap = (-1, -1)  # the last run of skipped records and dead letters
+        self._skips: set[int] = set()  # the offsets of those that a pause or a cancellation may bring back
+        self.handed: int = -1
+        self.finished: int = -1
+        self._reached = -1  # ``committable`` when a gap was last replaced
+        self._floor = -1  # no commit is lower: a request with this offset may have arrived
+        self.committed: int = -1
+        self.settled: int = start  # the start or the last commit: after an aborted transaction, reading returns here
+        self.sought: int = -1  # the offset of the seek that made this Progress, until the next commit
+        # (offset, metadata, leader epoch) of the group's last commit, unless that commit came from this Progress.
+        self.stored: tuple[int, str, int] | None = None
+
+    def replace(self, before: Progress) -> None:
+        """Takes over the group's offset from before a seek or a reset, unless a commit has left it in doubt."""
+        self.committed = before.committed if before._floor <= before.committed else -1
+
+    def keep_start(self) -> None:
+        """Makes the next commit include the start, even if no record comes."""
+        self.finished = self._floor = self.start
+
+    # Reading
+
+    def fetch(self, records_end: int | None, end: int) -> None:
+        """Notes batches up to ``end``. Their records end at ``records_end``; None if they have none."""
+        self._reached = self.committable
+        self._fetched = (self._fetched[0] if records_end is None else records_end, end)
+
+    def drop_fetched(self) -> None:
+        """Notes that the records which the program has not got will be fetched again."""
+        self.fetch(max(self.handed, self.gathered), -1)
+
+    def skip(self, offset: int) -> None:
+        """Notes that the program will not get this record. It is finished as soon as all records before it are."""
+        if offset >= self._skipped[1]:
+            self._reached = self.committable
+            self._skipped = (max(self.handed, self.gathered), offset + 1)
+            if self.gathered <= self.handed:
+                self._skips.clear()
+        self._skips.add(offset)
+
+    def has_skipped(self, offset: int) -> bool:
+        """Whether this record, which is read a second time, was skipped the first time."""
+        return offset in self._skips
+
+    def finish(self, end: int) -> None:
+        """Marks the records before ``end`` as finished."""
+        if end > self.finished:
+            self.finished = end
+
+    # Committing
+
+    @property
+    def committable(self) -> int:
+        """The offset after the finished records, and after the skipped ones and markers that follow; -1: none."""
+        return max(self._past_gaps(self.finished), self._reached)
+
+    def committable_to(self, end: int) -> int:
+        """``committable``, without the records that were handed out from offset ``end`` on."""
+        return max(min(self._past_gaps(end), self.committable) if end >= self.start else -1, self._floor)
+
+    def _past_gaps(self, offset: int) -> int:
+        for after, end in (self._skipped, self._fetched):
+            if after <= offset < end:
+                offset = end
+        return offset
+
+    @property
+    def ahead(self) -> bool:
+        """Whether the program has finished records that are not committed."""
+        return self.finished > self.settled
+
+    @property
+    def has_unused_seek(self) -> bool:
+        """Whether nothing was finished or committed since the seek."""
+        return 0 <= self.sought == self.finished == self.settled
+
+    def begin_commit(self, offset: int) -> None:
+        """Notes that a commit of this offset is sent. It may arrive even if it seems to fail."""
+        self._floor = max(self._floor, offset)
+
+    def end_commit(self, offset: int) -> None:
+        """Notes that the group has this offset."""
+        self.begin_commit(offset)
+        self.settled = self.committed = offset
+        self.stored = None
