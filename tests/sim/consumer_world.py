@@ -1,7 +1,11 @@
 """Draws the lives of a group's consumers: the real asyncio client, the real coordinator's machine, and a fake clock.
 
-Members join, raise, are cancelled, are slow in records and callbacks, pause, and close at any point. The judge allows
-no skipped record, no repetition of a finished one, no record of a paused partition, no late read, and no warning.
+Members join, raise, are cancelled, are slow in records and callbacks, pause, and close at any point. Most seeds
+also have bad records under one of the policies, transactions, commits of single batches, batches that time out during a
+pause, and commits that must be retried. The judge allows no skipped record, no repetition of a finished one, no commit
+that goes back, no record of a paused partition, no late read, and no warning.
+
+The producers are simulated: a dead letter is stored after a delay, and a transaction's offsets are one commit.
 
     python -m tests.sim.consumer_world --seeds 2000 --start 0       (prints each seed that fails, and its cause)
 """
@@ -16,6 +20,7 @@ import logging
 import random
 import selectors
 import sys
+from collections.abc import Iterable
 from types import SimpleNamespace
 from typing import Any
 from unittest import mock
@@ -26,11 +31,14 @@ from logeion.actors.coordinator.step import Now, Step
 from logeion.actors.gateway.groups import membership
 from logeion.actors.settings.config import GroupsSection
 from logeion.client import clock
-from logeion.client.aio.subscriber import Subscriber, typed
+from logeion.client.aio import subscriber
+from logeion.client.aio.subscriber import Subscriber, source_of, typed
 from logeion.client.consumer import joining
 from logeion.client.errors import ClosedError
 from logeion.client.positions import TopicPartition
+from logeion.client.topics import DecodeError, Topic
 from logeion.wire import apis
+from logeion.wire.errors import CoordinatorLoadInProgressError, IllegalGenerationError, RebalanceInProgressError
 from tests.client.fakes import FakeCluster
 from tests.sim.world.client_loop import _Future, _Task
 from tests.sim.world.engine import Violated
@@ -44,6 +52,7 @@ PROTOCOLS = {
     "cooperative": CLASSIC | {"partition_assignment_strategy": ["cooperative-sticky"]},
     "consumer": {"group_protocol": "consumer"},
 }
+POLICIES = [None, "raise", "skip", "dead-letter:dead"]  # None: a topic of bytes, and only the plain ways to read
 NODE: Any = SimpleNamespace(config=SimpleNamespace(limits=SimpleNamespace(partitions=1000)))
 EXCHANGE: Any = SimpleNamespace(
     header=SimpleNamespace(api_version=9, client_id="c"),
@@ -130,6 +139,8 @@ class Network(FakeCluster):
                     group="g", generation=body.generation_id_or_member_epoch, member_id=body.member_id, offsets=[]
                 )
                 self.codes[8] = [(await groups.ask("g", commit)).code]
+                if self.world.policy and self.world.random.random() < 0.1:
+                    self.codes[8] = [CoordinatorLoadInProgressError.code]
                 answer = self._commit(body, False)
                 self.world.check_commits()
                 return answer
@@ -149,22 +160,46 @@ class Network(FakeCluster):
         return answer
 
 
+class DeadLetters(contextlib.AbstractAsyncContextManager):
+    """Stands for a consumer's producer."""
+
+    def __init__(self, network: Network, **_: object) -> None:
+        self.world = network.world
+
+    async def send(self, _: str, value: bytes, *__: object, **___: object) -> None:
+        await asyncio.sleep(self.world.random.uniform(0, 0.6))
+        self.world.worked.add(self.world.bad[value])
+
+    async def close(self, *_: object) -> None: ...
+
+    __aexit__ = close
+
+
+def places_of(records: list[Any]) -> list[tuple[int, int]]:
+    return [(record.partition, record.offset) for record in records]
+
+
 class ProgramError(Exception):
     """The program's work on a record has failed."""
 
 
 class Program:
-    """One member. It commits automatically, or in ``on_revoked``."""
+    """One member. It commits automatically, in ``on_revoked``, batch by batch, or in transactions."""
 
     def __init__(self, world: World) -> None:
         self.world, self.random = world, world.random
         self.automatic = self.random.random() < 0.6
         self.commits_in_callbacks = not self.automatic or self.random.random() < 0.5
-        self.current: list[Any] = []
+        ways = [self.iterate, self.in_batches, self.poll]
+        read = self.random.choice([*ways, self.impatiently, self.one_batch_ahead] if world.policy else ways)
+        self.transactional = bool(world.policy) and read != self.one_batch_ahead and self.random.random() < 0.3
+        if self.transactional or read == self.one_batch_ahead:
+            self.automatic = self.commits_in_callbacks = False
+        self.revocations = 0
         self.paused = False
         self.consumer: Subscriber[Any, Any] = Subscriber(
             Network(world),
-            typed(["a"]),
+            typed([Topic("a", value=int, on_decode_error=world.policy) if world.policy else "a"]),
             group_id="g",
             auto_offset_reset="earliest",
             enable_auto_commit=self.automatic,
@@ -172,7 +207,7 @@ class Program:
             on_revoked=self.on_revoked,
             **PROTOCOLS[world.protocol],
         )
-        self.task = asyncio.create_task(self.run(self.random.choice([self.iterate, self.in_batches, self.poll])))
+        self.task = asyncio.create_task(self.run(read))
 
     async def on_assigned(self, _: list[TopicPartition]) -> None:
         await self.take_time(self.world.slow_callbacks)
@@ -181,6 +216,7 @@ class Program:
         await self.take_time(self.world.slow_callbacks)
         if self.commits_in_callbacks:
             await self.consumer.commit()
+        self.revocations += 1
 
     async def take_time(self, chance_of_slow: float) -> None:
         slow = not self.world.calm and self.random.random() < chance_of_slow
@@ -189,7 +225,12 @@ class Program:
     async def run(self, read: Any) -> None:
         with contextlib.suppress(ProgramError, ClosedError):
             async with self.consumer:
-                await read()
+                while not self.consumer.closing.begun:
+                    try:
+                        await read()
+                    except DecodeError as error:
+                        self.world.worked.add((error.where.partition, error.raw.offset))
+                        await self.consumer.seek(error.where, error.raw.offset + 1)
 
     async def iterate(self) -> None:
         async for record in self.consumer:
@@ -198,6 +239,39 @@ class Program:
     async def in_batches(self) -> None:
         async for batch in self.consumer.batches(max_records=3, max_wait=0.5):
             await self.work(batch)
+
+    async def impatiently(self) -> None:
+        """Pauses while a batch is gathered, and cancels the call if it takes long."""
+        while True:
+            call = asyncio.create_task(self.consumer.batch(5, 1.0))
+            try:
+                for step in (self.consumer.pause, self.consumer.resume):
+                    await asyncio.wait([call], timeout=5.0 if self.world.calm else self.random.uniform(0, 1.0))
+                    if not self.world.calm and not self.consumer.closing.begun and self.random.random() < 0.5:
+                        await step()
+            finally:
+                call.cancel()
+                await asyncio.gather(call, return_exceptions=True)
+            await self.consumer.resume()
+            if not call.cancelled():
+                await self.work(call.result())
+
+    async def one_batch_ahead(self) -> None:
+        """Reads the next batch before it works on the last one, and commits each batch by itself."""
+        batch, revocations = None, 0
+        while True:
+            earlier, then, batch = batch, revocations, None
+            with contextlib.suppress(*((TimeoutError, DecodeError) if earlier else ())):  # a DecodeError comes again
+                async with asyncio.timeout(2.0 if earlier else None):
+                    batch, revocations = await self.consumer.batch(3, 0.5), self.revocations
+                self.check_new(batch)
+            if earlier:
+                await self.process()
+                self.world.worked.update(places_of(earlier))
+                with contextlib.suppress(IllegalGenerationError, RebalanceInProgressError):
+                    await earlier.commit()
+                    if self.revocations == then and not self.consumer.closing.begun:
+                        self.world.check_committed(places_of(earlier), "their batch's commit")
 
     async def poll(self) -> None:
         """The steps of the blocking ``poll``."""
@@ -215,16 +289,50 @@ class Program:
             if clock.now() - began > 1.1:
                 self.world.violated("a read has outlasted its timeout")
 
-    async def work(self, records: list[Any]) -> None:
-        places = [(record.partition, record.offset) for record in records]
-        if again := self.world.finished.intersection(places):
+    def check_new(self, records: list[Any]) -> None:
+        if again := self.world.finished.intersection(places_of(records)):
             self.world.violated(f"finished records are repeated: {sorted(again)}")
+
+    async def process(self) -> None:
         await self.take_time(0.05)
         if not self.world.calm and self.random.random() < 0.04:
             raise ProgramError
+
+    async def work(self, records: list[Any]) -> None:
+        self.check_new(records)
+        places = places_of(records)
+        if self.transactional:
+            return await self.transact(places)
+        await self.process()
         if not self.consumer.closing.begun:  # a close by another task leaves the current record unfinished
             self.world.finished.update(places)
         self.world.worked.update(places)
+        if self.world.policy and not self.consumer.closing.begun and self.random.random() < 0.2:
+            with contextlib.suppress(IllegalGenerationError, RebalanceInProgressError):
+                await self.consumer.commit()
+                self.world.check_committed(places, "commit()")
+
+    async def transact(self, places: list[tuple[int, int]]) -> None:
+        """The consumer's steps in ``producer.transaction(consumer)``. The work counts only if that is committed."""
+        source, world = source_of(self.consumer), self.world
+        await self.process()
+        if not world.calm and self.random.random() < 0.2:
+            return await source.rewind()
+        try:
+            member, offsets = source.identity, source.offsets()
+        except IllegalGenerationError:
+            return await source.rewind()
+        await asyncio.sleep(self.random.uniform(0, world.latency_s))
+        commit = m.CommitOffsets(group="g", generation=member.generation, member_id=member.member_id, offsets=[])
+        if (await world.coordinator.ask("g", commit)).code:
+            return await source.rewind()
+        world.worked.update(places)
+        world.finished.update(places)
+        world.log.committed.update({tp: at.offset for tp, at in offsets.items()})
+        world.check_commits()
+        world.check_committed(places, "their transaction")
+        await asyncio.sleep(self.random.uniform(0, world.latency_s))
+        source.committed()
 
 
 class World(logging.Handler):
@@ -232,6 +340,9 @@ class World(logging.Handler):
         super().__init__(logging.WARNING)
         self.random = random.Random(seed)
         self.protocol = list(PROTOCOLS)[seed % len(PROTOCOLS)]
+        self.policy = POLICIES[seed % len(POLICIES)]
+        self.bad: dict[bytes, tuple[int, int]] = {}  # by value
+        self.highest: dict[TopicPartition, int] = {}
         self.latency_s = self.random.choice([0.002, 0.05, 0.15])
         self.slow_callbacks = self.random.choice([0.0, 0.0, 0.3])
         self.log, self.coordinator = FakeCluster(a=PARTITIONS), Coordinator()
@@ -250,13 +361,29 @@ class World(logging.Handler):
         for tp, end in self.log.committed.items():
             if skipped := [offset for offset in range(end) if (tp.partition, offset) not in self.worked]:
                 self.violated(f"unfinished records are committed: {skipped} of partition {tp.partition}")
+            if end < self.highest.get(tp, 0):
+                self.violated(f"the commit of partition {tp.partition} goes back from {self.highest[tp]} to {end}")
+            self.highest[tp] = end
+
+    def check_committed(self, places: Iterable[tuple[int, int]], after: str) -> None:
+        ends = {tp.partition: end for tp, end in self.log.committed.items()}
+        if left := sorted(place for place in places if place[1] >= ends.get(place[0], 0)):
+            self.violated(f"finished records are not committed after {after}: {left}")
+
+    def value(self, partition: int, offset: int) -> bytes:
+        if not self.policy or self.random.random() > 0.2:
+            return b"1"
+        self.bad[value := b"bad %d" % len(self.bad)] = partition, offset
+        if self.policy == "skip":
+            self.worked.add((partition, offset))
+        return value
 
     async def run(self) -> None:
         self.coordinator.tick()
         programs, closers = [Program(self)], []
-        for _ in range(RECORDS // 2):
+        for offset in range(0, RECORDS, 2):
             for partition in range(PARTITIONS):
-                self.log.write("a", partition, [b"x", b"y"])
+                self.log.write("a", partition, [self.value(partition, offset), self.value(partition, offset + 1)])
             await asyncio.sleep(self.random.uniform(0, self.random.choice([0.5, 6.0])))
             alive = [program for program in programs if not program.task.done()]
             act = self.random.choice(["join", "join", "cancel", "close"]) if alive else "join"
@@ -278,9 +405,7 @@ class World(logging.Handler):
         for task in [*closers, *(program.task for program in programs)]:
             with contextlib.suppress(asyncio.CancelledError):
                 await task
-        ends = {tp.partition: end for tp, end in self.log.committed.items()}
-        if left := sorted(place for place in self.finished if place[1] >= ends.get(place[0], 0)):
-            self.violated(f"finished records are not committed after the last close: {left}")
+        self.check_committed(self.finished, "the last close")
 
 
 def run_seed(seed: int) -> None:
@@ -291,6 +416,7 @@ def run_seed(seed: int) -> None:
         asyncio.Runner(loop_factory=_Loop) as runner,
         mock.patch.object(clock, "now", runner.get_loop().time),
         mock.patch.object(joining, "uuid", ids),
+        mock.patch.object(subscriber, "Producer", DeadLetters),
         mock.patch.object(logger, "handlers", [world]),
     ):
         try:

@@ -9,7 +9,8 @@ import pytest
 from logeion.client.aio.subscriber import Subscriber
 from logeion.client.consumer.controls import Controls
 from logeion.client.consumer.member import Member
-from tests.sim.consumer_world import Violated, run_seed
+from logeion.client.progress import Progress
+from tests.sim.consumer_world import POLICIES, Violated, run_seed
 
 
 def test_no_seed_skips_or_repeats_a_record():
@@ -26,7 +27,15 @@ async def commit_only_if_stable(member):
         await member.commit()
 
 
-PLANTED = {
+def return_to_the_last_skip(progress):
+    return progress._skipped[1] if progress.committed > progress._skipped[1] > 0 else progress.finished
+
+
+BESIDE_BAD_RECORDS = {
+    "a skipped record sets the commit back": (Progress, "committable", property(return_to_the_last_skip), "goes back"),
+    "a batch commits later batches": (Subscriber, "commit_to", lambda self, _: self.commit(), "unfinished records"),
+}
+PLANTED = BESIDE_BAD_RECORDS | {
     "a commit in on_revoked includes the current record": (Subscriber, "commits_current", True, "unfinished records"),
     "no heartbeats during callbacks": (Member, "_heartbeats", lambda _: contextlib.nullcontext(), "lost|repeated"),
     "no commit in a rebalance": (Member, "_last_commit", commit_only_if_stable, "finished records are repeated"),
@@ -40,5 +49,5 @@ def test_a_planted_bug_is_found(bug, monkeypatch):
     owner, name, planted, symptom = PLANTED[bug]
     monkeypatch.setattr(owner, name, planted)
     with pytest.raises(Violated, match=symptom):
-        for seed in range(300):
+        for seed in range(300) if bug in BESIDE_BAD_RECORDS else range(0, 1200, len(POLICIES)):
             run_seed(seed)
