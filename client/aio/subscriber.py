@@ -386,8 +386,8 @@ class Subscriber(Generic[K, V]):
             self.finish()
         if (found := self._next()) is None:
             return None
-        position, raw, record = found
-        position.progress.handed = raw.offset + 1
+        position, _, record = found
+        position.progress.handed = position.progress.gathered
         if self._tracks:
             self._in_use.add(position)
         return record
@@ -415,15 +415,15 @@ class Subscriber(Generic[K, V]):
         self._lacking = None
         while (chunk := self._chunk()) is not None:
             position, records = chunk
-            raw = records[0]
-            topic = self._topics[position.tp.topic]
+            raw, tp = records[0], position.tp
             try:
-                record = self._reads[topic.name](position.tp, raw)
+                record = self._reads[tp.topic](tp, raw)
             except SchemaNeededError as lacking:
                 self._lacking = lacking
                 return None
             except DecodeError as error:
                 if not position.progress.has_skipped(raw.offset):
+                    topic = self._topics[tp.topic]
                     telemetry.FAILED.add(1, self._group or "", topic.name, telemetry.error_type(error))
                     if topic.policy == "raise":
                         raise
