@@ -93,7 +93,7 @@ class Compaction(Component):
 
     def _work(self) -> Steps[None]:
         try:
-            if self._has_long_history():
+            if self._has_long_history() and self._room() > 0:
                 self._log.roll()
                 self._soon = True
             # A look that finds no work must not keep the log from resting.
