@@ -35,7 +35,7 @@ ANSWER_S, AGAIN_S = 5.0, 0.02
 # The most bytes of a transactional id in the key of a record.
 ID_BYTES = 32_767
 
-# A new coordinator reads the whole active segment, which is never compacted. So segments are smaller than Kafka's.
+# A new coordinator reads the whole log. So segments are smaller than Kafka's, and ``Compaction`` closes them early.
 CONFIGS: dict[str, str | None] = {
     "cleanup.policy": "compact",
     "compression.type": "producer",
