@@ -155,6 +155,7 @@ class ProcessFiles(MemoryFiles):
     device: HostDisk
     kill_in: int | None = None
     counts_writes = True
+    _released = False
 
     def before_change(self, kind: str, path: str) -> None:
         """A judge may look here."""
@@ -237,6 +238,15 @@ class ProcessFiles(MemoryFiles):
 
     def check_written(self, fd: int) -> None:
         self._check("sync", self.descriptors[fd][1])
+
+    def release(self) -> None:
+        self._released = True
+        super().release()
+
+    def unlink(self, path: str) -> None:
+        """The ``finally`` of a dead process's generator may run at any later time, and must remove nothing."""
+        if not self._released:
+            super().unlink(path)
 
     def sync_dir(self, path: str) -> None:
         self.on_sync()
