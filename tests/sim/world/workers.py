@@ -95,6 +95,12 @@ class WorkerProcess(ShellProcess):
         """The actors in it."""
         return [resident.process for resident in self.shell.residents.values()]
 
+    def stepped(self) -> None:
+        """A disk job may have changed the log of a suspended actor."""
+        for process in self.inside:
+            if process.suspended and process.alive:
+                process.stepped()
+
     def freeze(self) -> None:
         for process in self.inside:
             process.freeze()
