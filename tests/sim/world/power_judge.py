@@ -6,13 +6,15 @@ The cluster's own power cuts seldom hit a short window, and its repairs hide a l
 from __future__ import annotations
 
 import random
-import re
 from collections import Counter
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from logeion.log.checks.survey import Hole, Survey
 from logeion.log.checks.verify import Verifier
 from logeion.log.config import LogConfig
+from logeion.log.disk.store import DamageError, Store
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 from tests.sim.world.disk import ProcessFiles
@@ -25,8 +27,6 @@ if TYPE_CHECKING:
 
 # The chance of a trial between two kinds of operations. It falls with each repetition, so rare pairs get their share.
 RATE = 0.05
-# A replica takes the unsynced first batch of an epoch for a flipped bit (``Survey.refutes``), and asks for a repair.
-_UNCONFIRMED = re.compile(r"offset (\d+): the batch has leader epoch \d+, which no other file confirms")
 
 
 class PowerJudge:
@@ -60,18 +60,25 @@ class PowerJudge:
         copy = disk.copy_of(spec.directory, self._chance)
         copy.lose_power()
         files, config = ProcessFiles(copy), LogConfig.from_topic(spec.configs)
-        replicated = len(spec.slice.replicas) > 1
+        open_log = partial(Log.open, spec.directory, config, files=files, now_ms=disk.now_ms(), topic_id=spec.topic_id)
         try:
-            log = Log.open(
-                spec.directory, config, files=files, now_ms=disk.now_ms(), topic_id=spec.topic_id, replicated=replicated
-            )
-            end = log.end_offset
+            try:
+                log = open_log(replicated=len(spec.slice.replicas) > 1)
+                end = log.end_offset
+            except DamageError as error:
+                # A replica takes two traces of a power cut for damage, and asks for a repair: a hole before intact
+                # batches, and a batch whose new epoch is in no file. That is allowed only among unsynced records.
+                survey = Survey(Store(files, spec.directory), config)
+                hole = next((found for found in survey.walk(survey.recovery_point) if isinstance(found, Hole)), None)
+                if hole is None or str(hole) not in str(error) or hole.start < survey.certain:
+                    raise
+                if hole.epoch is None and hole.stop >= survey.size(hole.segment):
+                    raise
+                log, end = open_log(), hole.start
             log.close()
             problems = Verifier(Path(spec.directory), files).run().problems
         except StorageError as error:
-            if (unconfirmed := _UNCONFIRMED.search(str(error))) is None:
-                return str(error)
-            end, problems = int(unconfirmed[1]), []
+            return str(error)
         promised = world.settings.flush == "ack" and not world.settings.unclean
         if promised and end < truth.end and world.judge.is_member(process.host, truth):
             return f"{truth.describe()} ends at {end}"
