@@ -300,7 +300,7 @@ def test_a_schema_of_another_subject_loses_no_field_in_silence(
     assert "cannot hold 'note'" in errors[1] and "has no schema 1073741824" in errors[2] and "names no" in errors[3]
     both = client.scan(name, subjects=[f"{name}-value", f"{name}.Later"], on_decode_error="skip")
     assert rows(both, "id", "note") == [(1, None), (2, "none")]
-    with pytest.raises(logeion.RegistryError, match="no subject 'mistyped'"):
+    with pytest.raises(logeion.RegistryError, match="Subject 'mistyped' not found"):
         client.scan(name, subjects=["mistyped"])
 
 
