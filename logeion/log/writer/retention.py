@@ -133,11 +133,12 @@ class Retention:
         if self._tier.is_on:
             self._tier.raise_start(offset)
         # Retention must be able to make room on a disk that takes no write.
-        with contextlib.suppress(StorageError):
-            self._move_start(offset)
         if not self._tier.is_on:
             with contextlib.suppress(StorageError):
                 self._state.announce_start(offset)
+        # Only now may the leader epochs go: until here, a power cut brings their records back.
+        with contextlib.suppress(StorageError):
+            self._move_start(offset)
 
     def _next_floor(self, config: LogConfig, now_ms: int) -> int | None:
         """The first segment that local retention keeps; None if it removes nothing."""

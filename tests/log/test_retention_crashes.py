@@ -1,0 +1,42 @@
+"""A power cut in the middle of retention."""
+
+from __future__ import annotations
+
+import itertools
+from pathlib import Path
+
+from logeion.log.checks.verify import verify
+from logeion.log.config import LogConfig
+from logeion.log.log import Log
+from logeion.wire.batch import read_header
+from logeion.wire.records import Record, build_batch
+from tests.harness.disk import Crash
+from tests.log.disk import HOST_CRASHES, MemoryDisk
+
+DIRECTORY = Path("/data/t-0")
+BATCH = build_batch([Record(0, 1, b"key", b"value")])
+CONFIG = LogConfig.from_topic({"retention.bytes": str(len(BATCH))})
+
+
+def test_records_that_come_back_have_their_leader_epoch() -> None:
+    for step in itertools.count():
+        disk = MemoryDisk()
+        log = Log.open(DIRECTORY, CONFIG, files=disk, now_ms=1)
+        log.become_leader(5)
+        for _ in range(2):
+            log.append(BATCH, read_header(BATCH), epoch=5, now_ms=1)
+            log.roll()
+            log.sync()
+        log.advance_high_watermark(2)
+        disk.crash_at = disk.steps + step
+        try:
+            assert log.apply_retention(1)
+            return
+        except Crash:
+            pass
+        for crash in HOST_CRASHES:
+            after = disk.fork()
+            after.crash_host(*crash)
+            found = Log.open(DIRECTORY, CONFIG, files=after, now_ms=1, replicated=True)
+            assert found.epochs.epoch_at(found.start_offset) == 5, (step, crash)
+            assert verify(DIRECTORY, after).problems == [], (step, crash)
