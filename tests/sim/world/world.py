@@ -116,7 +116,6 @@ class Settings(msgspec.Struct, kw_only=True):
         return {
             **allowed,
             **({"cleanup.policy": "compact"} if self.compact else {}),
-            **({"segment.ms": str(self.segment_ms)} if self.segment_ms else {}),
             "min.insync.replicas": str(self.min_isr),
             "logeion.flush": self.flush,
             "segment.bytes": str(self.segment_bytes),
@@ -169,6 +168,8 @@ class World:
             assignments=dict.fromkeys(range(self.settings.partitions), self.settings.assigned)
             if self.settings.assigned
             else {},
+            # Not for all topics: a roll would start the compaction of internal topics, which no judge follows.
+            configs={"segment.ms": str(self.settings.segment_ms)} if self.settings.segment_ms else {},
         )
 
         self._create(topic)
