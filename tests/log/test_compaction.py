@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import errno
+from pathlib import Path
 
 import pytest
 
+from logeion.log.checks.verify import verify
 from logeion.log.cleaner.compaction import compaction
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
@@ -234,3 +236,17 @@ def test_a_start_removes_the_snapshots_that_a_compaction_has_left(monkeypatch: p
     again = _log(disk)
     assert sorted(_snapshots(disk)) == [*list(again.segments)[1:], again.end_offset]
     assert len(again.producers) == 21
+
+
+def test_verify_accepts_an_epoch_whose_first_batch_is_compacted_away(tmp_path: Path) -> None:
+    log = open_log(None, tmp_path / "t-0", compact=True)
+    log.become_leader(6)
+    append(log, b"stays", key=b"a")
+    log.become_leader(7)
+    for value in (b"goes", b"stays"):
+        append(log, value, key=b"b")
+    settle(log)
+    compact(log, NOW)
+    assert sorted(records_of(log)) == [0, 2]
+    log.close()
+    assert verify(tmp_path / "t-0").problems == []

@@ -61,6 +61,8 @@ class Verifier:
         self._log.check_is_log()
         self._report = Report(directory=str(directory), segments=len(self._log.segments))
         self._epochs: list[tuple[int, int]] = []
+        # The offset after each epoch's last batch. Compaction may have removed the first batches of the next epoch.
+        self._epoch_ends: dict[int, int] = {}
         self._aborts = AbortsCheck()
         self._survey = survey = self._log.survey(LogConfig())
         # A node syncs the recovery point before it begins a second segment. Other directories were copied here.
@@ -140,7 +142,7 @@ class Verifier:
         for position, header, _walk in self._log.walk(segment, check=True):
             newest = max(newest, header.max_timestamp)
             places.append((position, header.last_offset, newest))
-            end = header.next_offset
+            end = self._epoch_ends[header.leader_epoch] = header.next_offset
             self._report.batches += 1
             self._report.records += header.count
             if header.is_transactional:
@@ -250,7 +252,7 @@ class Verifier:
         written = EpochCache(self._epochs)
         for offset in sorted({offset for _epoch, offset in self._epochs + cache.entries}):
             epoch = written.epoch_at(offset)
-            if start <= offset < end and 0 <= epoch != cache.epoch_at(offset):
+            if start <= offset < min(end, self._epoch_ends.get(epoch, 0)) and 0 <= epoch != cache.epoch_at(offset):
                 self._problem(
                     names.EPOCHS,
                     -1,
