@@ -83,6 +83,8 @@ second-tier: tools docs compile ## only what `make test-all` adds to `make test`
 .PHONY: long-tests
 long-tests: tools compile ## the tests that CI leaves out: long runs and whole matrices
 	$(PY) -m tests.manual.downloads trino
+	$(PY) -m tests.harness.peers fetch mysql
+	LOGEION_BUILD=plain $(PY) -m pip install -qq --disable-pip-version-check --no-build-isolation --editable '.[test-drivers]'
 	$(PYTEST) -m release --ignore tests/soak/test_upgrade.py $(TESTS)
 
 .PHONY: upgrades

@@ -7,7 +7,7 @@ not depend on the group: a member that has lost its partition applies nothing th
 from __future__ import annotations
 
 import contextlib
-import re
+import inspect
 import threading
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, Unpack
@@ -18,12 +18,16 @@ from .. import clock
 from ..arguments import checks_arguments
 from ..blocking.client import Client
 from ..blocking.consumer import Consumer
-from ..errors import ClientError
+from ..errors import ArgumentError, ClientError
 from ..positions import TopicPartition
 from ..settings import ConsumerSettings
 from ..topics import Record, Topic
+from .applied import Applied
+from .failures import is_conflict, is_temporary
 from .outbox import HEADER
-from .sql import Sql, digest, keep_running, log
+from .pace import Pace
+from .restores import find_loss
+from .sql import Sql, TransactionEndedError, keep_running, log
 
 Handler = Callable[[Record[Any, Any], Any], object]
 
@@ -36,11 +40,19 @@ FIXED: ConsumerSettings = {
     "isolation_level": "read_committed",
 }
 ROW = "WHERE group_id = ? AND topic = ? AND partition_id = ?"
-EVENT = re.compile(rb"([0-9a-f]{32}):(\d{1,18}):(.*)")
+# After a refusal, ``topic_id`` ends with this mark and the offset. The refusal lasts while that offset is stored.
+REFUSED = " not "
 
 
 class StoredOffsetError(ClientError):
     """The offsets in the database do not fit the topic. Going on could skip records, or apply them twice."""
+
+
+class HandlerNotRunError(ArgumentError):
+    """Calling the handler has not run its body."""
+
+    def __init__(self) -> None:
+        super().__init__("handler must be a plain function: the body of an `async def` or a generator would never run")
 
 
 @checks_arguments
@@ -60,17 +72,20 @@ def run_consumer(
     is applied once. A new group starts at the beginning of the topics.
 
     Runs until ``stop`` is set, or with ``until="end"`` to the topics' end. An error of the database or the cluster is
-    logged and retried, and raised after a minute without success. Any other error of the handler rolls back, and is
-    raised. Raises StoredOffsetError, ConfigError.
+    logged and retried, and raised after a minute without success. After any other error of the handler, the records
+    before the failed one are applied again and committed. Then the error is raised, with a note that names the record.
+    Raises StoredOffsetError, ConfigError.
     """
     if not topics or not 0 < len(group) <= 255:
         raise ConfigError("run_consumer() needs at least one topic, and a group's name of 1 to 255 characters")
+    if inspect.iscoroutinefunction(handler):
+        raise HandlerNotRunError
     for name, value in FIXED.items():
         if settings.get(name, value) != value:
             raise ConfigError(f"run_consumer() sets {name}={value!r} by itself: leave that setting out")
     member = Member(client, topics, group, handler, settings | FIXED)
     with member.consumer:
-        keep_running(f"the consumer of group {group!r}", database, "logeion_offsets", member.steps, stop)
+        keep_running(f"the consumer of group {group!r}", database, member.steps, stop)
 
 
 class Member:
@@ -81,6 +96,8 @@ class Member:
     ) -> None:
         self._client, self._group, self._handler = client, group, handler
         self._most = settings.get("max_poll_records", 100)
+        self._pace = Pace(self._most)
+        self._handling: int | None = None  # the index in its batch of the record that the handler has
         # By partition, the stored offset from which this member has read on without a gap.
         self._read_from: dict[TopicPartition, int] = {}
         self._owned: frozenset[TopicPartition] = frozenset()  # unlike ``assignment``, only between the callbacks
@@ -102,12 +119,14 @@ class Member:
     def steps(self, sql: Sql) -> Generator[bool, None, None]:
         """Applies records on this connection."""
         sql.set_autocommit(False)
+        with sql.transaction():
+            sql.require("logeion_offsets")
         self._must_seek.set()
         check_at = 0.0
         while True:
             if self._must_seek.is_set():
                 self._seek(sql)
-            records = self._poll()
+            records = self._poll(sql)
             try:
                 ends = {tp: self.consumer.position(tp) for tp in self._read_from}
             except KeyError:
@@ -117,7 +136,7 @@ class Member:
                 continue
             if not (due := clock.now() >= check_at or self.consumer.at_end):
                 ends = {tp: end for tp, end in ends.items() if end != self._read_from[tp]}
-            if ends and not self._apply(sql, records, ends):
+            if ends and not self._apply_good(sql, records, ends):
                 self._must_seek.set()
                 continue
             if due:
@@ -128,15 +147,22 @@ class Member:
                 return
             yield bool(records)
 
-    def _poll(self) -> list[Record[Any, Any]]:
+    def _poll(self, sql: Sql) -> list[Record[Any, Any]]:
         records: list[Record[Any, Any]] = []
         try:
-            while len(records) < self._most and (record := self.consumer.poll(0 if records else POLL_S)) is not None:
+            while (
+                len(records) < self._pace.size and (record := self.consumer.poll(0 if records else POLL_S)) is not None
+            ):
                 records.append(record)
         except OffsetOutOfRangeError as error:
             if self._must_seek.is_set() or set(self.consumer.assignment) != self._read_from.keys():
                 self._must_seek.set()  # the error is about the group's offset, and not about the stored one
             elif not records:
+                for tp, offset in self._read_from.items():
+                    if str(error).startswith(f"{tp.topic}[{tp.partition}]"):
+                        self._refuse(sql, tp, offset)
+                with contextlib.suppress(StoredOffsetError, KafkaError):
+                    self._seek(sql)  # examines the other partitions before they grow
                 hint = "set next_offset in logeion_offsets to where the group shall go on, or rebuild its tables"
                 raise StoredOffsetError(
                     f"group {self._group!r} cannot go on from its stored offset: {error}", hint
@@ -151,12 +177,15 @@ class Member:
 
     def _stored(self, sql: Sql, tp: TopicPartition, lock: bool = False) -> tuple[Any, ...] | None:
         """The partition's (topic id, next offset)."""
-        select = f"SELECT topic_id, next_offset FROM logeion_offsets {ROW}"
+        select = f"SELECT topic_id, next_offset, group_id FROM logeion_offsets {ROW}"
         if lock and sql.dialect == "sqlite":
             sql.run(f"UPDATE logeion_offsets SET next_offset = next_offset {ROW}", self._group, *tp)
         elif lock:
             select += " FOR UPDATE"
-        return next(iter(sql.run(select, self._group, *tp)), None)
+        rows = sql.run(select, self._group, *tp)
+        if rows and rows[0][2] != self._group and rows[0][2].rstrip() == self._group.rstrip():
+            raise ConfigError(f"MySQL takes group {self._group!r} for group {rows[0][2]!r}: choose another name")
+        return rows[0][:2] if rows else None
 
     def _seek(self, sql: Sql) -> None:
         """Continues each assigned partition at its stored offset."""
@@ -169,18 +198,57 @@ class Member:
             committed = self.consumer.committed()
             with sql.transaction():
                 rows = {tp: self._stored(sql, tp) for tp in partitions}
+            self._check_losses(sql, rows, ids, committed)
             if None in rows.values():
                 self.consumer.seek_to_beginning()
             for tp, row in rows.items():
                 if row is None:
                     row = self._begin(sql, tp, ids[tp.topic], committed.get(tp, 0))
-                if row[0] != ids[tp.topic]:
+                if row[0].partition(REFUSED)[0] != ids[tp.topic]:
                     self._replace_topic(sql, tp, ids[tp.topic], row[1])
                 self.consumer.seek(tp, row[1])
                 self.consumer.resume(tp)
                 self._read_from[tp] = row[1]
         except KeyError:
             self._must_seek.set()  # a rebalance has taken the partition meanwhile
+
+    def _check_losses(
+        self,
+        sql: Sql,
+        rows: dict[TopicPartition, tuple[Any, ...] | None],
+        ids: dict[str, str],
+        committed: dict[TopicPartition, int],
+    ) -> None:
+        """Raises StoredOffsetError if partitions have lost applied records, until an operator changes their rows."""
+        losses = []
+        for tp, row in rows.items():
+            if row is None or row[0].partition(REFUSED)[0] != ids[tp.topic]:
+                continue
+            loss = find_loss(self._client.cluster, sql, self._group, tp, committed.get(tp, 0), row[1])
+            if loss or row[0].endswith(f"{REFUSED}{row[1]}"):
+                self._refuse(sql, tp, row[1])
+                losses.append(
+                    f"{row[1]} in {tp.topic}[{tp.partition}]: {loss or 'it did not fit the partition before'}"
+                )
+            elif REFUSED in row[0]:
+                with sql.transaction():
+                    self._set_topic_id(sql, tp, ids[tp.topic], row[1])
+        if losses:
+            raise StoredOffsetError(
+                f"group {self._group!r} cannot go on from its stored offset {'; '.join(losses)}",
+                "set next_offset in logeion_offsets to where the group shall go on. After a restore of the cluster, "
+                "that is where the partition ended in the backup",
+            )
+
+    def _refuse(self, sql: Sql, tp: TopicPartition, offset: int) -> None:
+        with sql.transaction():
+            if row := self._stored(sql, tp, lock=True):
+                self._set_topic_id(sql, tp, f"{row[0].partition(REFUSED)[0]}{REFUSED}{offset}", offset)
+
+    def _set_topic_id(self, sql: Sql, tp: TopicPartition, topic_id: str, offset: int) -> None:
+        sql.run(
+            f"UPDATE logeion_offsets SET topic_id = ? {ROW} AND next_offset = ?", topic_id, self._group, *tp, offset
+        )
 
     def _begin(self, sql: Sql, tp: TopicPartition, topic_id: str, committed: int) -> tuple[str, int]:
         if committed > 0:
@@ -206,12 +274,61 @@ class Member:
                 f"if it is a copy with the same offsets, set their topic_id to '{topic_id}'",
             )
         with sql.transaction():
-            sql.run(f"UPDATE logeion_offsets SET topic_id = ? {ROW} AND next_offset = 0", topic_id, self._group, *tp)
+            self._set_topic_id(sql, tp, topic_id, 0)
+
+    def _apply_good(self, sql: Sql, records: list[Record[Any, Any]], ends: dict[TopicPartition, int]) -> bool:
+        """Like ``_apply``. If a record fails, commits those before it, and names it in the error."""
+        self._handling = None
+        try:
+            return self._apply(sql, records, ends)
+        except (TransactionEndedError, HandlerNotRunError):
+            raise
+        except Exception as error:
+            self._find_bad(sql, records, error)
+            raise
+
+    def _find_bad(self, sql: Sql, records: list[Record[Any, Any]], error: Exception) -> None:
+        bad = self._handling
+        if is_temporary(error):
+            self._pace.failed(clock.now(), is_conflict=is_conflict(error))
+            if bad == 0:
+                error.add_note(self._how_to_skip(records[0]))
+            return
+        if len(records) == 1:
+            bad = 0
+        # One by one, because the database may report a record's fault later: a deferred constraint fails at the commit.
+        for record in records[:bad]:
+            if not self._apply_good(sql, [record], {TopicPartition(record.topic, record.partition): record.offset + 1}):
+                return
+        if bad is not None:
+            error.add_note(note := self._how_to_skip(records[bad]))
+            log.error("%s", note)
+
+    def _how_to_skip(self, record: Record[Any, Any]) -> str:
+        group = self._group.replace("'", "''")
+        return (
+            f"group {self._group!r} has failed at {record.topic}[{record.partition}] offset {record.offset}. Earlier "
+            f"records are committed. To skip it: UPDATE logeion_offsets SET next_offset = {record.offset + 1} "
+            f"WHERE group_id = '{group}' AND topic = '{record.topic}' AND partition_id = {record.partition} "
+            f"AND next_offset <= {record.offset}"
+        )
+
+    def _wait_for_turn(self, sql: Sql) -> None:
+        """Locks the offsets of the whole group, in the order in which each member locks its own."""
+        is_postgres = sql.dialect == "postgresql"
+        if is_postgres and not sql.run("SHOW transaction_isolation")[0][0].startswith("read"):
+            # A wait for a row would begin after the transaction's snapshot, and end in a serialization failure.
+            sql.run("LOCK TABLE logeion_offsets IN EXCLUSIVE MODE")
+        elif sql.dialect != "sqlite":
+            order = 'topic COLLATE "C", partition_id' if is_postgres else "topic, partition_id"
+            sql.run(f"SELECT 1 FROM logeion_offsets WHERE group_id = ? ORDER BY {order} FOR UPDATE", self._group)
 
     def _apply(self, sql: Sql, records: list[Record[Any, Any]], ends: dict[TopicPartition, int]) -> bool:
         """Applies the records, and stores ``ends``. Returns False, with nothing applied, if the member must seek."""
         ids = self._topic_ids(list(ends))
         with sql.transaction():
+            if self._pace.takes_turns(clock.now()):
+                self._wait_for_turn(sql)
             stored: dict[TopicPartition, int] = {}
             for tp in sorted(ends):
                 row = self._stored(sql, tp, lock=True)
@@ -219,35 +336,44 @@ class Member:
                     log.warning("the stored offset of group %r in %s[%d] has changed", self._group, *tp)
                     return False
                 stored[tp] = row[1]
-            published_ms: dict[str, int] = {}
+            applied = {tp: Applied(sql, self._group, tp) for tp in ends}
+            published_ms: dict[TopicPartition, int] = {}
+            repeats: dict[TopicPartition, list[int]] = {}
             with sql.kept_open():
-                for record in records:
+                for index, record in enumerate(records):
                     tp = TopicPartition(record.topic, record.partition)
-                    reader = digest(self._group, *tp)
-                    if record.offset >= stored[tp] and self._is_new(sql, record, reader, published_ms):
-                        self._handler(record, sql.connection)
+                    if record.offset < stored[tp]:
+                        continue
+                    if event := applied[tp].event_of(record.offset, record.headers):
+                        published_ms[tp] = record.timestamp_ms
+                        if not applied[tp].add(event):
+                            repeats.setdefault(tp, []).append(record.offset)
+                            continue
+                    self._handling = index
+                    _check_has_run(self._handler(record, sql.connection))
+                    self._handling = None
             # After the handler: if it commits by mistake, no offset is stored for a record that it has not applied.
             for tp, end in ends.items():
                 if end > stored[tp]:
                     sql.run(f"UPDATE logeion_offsets SET next_offset = ? {ROW}", end, self._group, *tp)
-            for reader, now in published_ms.items():
-                # No relay publishes an event after its deadline, so no repeat of these follows in the partition.
-                past = "SELECT event_id FROM logeion_applied WHERE reader = ? AND deadline_ms < ? LIMIT ?"
-                sql.delete("logeion_applied", [row[0] for row in sql.run(past, reader, now, 2 * self._most + 300)])
+            for tp, now in published_ms.items():
+                applied[tp].forget(now, 2 * self._most + 300)
         self._read_from |= ends
+        if records:
+            self._pace.applied(clock.now())
+        for tp, offsets in repeats.items():
+            log.warning(
+                "group %r has dropped %d repeats of applied events in %s[%d], at offsets %d to %d. That is expected "
+                "after a relay's crash. A program that sends an event again must leave out the header %s",
+                self._group, len(offsets), *tp, offsets[0], offsets[-1], HEADER,
+            )  # fmt: skip
         return True
 
-    def _is_new(self, sql: Sql, record: Record[Any, Any], reader: str, published_ms: dict[str, int]) -> bool:
-        """Whether the record is no repeat of an outbox's event. Remembers the event, and notes the relay's time."""
-        found = EVENT.fullmatch(dict(record.headers).get(HEADER) or b"")
-        if found is None or found[3] != record.topic.encode():  # a program may have copied the headers
-            return True
-        published_ms[reader] = record.timestamp_ms
-        event_id = digest(self._group, found[1])
-        sql.insert(
-            "logeion_applied", "event_id",
-            event_id=event_id, reader=reader, record_offset=record.offset, deadline_ms=int(found[2]),
-        )  # fmt: skip
-        # The first copy is also applied after an operator has set the stored offset back.
-        first = sql.run("SELECT reader, record_offset FROM logeion_applied WHERE event_id = ?", event_id)
-        return first == [(reader, record.offset)]
+
+def _check_has_run(result: object) -> None:
+    """Raises if this is the result of a handler that has not begun. A decorator can hide an ``async def``."""
+    if inspect.iscoroutine(result) or inspect.isgenerator(result):
+        result.close()
+        raise HandlerNotRunError
+    if inspect.isasyncgen(result):
+        raise HandlerNotRunError

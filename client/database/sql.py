@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import hashlib
 import importlib
@@ -12,10 +13,11 @@ import threading
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from typing import Any
 
-from logeion.wire.errors import ConfigError, KafkaError
+from logeion.wire.errors import ConfigError
 
 from .. import clock
-from ..errors import ArgumentError, ClientError, ConnectError, ConnectionLostError, DeadlineError, TransactionError
+from ..errors import ArgumentError, ClientError
+from .failures import codes, is_temporary
 
 # The dialect by the name of a driver's package, of Django's vendor, or of SQLAlchemy's dialect.
 DIALECTS = {
@@ -24,6 +26,10 @@ DIALECTS = {
     **dict.fromkeys(("mysql", "mariadb", "pymysql", "MySQLdb"), "mysql"),
 }
 OUTAGE_S, RECOVERED_S = 60.0, 5.0
+PARAMETERS_MAX = 500  # SQLite before 3.32 takes 999
+NO_TABLE, NO_SAVEPOINT = {"42P01", 1146}, {"3B001", 1305}  # in PostgreSQL and in MySQL
+# For a join with a list of keys, which sql_safe_updates takes for a scan. The comments are MariaDB's and MySQL's.
+MYSQL_DELETE = "/*M! SET STATEMENT sql_safe_updates = 0 FOR */ DELETE /*+ SET_VAR(sql_safe_updates = 0) */"
 log: logging.Logger = logging.getLogger("logeion.database")
 
 
@@ -33,7 +39,12 @@ def digest(*parts: object) -> str:
 
 
 def _packages(thing: object) -> list[str]:
-    return [kind.__module__.partition(".")[0] for kind in type(thing).__mro__]
+    """The packages of its classes. A tracer's proxy has the class of its connection in ``__class__``."""
+    return [kind.__module__.partition(".")[0] for kind in thing.__class__.__mro__]
+
+
+class TransactionEndedError(ClientError):
+    """The application's code has committed or rolled back a transaction that was not its own."""
 
 
 class Sql:
@@ -44,8 +55,8 @@ class Sql:
         known = [DIALECTS[name] for name in names if name in DIALECTS]
         if not known:
             raise ArgumentError(
-                f"{type(connection).__name__} is no connection to SQLite, PostgreSQL or MariaDB: pass Django's "
-                "connection, SQLAlchemy's Connection or Session, or a connection of sqlite3, psycopg or PyMySQL"
+                f"{type(connection).__name__} is no connection to SQLite, PostgreSQL, MySQL or MariaDB: pass Django's "
+                "connection, SQLAlchemy's Connection or Session, or a blocking connection of a DB-API driver"
             )
         self.dialect: str = known[0]
         self._mark = "?" if self.dialect == "sqlite" else "%s"
@@ -57,9 +68,33 @@ class Sql:
             rows = cursor.fetchall() if cursor.description else ()
             return [tuple(row.values() if isinstance(row, Mapping) else row) for row in rows]
 
+    def type_code(self, select: str) -> object:
+        """The driver's code for the type of the statement's first column."""
+        with contextlib.closing(self.connection.cursor()) as cursor:
+            cursor.execute(select)
+            code = cursor.description[0][1]
+            cursor.fetchall()
+            return code
+
+    def require(self, table: str) -> None:
+        """Raises ConfigError if the table is missing."""
+        try:
+            self.run(f"SELECT 1 FROM {table} WHERE 1 = 0")
+        except Exception as error:
+            if NO_TABLE.intersection(codes(error)) or re.search("no such table|does not exist", str(error)):
+                raise ConfigError(
+                    f"the database has no table {table}: call create_tables() once, and commit"
+                ) from error
+            raise
+
     def insert(self, table: str, key: str = "", /, **row: object) -> None:
         """Inserts a row. If a row has the same values in the columns ``key``, locks that row instead."""
-        statement = f"INSERT INTO {table} ({', '.join(row)}) VALUES ({marks(row)})"
+        places = dict.fromkeys(row, "?")
+        for name, value in row.items():
+            if self.dialect == "mysql" and isinstance(value, bytes | bytearray | memoryview):
+                # MySQL converts a literal without `_binary` as text. Some drivers add that prefix; two are an error.
+                places[name], row[name] = "FROM_BASE64(?)", base64.b64encode(value).decode()
+        statement = f"INSERT INTO {table} ({', '.join(row)}) VALUES ({', '.join(places.values())})"
         if column := key.partition(",")[0]:
             conflict = "ON DUPLICATE KEY UPDATE" if self.dialect == "mysql" else f"ON CONFLICT ({key}) DO UPDATE SET"
             statement += f" {conflict} {column} = {table}.{column}"
@@ -67,10 +102,22 @@ class Sql:
 
     def delete(self, table: str, ids: Sequence[str]) -> None:
         """Deletes the rows with these values in the unique column ``event_id``."""
-        if ids:
-            # InnoDB would scan a small table, and wait for each row that an open transaction has inserted.
-            rows = f"{table} FROM {table} FORCE INDEX (event_id)" if self.dialect == "mysql" else f"FROM {table}"
-            self.run(f"DELETE {rows} WHERE event_id IN ({marks(ids)})", *ids)
+        for start in range(0, len(ids), PARAMETERS_MAX):
+            some = ids[start : start + PARAMETERS_MAX]
+            if self.dialect == "mysql":  # for a long list after IN, MariaDB's DELETE ignores FORCE INDEX
+                wanted = " UNION ALL ".join(["SELECT ? AS wanted"] * len(some))
+                rows = f"({wanted}) ids STRAIGHT_JOIN {self.by_event_id(table)} ON event_id = wanted"
+                self.run(f"{MYSQL_DELETE} {table} FROM {rows}", *some)
+            else:
+                self.run(f"DELETE FROM {table} WHERE event_id IN ({marks(some)})", *some)
+
+    def by_event_id(self, table: str) -> str:
+        """The table, for a statement that changes rows by their ``event_id``."""
+        # InnoDB would scan a small table, and wait for each row that an open transaction has inserted.
+        return f"{table} FORCE INDEX (event_id)" if self.dialect == "mysql" else table
+
+    def flush(self) -> None:
+        """Sends the writes that the application has made, and that its library still delays."""
 
     def in_transaction(self) -> bool:
         """Whether the next write waits for a commit."""
@@ -78,9 +125,19 @@ class Sql:
         if self.dialect == "sqlite":
             begins = driver.isolation_level is not None and getattr(driver, "autocommit", None) is not True
             return bool(driver.in_transaction or begins)
+        if not self._commits_by_itself(driver):
+            return True
         if self.dialect == "postgresql":
-            return bool(not driver.autocommit or driver.info.transaction_status)
-        return not driver.get_autocommit() or bool(getattr(driver, "server_status", 0) & 1)
+            self.run("SELECT 1")  # psycopg2's `with connection` sends BEGIN only with the first statement
+            return bool(driver.info.transaction_status if hasattr(driver, "info") else driver.is_in_transaction())
+        try:
+            with self.kept_open():  # mysqlclient does not tell whether BEGIN was sent
+                return True
+        except TransactionEndedError:
+            return False
+
+    def _commits_by_itself(self, driver: Any) -> bool:
+        return bool(driver.get_autocommit() if hasattr(driver, "get_autocommit") else driver.autocommit)
 
     def _driver(self) -> Any:
         return self.connection
@@ -92,28 +149,59 @@ class Sql:
             if hasattr(self.connection, "autocommit"):
                 self.connection.autocommit = -1  # lets ``isolation_level`` decide, as before Python 3.12
             self.connection.isolation_level = None if on else "IMMEDIATE"
-        elif self.dialect == "postgresql":
-            self.connection.autocommit = on
-        else:
+        elif callable(self.connection.autocommit):
             self.connection.autocommit(on)
+        else:
+            self.connection.autocommit = on
+
+    def prepare_nothing(self) -> None:
+        """Keeps psycopg from preparing statements. Behind PgBouncer, the next transaction may not find them."""
+        if hasattr(driver := self._driver(), "prepare_threshold"):
+            driver.prepare_threshold = None
+
+    def discard(self) -> None:
+        """Makes the next attempt connect again, also if the library keeps connections. The server may have changed."""
+
+    @contextlib.contextmanager
+    def reading_committed(self) -> Iterator[None]:
+        """A block that sees no uncommitted rows. PostgreSQL never shows any."""
+        levels = "SHOW SESSION VARIABLES WHERE Variable_name IN ('tx_isolation', 'transaction_isolation')"
+        if self.dialect == "mysql" and "UNCOMMITTED" in str(self.run(levels)):
+            change, during, after = "SET SESSION TRANSACTION ISOLATION LEVEL READ", "COMMITTED", "UNCOMMITTED"
+        elif self.dialect == "sqlite" and self.run("PRAGMA read_uncommitted") == [(1,)]:
+            change, during, after = "PRAGMA read_uncommitted =", "0", "1"
+        else:
+            yield
+            return
+        self.run(f"{change} {during}")
+        try:
+            yield
+        finally:
+            with contextlib.suppress(Exception):  # the connection is lost, or else may go back to a pool
+                self.run(f"{change} {after}")
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[None]:
-        """Commits at the end of the block. After an exception, closing the connection rolls back."""
-        yield
-        self.connection.commit()
+        """Commits at the end of the block, or rolls back after an exception."""
+        try:
+            yield
+            self.connection.commit()
+        except Exception:
+            with contextlib.suppress(Exception):  # the connection is lost, and the first error says why
+                self.connection.rollback()
+            raise
 
     @contextlib.contextmanager
     def kept_open(self) -> Iterator[None]:
-        """A block of the application's code. Raises ClientError if that code has ended the transaction."""
+        """A block of the application's code. Raises TransactionEndedError."""
         self.run("SAVEPOINT logeion")
         yield
         try:
             self.run("RELEASE SAVEPOINT logeion")
         except Exception as error:
-            if re.search("no such savepoint|does not exist", str(error)):
+            if NO_SAVEPOINT.intersection(codes(error)) or re.search("no such savepoint|does not exist", str(error)):
                 hint = "do not commit in the handler, and let the database's errors pass"
-                raise ClientError("the handler has committed or rolled back the transaction", hint) from error
+                raise TransactionEndedError("the handler has committed or rolled back the transaction", hint) from error
             raise
 
 
@@ -130,6 +218,12 @@ class DjangoSql(Sql):
     def set_autocommit(self, on: bool) -> None:
         """Django commits each statement outside of ``atomic``."""
 
+    def discard(self) -> None:
+        for connection in importlib.import_module("django.db").connections.all():  # a handler may use any alias
+            if not connection.in_atomic_block:
+                with contextlib.suppress(Exception):
+                    connection.close()
+
     @contextlib.contextmanager
     def transaction(self) -> Iterator[None]:
         with importlib.import_module("django.db.transaction").atomic(self.connection.alias):
@@ -137,10 +231,11 @@ class DjangoSql(Sql):
 
 
 class AlchemySql(Sql):
-    """A Connection of SQLAlchemy."""
+    """A Connection of SQLAlchemy, and the Session that it belongs to, if any."""
 
-    def __init__(self, connection: Any) -> None:
+    def __init__(self, connection: Any, session: Any = None) -> None:
         super().__init__(connection, [connection.dialect.name])
+        self._session = session
         self._autocommit = False
 
     def run(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
@@ -152,20 +247,73 @@ class AlchemySql(Sql):
             self.connection.commit()  # a listener may have sent BEGIN, as is usual for SQLite
         return rows
 
-    def _driver(self) -> Any:
+    def type_code(self, select: str) -> object:
+        with contextlib.closing(self.connection.exec_driver_sql(select)) as result:
+            code = result.cursor.description[0][1]
+            result.fetchall()
+            return code
+
+    def flush(self) -> None:
+        session = self._session
+        # A listener may save an event during a flush. SQLAlchemy has no public way to tell.
+        if session is None or not session.autoflush or getattr(session, "_flushing", False):
+            return
+        if not any(map(_is_incomplete, session.new)):
+            session.flush()
+
+    def in_transaction(self) -> bool:
         if not self.connection.in_transaction():
             self.connection.begin()  # as the next statement would; a listener may send BEGIN
+        return super().in_transaction()
+
+    def _commits_by_itself(self, driver: Any) -> bool:
+        # asyncpg has no such setting, but SQLAlchemy's adapter of it has.
+        adapter = self.connection.connection.dbapi_connection
+        return super()._commits_by_itself(driver if hasattr(driver, "autocommit") else adapter)
+
+    def _driver(self) -> Any:
         return self.connection.connection.driver_connection
 
+    def discard(self) -> None:
+        if self.dialect != "sqlite" and not self.connection.closed:  # a database in memory would be lost
+            self.connection.invalidate()
+
     def set_autocommit(self, on: bool) -> None:
-        level = "AUTOCOMMIT" if on else self.connection.default_isolation_level
-        self.connection.execution_options(isolation_level=level)
+        keeps_level = not on and self.in_transaction()  # the level that the application has set
+        self.connection.commit()
+        if not keeps_level:
+            level = "AUTOCOMMIT" if on else self.connection.default_isolation_level
+            self.connection.execution_options(isolation_level=level)
         self._autocommit = on
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[None]:
-        with self.connection.begin():
-            yield
+        try:
+            with self.connection.begin():
+                yield
+        except Exception:
+            with contextlib.suppress(Exception):  # SQLite keeps a transaction open whose COMMIT has failed
+                self.connection.rollback()
+                self._driver().rollback()
+            raise
+
+
+def _is_incomplete(instance: object) -> bool:
+    """Whether a new object of the ORM lacks a required value. The application may still set it before its commit."""
+    state = importlib.import_module("sqlalchemy").inspect(instance)
+    mapper, values = state.mapper, state.dict
+    filled = {mapper.version_id_col, *(getattr(table, "autoincrement_column", None) for table in mapper.tables)}
+    filled.update(*(link.local_columns for link in mapper.relationships if values.get(link.key) is not None))
+    return any(
+        not any(
+            getattr(column, "nullable", True)
+            or column in filled
+            or (column.default, column.server_default) != (None, None)
+            for column in attribute.columns
+        )
+        for attribute in mapper.column_attrs
+        if values.get(attribute.key) is None
+    )
 
 
 # Work on one connection. It yields after each step whether the step had anything to do.
@@ -182,12 +330,19 @@ def sql_of(connection: Any) -> Sql:
     packages = _packages(connection)
     if "django" in packages and hasattr(connection, "vendor"):
         return DjangoSql(connection)
-    if "sqlalchemy" in packages and not hasattr(connection, "run_sync"):
+    if "sqlalchemy" in packages:
+        if hasattr(connection, "session_factory"):
+            connection = connection()  # a scoped session
+        if hasattr(connection, "run_sync"):
+            raise ArgumentError(
+                f"{type(connection).__name__} is for asyncio: call `await session.run_sync(save_event, topic, …)`, "
+                "and likewise create_tables. The relay and the consumer need a blocking Engine"
+            )
         if hasattr(connection, "exec_driver_sql"):
             return AlchemySql(connection)
         if hasattr(connection, "get_bind"):
-            return AlchemySql(connection.connection())
-    is_blocking = hasattr(connection, "commit") and not hasattr(connection, "__aenter__")
+            return AlchemySql(connection.connection(), connection)
+    is_blocking = hasattr(connection, "commit") and not hasattr(connection.__class__, "__aenter__")
     return Sql(connection, packages if is_blocking else ())
 
 
@@ -202,19 +357,27 @@ def _connect(database: Any) -> Sql:
     if callable(database) and "sqlalchemy" not in packages and not hasattr(database, "cursor"):
         return sql_of(database())
     raise ArgumentError(
-        "database must be Django's connection, SQLAlchemy's Engine, or a function that opens a connection, "
+        "database must be Django's connection, SQLAlchemy's blocking Engine, or a function that opens a connection, "
         f"not {type(database).__name__}"
     )
 
 
-def _is_temporary(error: Exception) -> bool:
-    """Drivers, Django and SQLAlchemy use DB-API's names for lost connections, deadlocks and lock timeouts."""
-    if isinstance(error, KafkaError | TransactionError | ConnectError | ConnectionLostError | DeadlineError):
-        return True
-    return any(kind.__name__ in ("OperationalError", "InterfaceError") for kind in type(error).__mro__)
+@contextlib.contextmanager
+def _connected(database: Any) -> Iterator[Sql]:
+    sql = _connect(database)
+    try:
+        sql.prepare_nothing()
+        yield sql
+    except Exception as error:
+        if is_temporary(error):
+            sql.discard()
+        raise
+    finally:
+        with contextlib.suppress(Exception):  # some drivers refuse to close a lost connection
+            sql.connection.close()
 
 
-def keep_running(what: str, database: Any, table: str, steps: Steps, stop: threading.Event | None) -> None:
+def keep_running(what: str, database: Any, steps: Steps, stop: threading.Event | None) -> None:
     """Runs ``steps`` to their end or until ``stop``. After a temporary error they begin again on a new connection.
 
     Raises the error once no step has succeeded for ``OUTAGE_S``.
@@ -223,9 +386,7 @@ def keep_running(what: str, database: Any, table: str, steps: Steps, stop: threa
     failing_since: float | None = None
     while not stop.is_set():
         try:
-            with contextlib.closing((sql := _connect(database)).connection):
-                sql.set_autocommit(True)
-                _require(sql, table)
+            with _connected(database) as sql:
                 began = clock.now()
                 with contextlib.closing(steps(sql)) as running:
                     for has_worked in running:
@@ -237,16 +398,7 @@ def keep_running(what: str, database: Any, table: str, steps: Steps, stop: threa
         except Exception as error:
             failing_since = failing_since or clock.now()
             failing_s = clock.now() - failing_since
-            if not _is_temporary(error) or failing_s > OUTAGE_S:
+            if not is_temporary(error) or failing_s > OUTAGE_S:
                 raise
             log.warning("%s tries again after %s: %s", what, type(error).__name__, error)
             stop.wait(min(0.1 + failing_s, 2.0))
-
-
-def _require(sql: Sql, table: str) -> None:
-    try:
-        sql.run(f"SELECT 1 FROM {table} WHERE 1 = 0")
-    except Exception as error:
-        if re.search("no such table|does not exist|doesn't exist", str(error)):
-            raise ConfigError(f"the database has no table {table}: call create_tables() once, and commit") from error
-        raise

@@ -14,8 +14,8 @@ TABLES = {
         event_key {bytes}, event_value {bytes}, headers {bytes} NOT NULL, size BIGINT NOT NULL,
         saved_ms BIGINT NOT NULL, deadline_ms BIGINT NOT NULL,
         error TEXT, blocks VARCHAR(249), retry_ms BIGINT, UNIQUE (retry_ms, id)""",
-    # Rows that transactions lock, by the hash of an event's key.
-    "logeion_outbox_locks": "id INTEGER PRIMARY KEY",
+    # Rows that transactions lock, by the hash of an event's key. Older tables have an INTEGER: see locks.py.
+    "logeion_outbox_locks": "id BIGINT PRIMARY KEY",
     # One row: the relay that publishes now, and a counter that it raises while it lives.
     "logeion_outbox_relay": """
         id INTEGER PRIMARY KEY, outbox_id VARCHAR(32) NOT NULL, relay TEXT NOT NULL, heartbeat BIGINT NOT NULL""",
@@ -31,16 +31,24 @@ TABLES = {
 TYPES = {
     "sqlite": ("INTEGER PRIMARY KEY", "BLOB", ""),
     "postgresql": ("BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY", "BYTEA", ""),
-    "mysql": ("BIGINT AUTO_INCREMENT PRIMARY KEY", "LONGBLOB", "ENGINE=InnoDB CHARSET=utf8mb4 COLLATE=utf8mb4_bin"),
+    "mysql": (
+        "BIGINT AUTO_INCREMENT PRIMARY KEY",
+        "LONGBLOB",
+        "ENGINE=InnoDB ROW_FORMAT=DYNAMIC CHARSET=utf8mb4 COLLATE=utf8mb4_bin",
+    ),
 }
 
 
 def create_tables(connection: Any) -> None:
     """Creates the tables of the outbox and of the consumer, unless they exist. Their names begin with ``logeion_``.
 
-    ``connection`` is what ``save_event`` takes. Call this in a migration, and commit afterwards.
+    ``connection`` is what ``save_event`` takes. Call this in a migration, and commit afterwards. MySQL and MariaDB
+    commit the open transaction at once.
     """
     sql = sql_of(connection)
     serial, binary, options = TYPES[sql.dialect]
     for name, columns in TABLES.items():
+        # Connector/Python can raise MySQL's warning that the table exists.
+        if sql.dialect == "mysql" and (name,) in sql.run(f"SHOW TABLES LIKE '{name}'"):
+            continue
         sql.run(f"CREATE TABLE IF NOT EXISTS {name} ({columns.format(serial=serial, bytes=binary)}) {options}")

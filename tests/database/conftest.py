@@ -1,4 +1,4 @@
-"""Each test gets a database of its own: SQLite in the first tier, and both servers in the second."""
+"""A database for each test: SQLite in the first tier, Debian's servers in the second, MySQL at a release."""
 
 from __future__ import annotations
 
@@ -7,17 +7,25 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import sqlalchemy
 
 from docs.examples.likes_database import connect, run
-from logeion.database import create_tables
+from logeion.database import create_tables, run_consumer
 from tests.harness import databases, tools
 
+DRIVERS = {"postgresql:": "postgresql+psycopg:", "mysql:": "mysql+pymysql:"}
 ALL = ["sqlite", *databases.SERVERS]
 KINDS = tools.marked(pytest.mark.second_tier, ALL, but=["sqlite"])
+KINDS += [pytest.param("mysql", marks=pytest.mark.release)]
 on_servers = pytest.mark.parametrize("kind", KINDS[1:])
 on_all = pytest.mark.parametrize("kind", KINDS)
 # CI runs these only on SQLite.
-on_all_at_release = pytest.mark.parametrize("kind", tools.marked(pytest.mark.release, ALL, but=["sqlite"]))
+on_all_at_release = pytest.mark.parametrize("kind", tools.marked(pytest.mark.release, [*ALL, "mysql"], but=["sqlite"]))
+
+
+def on(*kinds):
+    """Runs the test on these databases. Its own marker chooses the tier."""
+    return pytest.mark.parametrize("kind", kinds)
 
 
 class Database:
@@ -84,3 +92,38 @@ def background(db, logeion_client, logeion_topic):
         yield start
         for stop in stops:
             stop.set()
+
+
+@pytest.fixture
+def engine_with(db):
+    with contextlib.ExitStack() as stack:
+
+        def make(**options):
+            scheme, _, rest = db.url.partition("//")
+            engine = sqlalchemy.create_engine(f"{DRIVERS.get(scheme, scheme)}//{rest}", **options)
+            stack.callback(engine.dispose)
+            return engine
+
+        yield make
+
+
+def note(record, connection):
+    run(connection, "INSERT INTO done VALUES (?)", record.value.decode())
+
+
+@pytest.fixture
+def topic(logeion_topic):
+    return logeion_topic()
+
+
+@pytest.fixture
+def consume(background, db, topic):
+    def start(handler=note, **settings):
+        return background(run_consumer, db, topic, group=topic, handler=handler, fetch_max_wait_ms=50, **settings)
+
+    return start
+
+
+@pytest.fixture
+def send(logeion_broker, topic):
+    return lambda *values: [logeion_broker.produce(topic, value) for value in values]

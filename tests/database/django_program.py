@@ -1,4 +1,7 @@
-"""Uses both helpers through Django's connection. The arguments: a database's settings as JSON, a broker, a topic."""
+"""Uses both helpers through Django's connection.
+
+The arguments: a database's settings as JSON, a broker, a topic, and MySQL's driver.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ import sys
 
 import django
 from django.conf import settings
-from django.db import connection, transaction
+from django.db import connection, connections, transaction
 
 import logeion
 from logeion.database import create_tables, run_consumer, run_relay, save_event
@@ -23,12 +26,12 @@ def raises(kind):
     raise AssertionError(f"no {kind.__name__}")
 
 
-def main(database, bootstrap, topic):
-    if "backends.mysql" in database:
+def main(database, bootstrap, topic, driver="pymysql"):
+    if "backends.mysql" in database and driver == "pymysql":
         import pymysql
 
         pymysql.install_as_MySQLdb()
-    settings.configure(DATABASES={"default": json.loads(database)}, DEBUG=True)
+    settings.configure(DATABASES={"default": json.loads(database), "replica": json.loads(database)}, DEBUG=True)
     django.setup()
     create_tables(connection)
     with raises(logeion.TransactionStateError):
@@ -42,6 +45,11 @@ def main(database, bootstrap, topic):
     failures = [django.db.OperationalError("a deadlock"), ZeroDivisionError()]
 
     def note(record, connection):
+        with connections["replica"].cursor() as cursor:
+            cursor.execute("SELECT 1")
+            cursor.fetchall()
+        if len(failures) == 1:
+            connections["replica"].connection.close()  # Django does not notice, as after the server's idle timeout
         with transaction.atomic(), connection.cursor() as cursor:
             cursor.execute("INSERT INTO done VALUES (%s)", [record.value.decode()])
         if failures:

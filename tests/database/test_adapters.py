@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import subprocess
 import sys
@@ -20,20 +19,6 @@ from tests.database.test_outbox import published
 from tests.harness.tools import ROOT
 
 TEXT = "a :b ? %s"
-DRIVERS = {"postgresql:": "postgresql+psycopg:", "mysql:": "mysql+pymysql:"}
-
-
-@pytest.fixture
-def engine_with(db):
-    with contextlib.ExitStack() as stack:
-
-        def make(**options):
-            scheme, _, rest = db.url.partition("//")
-            engine = sqlalchemy.create_engine(f"{DRIVERS.get(scheme, scheme)}//{rest}", **options)
-            stack.callback(engine.dispose)
-            return engine
-
-        yield make
 
 
 @on_all
@@ -89,12 +74,16 @@ def test_an_event_outside_a_transaction_is_refused(db, kind, engine_with):
 
 @on_all
 def test_django_saves_publishes_and_applies_in_transactions(db, kind, logeion_broker, logeion_topic):
+    run_django(db, kind, logeion_broker, logeion_topic())
+
+
+def run_django(db, kind, logeion_broker, topic, driver="pymysql", **more):
     """In a process of its own, because Django takes its settings once."""
-    url, topic = urllib.parse.urlsplit(db.url), logeion_topic()
+    url = urllib.parse.urlsplit(db.url)
     settings = {"ENGINE": "django.db.backends.sqlite3", "NAME": url.path[1:]}
     if kind != "sqlite":
         [(_, host)] = urllib.parse.parse_qsl(url.query)
-        settings |= {"ENGINE": f"django.db.backends.{url.scheme}", "USER": url.username, "HOST": host}
+        settings |= {"ENGINE": f"django.db.backends.{url.scheme}", "USER": url.username, "HOST": host} | more
     command = [sys.executable, "-m", "tests.database.django_program", json.dumps(settings), logeion_broker.bootstrap]
-    subprocess.run([*command, topic], cwd=ROOT, check=True, timeout=200)
+    subprocess.run([*command, topic, driver], cwd=ROOT, check=True, timeout=200)
     assert published(logeion_broker, topic) == db.done() == [TEXT, "last"]

@@ -12,31 +12,9 @@ import logeion
 from docs.examples.likes_database import run
 from logeion.client.database import consumer, sql
 from logeion.database import StoredOffsetError, run_consumer, run_relay, save_event
-from tests.database.conftest import on_all, on_all_at_release, on_servers
+from tests.database.conftest import note, on_all, on_all_at_release, on_servers
 from tests.database.test_outbox import published, save
 from tests.harness.polling import until
-
-
-def note(record, connection):
-    run(connection, "INSERT INTO done VALUES (?)", record.value.decode())
-
-
-@pytest.fixture
-def topic(logeion_topic):
-    return logeion_topic()
-
-
-@pytest.fixture
-def consume(background, db, topic):
-    def start(handler=note, **settings):
-        return background(run_consumer, db, topic, group=topic, handler=handler, fetch_max_wait_ms=50, **settings)
-
-    return start
-
-
-@pytest.fixture
-def send(logeion_broker, topic):
-    return lambda *values: [logeion_broker.produce(topic, value) for value in values]
 
 
 def applies(db, running, *values):
@@ -75,13 +53,6 @@ def test_until_the_end_counts_from_the_stored_offset_and_not_from_the_groups(db,
     db.ask("UPDATE logeion_offsets SET next_offset = 1")
     consume(until="end").result(60)
     assert db.done() == ["1", "2", "2"]
-
-
-def test_a_database_error_that_always_returns_is_raised(consume, send, monkeypatch):
-    monkeypatch.setattr(sql, "OUTAGE_S", 0.3)
-    send("1")
-    error = consume(lambda _, connection: run(connection, "SELECT misspelled FROM done")).exception(60)
-    assert isinstance(error, sqlite3.OperationalError)
 
 
 def publish_and_die(db, client, monkeypatch):

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import logeion
-from logeion.client.database import outbox, sql
+from logeion.client.database import publisher, relay, sql
 from logeion.database import run_relay, save_event
 from tests.database.conftest import on_all, on_all_at_release, on_servers
 from tests.harness.polling import until
@@ -55,16 +55,15 @@ def test_what_is_committed_is_published_as_it_was_saved(db, logeion_broker, loge
     assert db.count("logeion_outbox") == 0
 
 
-def test_a_backlog_goes_out_in_order_and_leaves_only_the_locks(
+def test_a_backlog_goes_out_in_order_and_leaves_only_the_lease(
     db, logeion_broker, logeion_client, logeion_topic, monkeypatch
 ):
-    monkeypatch.setattr(outbox, "LOCKS", 16)
-    monkeypatch.setattr(outbox, "BATCH_BYTES", 3000)
+    monkeypatch.setattr(publisher, "BATCH_BYTES", 3000)
     topic, events = logeion_topic(), [f"{number}:x" for number in range(1200)]
     save(db, topic, *events)
     run_relay(logeion_client, db, until="end")
     assert published(logeion_broker, topic) == events
-    assert [db.count(f"logeion_{name}") for name in ("outbox", "outbox_locks", "outbox_relay")] == [0, 16, 1]
+    assert [db.count(f"logeion_{name}") for name in ("outbox", "outbox_locks", "outbox_relay")] == [0, 0, 1]
 
 
 @on_servers
@@ -130,7 +129,7 @@ def test_a_frozen_relay_publishes_nothing_old_when_it_wakes_up(
         return original(*arguments, **named)
 
     monkeypatch.setattr(owner, where, freeze)
-    monkeypatch.setattr(outbox, "LEASE_S", 0.2)
+    monkeypatch.setattr(relay, "LEASE_S", 0.2)
     topic = logeion_topic()
     save(db, topic, "a:old")
     monkeypatch.setenv("LOGEION_INSTANCE", "relay.host.0")
@@ -239,6 +238,7 @@ def test_bad_arguments_save_nothing(db, logeion_client):
         ((connection, "a", "text"), {}, "takes bytes"),
         ((connection, logeion.Topic("a", value=int, codec="avro"), 1), {}, "schema registry"),
         ((connection, "a", b""), {"publish_within": 0}, "positive"),
+        ((connection, "a", b""), {"ordered": "no"}, "ordered"),
         ((connection.cursor(), "a", b""), {}, "Cursor is no connection"),
     ]:
         with pytest.raises((logeion.ConfigError, TypeError), match=message):

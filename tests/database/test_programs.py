@@ -26,5 +26,7 @@ def test_the_examples_of_the_manual_run(logeion_broker, logeion_topic, tmp_path,
 
 @pytest.mark.second_tier
 def test_likes_are_exact_after_kills_under_the_runner(tmp_path):
-    result = database_kills.run(tmp_path, ["counter", "relay", "web"], 1, "postgresql")
+    result = database_kills.run(
+        tmp_path, ["counter", "relay", "web"], 1, "postgresql", {"web": 1, "relay": 2, "counter": 2}
+    )
     assert result["valid"] and result["events published again"], result

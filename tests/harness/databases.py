@@ -1,4 +1,4 @@
-"""Debian's PostgreSQL and MariaDB servers for a test, on a unix socket in a temporary folder."""
+"""PostgreSQL, MariaDB, MySQL and PgBouncer for a test, on a unix socket in a temporary folder."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ from typing import Any
 
 from docs.examples.likes_database import connect, run
 from tests.harness.polling import until
-from tests.harness.tools import require_file
+from tests.harness.tools import TOOLS, require_file
 
 SERVERS = ("postgresql", "mariadb")
+MYSQLD = TOOLS / "mysql/bin/mysqld"
 
 
 class Server:
@@ -33,6 +34,7 @@ class Server:
             "sqlite": f"sqlite:///{self.folder}/{name}.db",
             "postgresql": f"postgresql://test@/{name}?host={self.folder}",
             "mariadb": f"mysql://test@localhost/{name}?unix_socket={self.folder}/socket",
+            "mysql": f"mysql://root@localhost/{name}?unix_socket={self.folder}/socket",
         }[self.kind]
 
     def ask(self, statement: str) -> list[Any]:
@@ -72,33 +74,62 @@ class Server:
 
 
 @contextlib.contextmanager
-def server(kind: str) -> Iterator[Server]:
+def server(kind: str, *, standby_of: Server | None = None, pool_of: Server | None = None) -> Iterator[Server]:
+    """A new server. For PostgreSQL it can also be the standby of another, or a PgBouncer in front of another."""
     # Not below pytest's folder: another user must reach it, and a socket's path is short.
     folder = Path(tempfile.mkdtemp(prefix="logeion-db-"))
     try:
-        with contextlib.nullcontext() if kind == "sqlite" else _running(Server(kind, folder)):
+        with contextlib.nullcontext() if kind == "sqlite" else _running(Server(kind, folder), standby_of, pool_of):
             yield Server(kind, folder)
     finally:
         shutil.rmtree(folder)
 
 
 @contextlib.contextmanager
-def _running(server: Server) -> Iterator[None]:
+def _running(server: Server, standby_of: Server | None, pool_of: Server | None) -> Iterator[None]:
     folder, data = server.folder, server.folder / "data"
     with (folder / "log").open("w") as log:
         options: dict[str, Any] = {"cwd": folder, "stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
         data.mkdir(mode=0o700)
-        if os.geteuid() == 0:  # neither server runs as root
+        if os.geteuid() == 0:  # no server runs as root
             nobody = pwd.getpwnam("nobody")
             options |= {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
             for path in (folder, data):
                 os.chown(path, nobody.pw_uid, nobody.pw_gid)
-        if server.kind == "postgresql":
+        if pool_of:
+            program, stop = require_file(Path("/usr/sbin/pgbouncer"), "apt-get install pgbouncer"), signal.SIGKILL
+            (folder / "users").write_text('"test" ""\n')
+            (folder / "pool.ini").write_text(
+                f"[databases]\n* = host={pool_of.folder}\n[pgbouncer]\nunix_socket_dir = {folder}\nlisten_port = 5432\n"
+                "auth_type = trust\nauth_file = users\npool_mode = transaction\n"
+                "server_reset_query_always = 1\n"  # as if each transaction got another connection
+            )
+            flags = [folder / "pool.ini"]
+        elif server.kind == "mysql":
+            program, stop = require_file(MYSQLD, "python -m tests.harness.peers fetch mysql"), signal.SIGKILL
+            flags = ["--no-defaults", f"--datadir={data}", f"--tmpdir={folder}", "--innodb-redo-log-capacity=32M"]
+            flags += ["--innodb-flush-method=nosync", "--sync-binlog=0", "--character-set-server=utf8mb4"]
+            flags += ["--collation-server=utf8mb4_0900_ai_ci"]
+            made = subprocess.run([program, *flags, "--initialize-insecure"], **options)
+            assert made.returncode == 0, (folder / "log").read_text()
+            flags += [f"--socket={folder}/socket", "--skip-networking", "--loose-mysqlx=OFF"]
+        elif server.kind == "postgresql":
             found = max(
                 Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=Path("/usr/lib/postgresql/postgres")
             )
             program, stop = require_file(found, "apt-get install postgresql"), signal.SIGQUIT
             initdb = [program.with_name("initdb"), "--no-sync", "--no-locale", "-EUTF8", "-Atrust", "-Utest", data]
+            if standby_of:
+                initdb = [
+                    program.with_name("pg_basebackup"),
+                    "-NR",
+                    "-cfast",
+                    "-Utest",
+                    "-h",
+                    standby_of.folder,
+                    "-D",
+                    data,
+                ]
             assert subprocess.run(initdb, **options).returncode == 0, (folder / "log").read_text()
             flags = ["-D", data, "-k", folder, "-c", "listen_addresses=", "-c", "fsync=off"]
         else:

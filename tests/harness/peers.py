@@ -179,8 +179,21 @@ def fetch_minio() -> None:
     if shutil.which("micromamba") is None:
         print(f"MinIO is not fetched: install micromamba, or put the program at {MINIO}", file=sys.stderr)
         return
-    create = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(MINIO.parents[1]), "--override-channels"]
-    subprocess.run([*create, "--channel", "conda-forge", MINIO_PACKAGE], check=True, stdin=subprocess.DEVNULL)
+    fetch_program(MINIO_PACKAGE, MINIO)
+
+
+def fetch_program(package: str, program: Path) -> None:
+    if not program.exists():
+        create = [
+            "micromamba",
+            "create",
+            "--yes",
+            "--quiet",
+            "--prefix",
+            str(program.parents[1]),
+            "--override-channels",
+        ]
+        subprocess.run([*create, "--channel", "conda-forge", package], check=True, stdin=subprocess.DEVNULL)
 
 
 # Clients whose pins clash with those of others: an environment each. Only bench/streams.py fetches bytewax.
@@ -212,9 +225,10 @@ FETCHERS: dict[str, Callable[[], None]] = {
     "minio": fetch_minio,
     **{name: partial(fetch_environment, name) for name in ("faststream", "quixstreams")},
 }
-# Fetched only by name: only `make exactly-once`, `make tiering-peer` and the trials of queues need them.
+# Fetched only by name: for `make exactly-once`, `make tiering-peer`, `make long-tests` and the trials of queues.
 FRAMEWORKS: dict[str, Callable[[], None]] = {
     "queues": partial(fetch_jars, KAFKA_POM, QUEUES_LIBS, f"-Dkafka.version={QUEUES_VERSION}"),
+    "mysql": partial(fetch_program, "mysql-server=8.4", TOOLS / "mysql/bin/mysqld"),
     "flink": partial(fetch_jars, KAFKA_POM.with_name("flink.xml"), FLINK_LIBS),
     "tiering": partial(fetch_jars, KAFKA_POM.with_name("tiering.xml"), TIERING_LIBS, "-DexcludeTransitive=true"),
 }

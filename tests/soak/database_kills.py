@@ -1,6 +1,8 @@
 """Likes in a real database server, through kills of the web process, the relay, the consumer and the node.
 
-The programs are those of docs/examples/likes_database.py. Two relays and two consumers run under `logeion run`.
+The programs are those of docs/examples/likes_database.py. Eight web processes share a socket. Two relays and three
+consumers run under `logeion run`.
+
 The run ends with 1 if the tally differs from the users' rows, an answered vote is missing, or the first copies of a
 user's events are not all in the topic, in order.
 """
@@ -48,13 +50,17 @@ WORST = {
     "relay": ("logeion_outbox", "DELETE"),  # the events are published, and still in the outbox
     "counter": ("tally", "UPDATE tally"),  # the event is noted as applied, and is not counted
 }
-VOTERS, WITHIN_S = 3, 180.0
+PROCESSES = {"web": 8, "relay": 2, "counter": 3}
+WITHIN_S = 180.0
 
 
 class Likes(Workload):
     """The example's three programs, and voters who compete for few users."""
 
-    def __init__(self, folder: Path, node: Broker, server: databases.Server, seed: int) -> None:
+    def __init__(
+        self, folder: Path, node: Broker, server: databases.Server, seed: int, processes: dict[str, int]
+    ) -> None:
+        self.processes = processes
         self.folder, self.node, self.server, self.url = folder, node, server, server.database()
         self.chance, self.kills = random.Random(seed), Counter[str]()
         self.answered: list[tuple[int, int, int]] = []  # (user, the vote's number, the vote)
@@ -72,25 +78,27 @@ class Likes(Workload):
         self._stack.callback(process.send_signal, stop)
         return process
 
-    def _start_web(self) -> None:
-        self.web = self._launch(self._program("web"), signal.SIGKILL, self._listener.fileno())
+    def _start_web(self) -> subprocess.Popen[bytes]:
+        return self._launch(self._program("web"), signal.SIGKILL, self._listener.fileno())
 
     def start(self) -> None:
         likes.set_up(self.url)
         with logeion.connect(self.node.bootstrap) as client:
             client.admin.create_topic(VOTES.name, partitions=4)
         for role in ("relay", "counter"):
-            runner = [sys.executable, "-m", "logeion", "run", "--name", role, "-n", "2", "-b", self.node.bootstrap]
+            runner = [sys.executable, "-m", "logeion", "run", "--name", role, "-b", self.node.bootstrap]
+            runner += ["-n", str(self.processes[role])]
             runner += ["--max-restarts", "1000", "--state-dir", str(self.folder / role), "--"]
             self.runners[role] = self._launch([*runner, *self._program(role)], signal.SIGTERM)
-        self._start_web()
-        threads = self._stack.enter_context(ThreadPoolExecutor(VOTERS))
+        self.webs = [self._start_web() for _ in range(self.processes["web"])]
+        voters = len(self.webs) + 2
+        threads = self._stack.enter_context(ThreadPoolExecutor(voters))
         self._stack.callback(self._stop.set)
-        self._voters = [threads.submit(self._vote, random.Random(self.chance.random())) for _ in range(VOTERS)]
+        self._voters = [threads.submit(self._vote, random.Random(self.chance.random())) for _ in range(voters)]
         self.await_counting()
 
     def _vote(self, chance: random.Random) -> None:
-        while not self._stop.wait(0.03):
+        while not self._stop.wait(0.03 * len(self.webs)):
             user, vote = chance.randrange(chance.choice([2, likes.USERS])), chance.choice([1, -1])
             with contextlib.suppress(OSError, http.client.HTTPException):
                 number = likes.post(self._listener.getsockname()[1], user, "like" if vote == 1 else "dislike")
@@ -130,9 +138,12 @@ class Likes(Workload):
 
     def _kill(self, victim: str) -> None:
         if victim == "web":
-            self.web.kill()
-            self.web.wait()
-            self._start_web()
+            # One that is in a request, if there is any: each request has a thread.
+            self.chance.shuffle(self.webs)
+            web = max(self.webs, key=lambda web: psutil.Process(web.pid).num_threads())
+            web.kill()
+            web.wait()
+            self.webs[self.webs.index(web)] = self._start_web()
         elif victim == "node":
             self.node.flags = ("--port", self.node.bootstrap.rpartition(":")[2])
             self.node.destroy()
@@ -191,11 +202,13 @@ class Likes(Workload):
         return {"valid": not anomalies, "anomalies": anomalies[:20], **figures}
 
 
-def run(folder: Path, victims: Sequence[str], seed: int, server: str) -> dict[str, Any]:
+def run(
+    folder: Path, victims: Sequence[str], seed: int, server: str, processes: dict[str, int] = PROCESSES
+) -> dict[str, Any]:
     """The figures and the verdict of one run. The folder gets the node's data and the logs."""
     began = time.monotonic()
     with databases.server(server) as database, running_broker(folder) as node:
-        load = Likes(folder, node, database, seed)
+        load = Likes(folder, node, database, seed, processes)
         result: dict[str, Any] = soak(load, load.faults(victims))
     return result | {"server": server, "seed": seed, "seconds": round(time.monotonic() - began), "kills": load.kills}
 

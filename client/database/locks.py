@@ -1,0 +1,71 @@
+"""The locks that keep a key's events in the order of their commits. See docs/design/databases.md#locks."""
+
+from __future__ import annotations
+
+from .failures import codes, is_temporary
+from .sql import MYSQL_DELETE, Sql, log
+
+TABLE = "logeion_outbox_locks"
+SHARED = 65_536  # while the table's id is an INTEGER, all keys share the ids below this
+KEPT, SWEEP_ROWS = 1000, 1000
+MYSQL_BIGINT = 8
+
+
+def lock_key(sql: Sql, key_hash: str) -> None:
+    """Locks the key until the transaction ends.
+
+    The type of the column says which row stands for the key. Reading it keeps an ALTER TABLE waiting until the
+    transaction ends, so all open transactions agree.
+    """
+    if sql.dialect == "sqlite":
+        return  # it has one writer at a time
+    sql.flush()
+    number = int(key_hash, 16)
+    own, shared = SHARED + number % 2**62, number % SHARED
+    if sql.dialect == "mysql":
+        is_wide = sql.type_code(f"SELECT id FROM {TABLE} WHERE 1 = 0 FOR UPDATE") == MYSQL_BIGINT
+        sql.insert(TABLE, "id", id=own if is_wide else shared)
+        return
+    kind = f"CAST(pg_typeof((CAST(NULL AS {TABLE})).id) AS TEXT)"
+    row = f"CASE {kind} WHEN 'bigint' THEN CAST(? AS BIGINT) ELSE CAST(? AS BIGINT) END"
+    # This locks the row and leaves it unchanged. A change would fail the next waiter under REPEATABLE READ.
+    sql.run(
+        f"INSERT INTO {TABLE} VALUES ({row}) ON CONFLICT (id) DO UPDATE SET id = EXCLUDED.id WHERE false", own, shared
+    )
+
+
+class Sweeper:
+    """Deletes unlocked rows while the table has more than ``KEPT``. A key's next event inserts its row again."""
+
+    def __init__(self, sql: Sql) -> None:
+        self._sql = sql
+        self._next = SHARED
+        self._is_on = sql.dialect != "sqlite"
+
+    def step(self) -> bool:
+        """Sweeps the next range of ids, and waits for no transaction. Returns whether another range follows."""
+        try:
+            return self._is_on and self._sweep()
+        except Exception as error:
+            if is_temporary(error) or not codes(error):
+                raise
+            self._is_on = False  # a missing permission must not stop the events
+            log.warning("the relay cannot delete unused rows of %s: %s", TABLE, error)
+            return False
+
+    def _sweep(self) -> bool:
+        sql, first = self._sql, self._next
+        ids = f"SELECT id FROM {TABLE} WHERE id >= ? ORDER BY id LIMIT 1 OFFSET ?"
+        if not sql.run(ids, SHARED, KEPT):
+            return False
+        following = sql.run(ids, first, SWEEP_ROWS)
+        end = following[0][0] if following else SHARED + 2**62
+        free = f"SELECT id FROM {TABLE} WHERE id >= ? AND id < ? LIMIT {SWEEP_ROWS} FOR UPDATE SKIP LOCKED"
+        # One statement, so that a frozen relay holds no lock.
+        if sql.dialect == "mysql":
+            rows = f"({free}) unused STRAIGHT_JOIN {TABLE} FORCE INDEX (PRIMARY) ON {TABLE}.id = unused.id"
+            sql.run(f"{MYSQL_DELETE} {TABLE} FROM {rows}", first, end)
+        else:
+            sql.run(f"DELETE FROM {TABLE} WHERE id = ANY(ARRAY({free}))", first, end)
+        self._next = end if following else SHARED
+        return bool(following)

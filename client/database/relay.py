@@ -1,0 +1,123 @@
+"""The relay of an outbox, and its lease.
+
+Several relays. All use one transactional id, and each reads events only after it has fenced the others. So a frozen
+relay cannot publish what it has read earlier. The lease in the database only keeps relays from fencing each other in
+turn; safety does not depend on it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+import uuid
+from collections.abc import Generator, Iterator
+from typing import Any, Literal
+
+from logeion.wire import errors
+
+from .. import clock, instance
+from ..arguments import checks_arguments
+from ..blocking.client import Client
+from .locks import Sweeper
+from .publisher import POLL_S, Publisher, Trouble, has_ready
+from .sql import OUTAGE_S, Sql, keep_running
+
+LEASE_S = 10.0
+
+
+@checks_arguments
+def run_relay(
+    client: Client, database: Any, *, until: Literal["end"] | None = None, stop: threading.Event | None = None
+) -> None:
+    """Publishes the saved events, each key's in the order of their commits, and deletes them from the outbox.
+
+    ``database`` is Django's connection, SQLAlchemy's Engine, or a function that opens a DB-API connection. Of several
+    relays one publishes, and another takes over when that one has been silent for 10 seconds.
+
+    Runs until ``stop`` is set. With ``until="end"`` it returns once no event is ready. An error of the database or the
+    cluster is logged and retried, and raised after a minute without success. Raises ConfigError.
+    """
+    if until not in (None, "end"):
+        raise errors.ConfigError(f"until={until!r}: must be 'end' or None")
+    relay = Relay(client, to_end=until == "end")
+    with contextlib.closing(relay.progress):
+        keep_running("the outbox's relay", database, relay.steps, stop)
+
+
+class Relay:
+    """One relay of an outbox."""
+
+    def __init__(self, client: Client, *, to_end: bool) -> None:
+        self._client = client
+        self._to_end = to_end
+        # A restarted instance of ``logeion run`` has the same name, so it need not wait for its own lease.
+        self._name = instance.name() or uuid.uuid4().hex
+        self._troubles: dict[str, Trouble] = {}
+        self._seen: tuple[object, float] = None, 0.0  # another relay's lease, and since when it is unchanged
+        self.progress: instance.Progress = instance.Progress("outbox relay")
+
+    def steps(self, sql: Sql) -> Generator[bool, None, None]:
+        """Publishes on this connection. Each statement commits by itself, so a frozen relay holds no lock."""
+        sql.set_autocommit(True)
+        sql.require("logeion_outbox")
+        try:
+            with sql.reading_committed():
+                while not self._to_end or has_ready(sql):
+                    if outbox_id := self._lease(sql):
+                        yield from self._lead(sql, outbox_id)
+                    else:
+                        time.sleep(POLL_S)
+                        yield False
+            sweeper = Sweeper(sql)
+            while sweeper.step():
+                yield True
+        finally:
+            # The connection may be lost. That error must not replace the reason for the end; the lease expires anyway.
+            with contextlib.suppress(Exception):
+                sql.run("UPDATE logeion_outbox_relay SET relay = '' WHERE id = 1 AND relay = ?", self._name)
+
+    def _lease(self, sql: Sql) -> str | None:
+        """Takes or renews the lease. Returns the outbox's id, or None while another relay has the lease."""
+        self.progress.alive()
+        select = "SELECT outbox_id, relay, heartbeat FROM logeion_outbox_relay"
+        while not (rows := sql.run(select)):
+            sql.insert("logeion_outbox_relay", "id", id=1, outbox_id=uuid.uuid4().hex, relay="", heartbeat=0)
+        outbox_id, holder, heartbeat = rows[0]
+        if self._seen[0] != rows[0]:
+            self._seen = rows[0], clock.now()
+        if holder not in ("", self._name) and clock.now() - self._seen[1] < LEASE_S:
+            return None
+        renew = "UPDATE logeion_outbox_relay SET relay = ?, heartbeat = heartbeat + 1 WHERE id = 1 AND heartbeat = ?"
+        sql.run(renew, self._name, heartbeat)
+        return outbox_id if sql.run(select)[0][1] == self._name else None
+
+    def _lead(self, sql: Sql, outbox_id: str) -> Iterator[bool]:
+        """Publishes until the lease is lost."""
+        shared = instance.SharedId(f"logeion-outbox.{outbox_id}")
+        producer = self._client.producer(transactional_id=shared, max_block_ms=5_000, linger_ms=5)
+        with contextlib.ExitStack() as stack:
+            stack.callback(producer.close, 0)
+            producer.init_transactions()
+            renewed = clock.now()
+            publisher, sweeper = Publisher(self._client, sql, producer, self._troubles), Sweeper(sql)
+            while True:
+                if has_worked := publisher.step():
+                    sweeper.step()
+                elif self._to_end and self._is_at_end(sql):
+                    return
+                else:
+                    time.sleep(POLL_S)
+                yield has_worked
+                if clock.now() - renewed > LEASE_S / 10:
+                    renewed = clock.now()
+                    if self._lease(sql) != outbox_id:
+                        return
+                    sweeper.step()
+
+    def _is_at_end(self, sql: Sql) -> bool:
+        """Whether no event is ready. Raises the error of a topic that stays unavailable."""
+        for trouble in self._troubles.values():
+            if trouble.error is not None and clock.now() - trouble.since > OUTAGE_S:
+                raise trouble.error
+        return not has_ready(sql)
