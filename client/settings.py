@@ -185,6 +185,9 @@ class QueueSettings(TypedDict, total=False):
     """Where a new queue begins. ``"latest"`` leaves that to the group's own setting. Default: ``"earliest"``."""
     fetch_max_bytes: int
     """The size limit of a fetch response. Default: ``8_388_608``."""
+    until: Literal["end"] | None
+    """With ``"end"`` the queue stops once no job waits that was there at its start. It leaves jobs that wait for a
+    retry, or that other workers hold. Without this option a loop waits for new jobs."""
 
 
 class StandaloneProducerSettings(ProducerSettings, SecuritySettings, RegistrySettings, total=False):

@@ -18,6 +18,7 @@ from ..errors import ClosedError, LockLostError
 from ..forks import closed_here
 from ..net.cluster import Cluster
 from ..producer.producer import Producer
+from ..queues.ending import Ending
 from ..queues.handlers import attempt, check_done, check_handler
 from ..queues.jobs import Home, Job, Run
 from ..queues.locks import Lock
@@ -57,6 +58,7 @@ class Queue(Generic[K, V]):
         self._cluster, self._group, self._open_clients = cluster, group, left
         self._topics: dict[str, Topic[K, V]] = {topic.name: topic for topic in typed(topics)}
         self._worker = Worker(cluster, group, list(self._topics), settings)
+        self._source = Ending(cluster, self._worker, group, list(self._topics)) if self._worker.to_end else self._worker
         self._home = Home(cluster, self._worker, asyncio.get_running_loop(), run, group)
         self._readers = Readers(cluster)
         self._reads = {name: self._readers.of(topic) for name, topic in self._topics.items()}
@@ -173,7 +175,7 @@ class Queue(Generic[K, V]):
         if not self._warned and machine.running >= machine.max_jobs:
             timer = clock.call_later(FULL_S, self._warn_if_full)
         try:
-            if (lock := await self._worker.take(until)) is not None:
+            if (lock := await self._source.take(until)) is not None:
                 telemetry.CONSUMED.add(1, self._group, lock.source.topic)
             return lock
         except LogeionError as error:
@@ -216,7 +218,7 @@ class Queue(Generic[K, V]):
 
     @property
     def stopped(self) -> bool:
-        """Whether ``stop`` or ``close`` was called."""
+        """Whether ``stop`` or ``close`` was called, or ``until="end"`` has stopped the queue."""
         return self._worker.stopped
 
     def stop(self) -> None:

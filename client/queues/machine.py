@@ -106,6 +106,12 @@ class WorkerMachine:
             for flight in flights
         )
 
+    @property
+    def expects_jobs(self) -> bool:
+        """Whether a fetched job waits here, or a fetch has no answer yet."""
+        requests = (session.flight.request for session in self._sessions.values() if session.flight)
+        return bool(self._waiting) or any(isinstance(request, apis.ShareFetchRequest) for request in requests)
+
     def take(self, now: float) -> Lock | None:
         """The lock of the next job, if a job is there and the program may have it."""
         if not self._waiting or self.running >= self.max_jobs:

@@ -53,6 +53,7 @@ class Worker:
             raise ConfigError(f"safe={self._safe!r}: must be True or False")
         self._cluster, self._group, self._topics = cluster, group, topics
         self._from_earliest = settings.get("auto_offset_reset", "earliest") == "earliest"
+        self.to_end: bool = settings.get("until") == "end"
         self._purposes = cluster.own_purpose("queue"), cluster.own_purpose("heartbeat")
         self._member = ShareMember(cluster, group, topics, self._purposes[1])
         self.machine: WorkerMachine = WorkerMachine(
@@ -74,6 +75,7 @@ class Worker:
         self._loop = asyncio.get_running_loop()
         self._abandoned = False
         self.stopped: bool = False
+        self.joined: bool = False
 
     def start(self) -> None:
         """Joins the group in the background. ``take`` raises the errors."""
@@ -260,6 +262,7 @@ class Worker:
                     prepared = True
                 assigned = self._member.assigned
                 wait_s = await self._member.beat()
+                self.joined = True
                 if self._member.assigned != assigned and not self._follow_metadata():
                     self._find_leaders()
             except LogeionError as error:
@@ -272,7 +275,8 @@ class Worker:
             try:
                 await self._cluster.topic(topic, fresh=True)
             except UnknownTopicOrPartitionError:
-                log.warning("queue %r: there is no topic %r yet; the worker waits for it", self._group, topic)
+                waits = "" if self.to_end else "; the worker waits for it"
+                log.warning("queue %r: there is no topic %r yet%s", self._group, topic, waits)
         if self._from_earliest:
             await preparation.start_at_earliest(self._cluster, self._group)
         if self._safe:

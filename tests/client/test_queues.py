@@ -65,6 +65,42 @@ def test_one_short_poll_gets_a_job_that_is_there(client: logeion.Client, monkeyp
         assert job is not None and job.value == b"b"
 
 
+def test_until_the_end_threads_run_each_job_and_its_retry_and_a_second_run_none(client: logeion.Client) -> None:
+    name, done = jobs(client, [b"%d" % number for number in range(20)], partitions=3), []
+
+    def work(job: logeion.Job[bytes, bytes]) -> None:
+        job.release() if job.delivery_count == 1 else done.append(int(job.value))
+
+    with client.queue(name, group=name, until="end", max_jobs=4) as queue:
+        other = threading.Thread(target=queue.run, args=[work])
+        other.start()
+        queue.run(work)
+        other.join()
+    assert sorted(done) == list(range(20))
+    with client.queue(name, group=name, until="end") as queue:
+        assert list(queue) == []
+
+
+def test_until_the_end_stops_although_new_jobs_keep_coming(client: logeion.Client) -> None:
+    name, done = jobs(client, [b"a", b"b"]), []
+    with client.queue(name, group=name, until="end") as queue, client.producer() as producer:
+        queue.run(lambda job: (done.append(job.value), producer.send(name, b"new").result()))
+    assert done[:2] == [b"a", b"b"]
+
+
+@pytest.mark.skipif("KAFKA_BOOTSTRAP" in os.environ, reason="Apache Kafka has no retry delays")
+def test_until_the_end_leaves_delayed_jobs_and_those_of_other_workers(
+    client: logeion.Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    name, seen = jobs(client, [b"held"], {"share.retry.delay.ms": "300000"}), []
+    with client.producer(transactional_id=name) as producer, producer.transaction():
+        producer.send(name, b"fails")
+    with client.queue(name, group=name) as other, next_job(other):
+        with client.queue(name, group=name, safe=True, until="end") as queue:
+            queue.run(lambda job: (seen.append(job.value), job.release()))
+        assert seen == [b"fails"] and "left for the next run: 1" in caplog.text
+
+
 def test_a_group_keeps_its_own_start(client: logeion.Client) -> None:
     name = jobs(client, [b"old"], {"share.auto.offset.reset": "latest"})
     with client.queue(name, group=name) as queue, client.producer() as producer:

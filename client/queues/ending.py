@@ -1,0 +1,116 @@
+"""Ends a worker with ``until="end"``, once no job waits that was there at its start.
+
+An empty fetch does not show that: a leader may be away, or the queue may still be loading. So the queue's backlog
+decides. A broker hands out the lowest offsets first, so a newer job shows the same for a partition that never runs dry.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+
+from logeion.wire.errors import UnknownTopicOrPartitionError
+
+from .. import clock
+from ..admin.admin import Admin
+from ..consumer.consumer import list_offsets
+from ..errors import refusal
+from ..net.cluster import Cluster
+from ..positions import TopicPartition
+from .locks import Lock
+from .machine import ROUND_MS
+from .member import log
+from .worker import Worker
+
+LATEST = -1
+# The time between two requests for the backlog.
+CHECK_S = ROUND_MS / 1000
+
+
+class Ending:
+    """Takes a worker's jobs, and stops the worker at the end."""
+
+    def __init__(self, cluster: Cluster, worker: Worker, group: str, topics: Sequence[str]) -> None:
+        self._cluster, self._worker, self._group, self._topics = cluster, worker, group, topics
+        self._ends: dict[TopicPartition, int] | None = None
+        self._passed: set[TopicPartition] = set()  # their last job was newer than the start
+        self._open: set[Lock] = set()  # the older jobs whose outcomes the brokers may lack
+        self._check_at = math.inf
+        # Nobody may fetch during a check: the backlog would count that job as taken, and the stop would release it.
+        self._turn = asyncio.Lock()
+
+    async def take(self, until: float | None) -> Lock | None:
+        """As ``Worker.take``."""
+        try:
+            async with clock.timeout_at(until if self._turn.locked() else None):
+                await self._turn.acquire()
+        except TimeoutError:
+            return None
+        try:
+            return await self._take(math.inf if until is None else until)
+        finally:
+            self._turn.release()
+
+    async def _take(self, until: float) -> Lock | None:
+        worker = self._worker
+        if self._ends is None:
+            self._ends = await self._find_ends()
+        while not worker.stopped:
+            if self._passed:
+                await self._check(self._ends)
+            if worker.joined:
+                self._check_at = min(self._check_at, clock.now() + CHECK_S)
+            if (lock := await worker.take(min(until, clock.now() + CHECK_S))) is not None:
+                if lock.first < self._ends.get(lock.source.tp, 0):
+                    self._passed.discard(lock.source.tp)
+                    self._open.add(lock)
+                    if len(self._open) > 2 * worker.machine.max_jobs:
+                        self._open = {held for held in self._open if not held.settled}
+                else:
+                    self._passed.add(lock.source.tp)
+                return lock
+            await self._check(self._ends)
+            if clock.now() >= until:
+                break
+        return None
+
+    async def _check(self, ends: dict[TopicPartition, int]) -> None:
+        if clock.now() < self._check_at or self._worker.stopped or self._worker.machine.expects_jobs:
+            return
+        # A running job may come back for a retry. But a program may keep jobs outside a ``with`` until its loop ends.
+        if any(not lock.settled and (lock.entered or lock.outcome is not None) for lock in self._open):
+            return
+        backlogs = await Admin(self._cluster).queue_backlog(self._group) if ends else {}
+        self._check_at = clock.now() + CHECK_S
+        for tp, end in ends.items():
+            backlog = backlogs.get(tp)
+            drained = backlog is not None and (backlog.waiting == 0 or (backlog.start_offset or 0) >= end)
+            if end and not drained and tp not in self._passed:
+                return
+        if delayed := sum(backlog.delayed or 0 for tp, backlog in backlogs.items() if tp in ends):
+            log.warning("queue %r: jobs that wait for a retry are left for the next run: %d", self._group, delayed)
+        self._worker.stop()
+
+    async def _find_ends(self) -> dict[TopicPartition, int]:
+        ends: dict[TopicPartition, int] = {}
+        for topic in self._topics:
+            ends |= await self._cluster.retrying(partial(self._ends_of, topic), what=f"the end of {topic!r}")
+        return ends
+
+    async def _ends_of(self, topic: str) -> dict[TopicPartition, int]:
+        led: dict[int, list[int]] = {}
+        partitions = 0
+        with suppress(UnknownTopicOrPartitionError):  # the worker warns of it
+            partitions = len((await self._cluster.topic(topic, fresh=True)).partitions)
+        for partition in range(partitions):
+            led.setdefault(self._cluster.metadata.leader(topic, partition), []).append(partition)
+        ends = {}
+        for node, numbers in led.items():
+            for tp, row in (await list_offsets(self._cluster, node, {topic: numbers}, LATEST)).items():
+                if row.error_code:
+                    raise refusal(row.error_code, f"{topic}[{tp.partition}]")
+                ends[tp] = row.offset
+        return ends
