@@ -24,7 +24,7 @@ from .state.rows import NEVER, Rows
 from .state.store import Row
 from .state.stored_schemas import Schemas
 from .state.stream_time import MARK_HEADER, Mark, StreamTime
-from .tables import USED_KEYS, Due, State
+from .tables import USED_KEYS, Due, State, Timer
 from .task.changelogs import headers_of
 from .task.checkpoint import CHECKPOINT_KEY, Checkpoint
 from .task.exchange import AHEAD_BYTES, Arrival, Exchange, Receiver
@@ -168,6 +168,11 @@ class Machine:
     def at_end(self) -> bool:
         """Whether all inputs are processed up to their ends, and nothing is due."""
         return self._rested and all(source.at_end for source in self._by_topic.values())
+
+    def overdue_timers(self, wall_ms: int) -> list[State[Any, Any]]:
+        """The timers that are due by the wall clock, but wait for stream time."""
+        timers = (state for state in self._by_stream_time if isinstance(state, Timer))
+        return [timer for timer in timers if self._draft.rows[timer].next_due()[0] <= wall_ms]
 
     def work(self, wall_ms: int, room_bytes: int, enough: Callable[[], bool]) -> bool:
         """Processes records and timers, until it has filled ``room_bytes`` or has had ``enough``: then returns True.

@@ -18,6 +18,16 @@ IDLE_ADVICE = (
 )
 
 
+def warn_of_overdue_timers(processor: Processor, machines: list[Machine], wall_ms: int) -> None:
+    """Call it after a run to the end. To fire these timers would make the next run's records late."""
+    for name in sorted({timer.name for machine in machines for timer in machine.overdue_timers(wall_ms)}):
+        log.warning(
+            'the timer %r of %r is overdue, but has not fired: with until="end" only newer records move stream time. '
+            'A timer with clock="wall" fires in such a run',
+            *(name, processor),
+        )
+
+
 class Notices:
     """Logs each failed call, each task that holds the time back once, and each cause of late records once a minute."""
 

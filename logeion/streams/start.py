@@ -53,7 +53,7 @@ def run(
     such as StoreError and TransactionError, another start may succeed.
 
     A process commits when its inputs are drained, at least every 100 ms, and before it ends. With ``until="end"``, open
-    windows and timers wait for the next run.
+    windows and timers wait for the next run. Overdue timers fire if they have ``clock="wall"``; others get a warning.
 
     ``state_dir`` defaults to ``./logeion-state``. A lost, corrupt or stale file is rebuilt from the compacted topics
     ``<name>-checkpoints`` and ``<name>-<table>-changelog``, one for each table, timer and window. A restart reads only

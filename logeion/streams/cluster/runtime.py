@@ -29,7 +29,7 @@ from logeion.wire import errors
 from ..deploys import checks
 from ..errors import DamagedError, ProcessingError, StreamsError
 from ..machine import Counts, Machine
-from ..notices import Notices
+from ..notices import Notices, warn_of_overdue_timers
 from ..processor import Processor
 from ..state.store import Store
 from ..state.stored_schemas import LOCAL, Schemas, Unframe
@@ -109,6 +109,7 @@ class Runtime:
             while not stopped():
                 try:
                     if self._turn():
+                        warn_of_overdue_timers(self._processor, self._machines(), wall_ms())
                         break
                 except (DamagedError, errors.OffsetOutOfRangeError) as error:
                     # The start of a task rebuilds its file, or says why it cannot go on.
