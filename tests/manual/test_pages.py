@@ -55,6 +55,12 @@ def test_the_recipe_that_replaces_kafka_runs_as_written(tmp_path: Path) -> None:
     follow(tmp_path, "docs/recipes/replace-kafka.md")
 
 
+@pytest.mark.release
+@pytest.mark.timeout(900)
+def test_the_recipe_for_alerts_runs_as_written(tmp_path: Path) -> None:
+    follow(tmp_path, "docs/recipes/alerts.md")
+
+
 def test_no_block_of_a_page_is_left_out() -> None:
     assert all(list(pages.steps(page.read_text())) for page in PAGES)
     for block in ("python\nprint(1)", "sh\nlogeion up", "console\nlogeion up"):
