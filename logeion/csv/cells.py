@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from .options import CellType, Options
+from .options import CellType, Options, shown
 
 T = TypeVar("T")
 
@@ -45,6 +45,16 @@ _TIME = re.compile(_CLOCK, re.ASCII)
 _MOMENT = re.compile(rf"(.+?)(?:(?:t|,? +){_CLOCK} ?(z|utc|gmt|[-+]\d\d(?::?[0-5]\d)?)?)?", re.ASCII)
 _DATE = re.compile(r"([0-9]{1,4}|[a-zä]+)([-./ ]) ?([0-9]{1,2}|[a-zä]+)[-./, ] ?([0-9]{1,4})")
 _NO_DATE = ("00.00.0000", "00/00/0000", "0000-00-00", "00000000")  # as SAP and MySQL write an empty date
+_NULL = re.compile(r"\\N|\(?null\)?|#?n/?a|nan|nat|none|nil|[-.?]", re.IGNORECASE)
+_FINER = re.compile(r"(?<=:\d\d[.,]\d{6})0*[1-9]\d*")
+FIRST_YEAR = 1969  # as in strptime
+# Whole columns in the plainest spellings, with a line end after each cell.
+_INTEGERS = re.compile(r"(?:-?[0-9]{1,30}\n)*")
+_FRACTIONS = {mark: re.compile(rf"(?:-?[0-9]{{1,30}}(?:[{mark}][0-9]{{1,30}})?\n)*") for mark in ".,"}
+_ISO_DAYS = re.compile(r"(?:[0-9]{4}-[0-9]{2}-[0-9]{2}\n)*")
+_ISO_MOMENTS = re.compile(
+    r"(?:\d{4}-\d\d-\d\d[T ](?:[01]\d|2[0-3]):\d\d:\d\d(?:\.\d{1,6})?(?:Z|\+00:00)?\n)*", re.ASCII
+)
 
 
 class CellError(ValueError):
@@ -61,10 +71,45 @@ class Cells:
     def __init__(self, options: Options) -> None:
         self._options = options
         self._currencies: dict[str, str] = {}
+        self._marked: set[str] = set()  # the columns whose own cells show the decimal mark
+        self._borrowed: dict[str, str] = {}  # by column, the note on a number that the file's mark has decided
+        self._latest: tuple[date, str] | None = None  # of the dates whose century is assumed
+        self._truncated = ""
         self.known: dict[str, str] = {}  # by option, the value that was given or that a cell has shown
         for option, given in (("--decimal", options.decimal), ("--date-order", options.date_order)):
             if given:
                 self.known[option] = given
+
+    def notes(self) -> list[str]:
+        """What the conversions have assumed."""
+        notes = [note for column, note in self._borrowed.items() if column not in self._marked]
+        if self._latest is not None:
+            day, text = self._latest
+            notes.append(
+                f"years of two digits are read as {FIRST_YEAR} to {FIRST_YEAR + 99}, so {shown(text)} is {day}; "
+                "--first-year 1930 would read them as 1930 to 2029"
+            )
+        if self._truncated:
+            notes.append(f"times are truncated to microseconds, such as {shown(self._truncated)}")
+        return notes
+
+    def column(self, kind: CellType, column: str, cells: Sequence[str]) -> list[Any]:
+        """The values of many cells without line ends, as ``converter`` gives them, but faster. Raises CellError."""
+        text, mark = "\n".join(cells) + "\n", self.known.get("--decimal")
+        if kind in ("integer", "number") and _INTEGERS.fullmatch(text):
+            return list(map(int if kind == "integer" else Decimal, cells))
+        if kind == "number" and mark and column in self._marked and _FRACTIONS[mark].fullmatch(text):
+            return list(map(Decimal, text.replace(",", ".").split()))
+        with suppress(ValueError):
+            if kind == "date" and _ISO_DAYS.fullmatch(text):
+                return list(map(date.fromisoformat, cells))
+            if kind in ("datetime", "timestamp") and _ISO_MOMENTS.fullmatch(text):
+                moments = list(map(datetime.fromisoformat, cells))
+                if kind == "datetime" or all(moment.tzinfo for moment in moments):
+                    return moments
+        convert = self.converter(kind, column)
+        values = {cell: convert(cell) for cell in dict.fromkeys(cells)}
+        return [values[cell] for cell in cells]
 
     def converter(self, kind: CellType, column: str) -> Callable[[str], Any]:
         """A function from a cell to its value. It raises CellError."""
@@ -80,18 +125,25 @@ class Cells:
         parse = _json if kind == "json" else parsers[kind]
 
         def convert(cell: str) -> Any:
-            if not (text := cell.strip()):
+            if not (text := cell.strip()) or text in self._options.nulls:
                 return None
             try:
                 if kind == "json":
                     return parse(text)
                 if len(text) <= LENGTH_MAX:
+                    if ":" in text and _FINER.search(text):
+                        self._truncated, text = self._truncated or text, _FINER.sub("", text)
                     return parse((text if text.isascii() else text.translate(_PLAIN)).lower())
             except CellError:
                 raise
             except (ValueError, KeyError, OverflowError, RecursionError):
                 pass
-            raise CellError(f"is no {kind}", f"correct the cell, or keep the column as text: --type '{column}=text'")
+            hint = f"correct the cell, or keep the column as text: --type '{column}=text'"
+            if _NULL.fullmatch(text):
+                hint = f"if that means no value, add --null '{text}'; else {hint}"
+            elif kind in ("datetime", "timestamp") and text.isdigit():
+                hint = f"keep a Unix time as a number: --type '{column}=integer'; else {hint}"
+            raise CellError(f"is no {kind}", hint)
 
         return convert
 
@@ -131,6 +183,13 @@ class Cells:
             if (found := pattern.fullmatch(digits))
         }
         number = self._chosen("--decimal", readings)
+        if len(readings) == 1 or self._options.decimal:
+            self._marked.add(column)
+        elif readings["."] != readings[","] and column not in self._borrowed:
+            self._borrowed[column] = (
+                f"column {shown(column)}: {shown(text)} is read as {number}, by the decimal mark of another column; "
+                f"if that is wrong, keep the column as text: --type '{column}=text'"
+            )
         if abs(number.adjusted()) > 307:  # a reader of JSON would make it infinite, or zero
             raise ValueError
         return number
@@ -155,7 +214,10 @@ class Cells:
         if len(third) != 4:
             if given is None:
                 raise CellError("has no year of four digits", "add --date-order dmy, mdy or ymd")
-            return _in_order(given, first, second, third)
+            day = _in_order(given, first, second, third, first_year=self._options.first_year or FIRST_YEAR)
+            if self._options.first_year is None and (self._latest is None or day > self._latest[0]):
+                self._latest = day, text
+            return day
         if not (first + second).isdigit():
             return _in_order("dmy" if first.isdigit() else "mdy", first, second, third)
         readings = {}
@@ -201,12 +263,12 @@ class Cells:
         return local.astimezone(UTC)
 
 
-def _in_order(order: str, *parts: str) -> date:
+def _in_order(order: str, *parts: str, first_year: int = FIRST_YEAR) -> date:
     year, month, day = (parts[order.index(letter)] for letter in "ymd")
     if len(year) not in (2, 4):
         raise ValueError
-    century = 0 if len(year) == 4 else 1900 if int(year) >= 69 else 2000  # as strptime does
-    return date(century + int(year), _MONTHS.get(month) or int(month), int(day))
+    whole = int(year) if len(year) == 4 else first_year + (int(year) - first_year) % 100
+    return date(whole, _MONTHS.get(month) or int(month), int(day))
 
 
 def _clock(hour: str, minute: str, second: str | None, fraction: str | None, half: str | None) -> time:

@@ -14,7 +14,10 @@ SEPARATORS = ",;\t|"
 # A number, a date or a time in any spelling. Such a cell is hardly the name of a column.
 FIGURE = re.compile(r"[-+\u2212($€£ ]*\d[-+\d.,:/'\sTZEe]*[)%$€£]?")
 _YEAR = re.compile(r"(19|20)\d\d")
-_NO_VALUE = re.compile(r"|-+|\?|#.*|n/?a|nan|null|none|unknown|-?inf(inity)?", re.IGNORECASE)
+_NO_VALUE = re.compile(r"|-+|\?|#.*|n/?a|\\N|nan|null|none|unknown|-?inf(inity)?", re.IGNORECASE)
+_NAME = re.compile(r"[^\W\d][-\w ]*\.?")
+_HTML = re.compile(r"\s*<(!doctype html|html|table|\?xml)[\s>]", re.IGNORECASE)
+_RARE_SEPARATORS = "^~\x01\x1f¦§"
 # A second header or a row of units is looked for in so many rows below the header.
 _NEAR = 12
 
@@ -30,12 +33,15 @@ class Layout(NamedTuple):
     header: int
     names: list[str]
     widths: set[int]  # how many cells a row may have
+    doubts: list[str]  # notes on what may be wrong
 
 
 def find_layout(lines: list[str], last: bool, options: Options) -> Layout | None:
     """None if the lines have no cells. ``last``: they are the whole file. Raises CsvError."""
     declared = re.match(r'"?sep=([^"\r\n])"?[,;]*\s*\Z', lines[0]) if lines else None
     given = options.separator or (declared[1] if declared else None)
+    if lines and not (given or options.columns or options.header_row) and _HTML.match(lines[0]):
+        raise CsvError("the file is HTML or XML", "save it as CSV; if it is CSV, name its --separator")
     boxed = given in (None, "|") and _is_boxed(lines)
     quotes = not (boxed or options.no_quotes)
     tables = {
@@ -70,7 +76,14 @@ def find_layout(lines: list[str], last: bool, options: Options) -> Layout | None
     named = max(column for column, name in enumerate(names, 1) if name or column == 1)
     usual = Counter(map(len, below)).most_common(1)[0][0] if below else 0
     trailing = usual >= named and not boxed and (usual < len(names) or all(not any(c[named:]) for c in below))
-    return Layout(separator, quotes, boxed, header, names, {len(names), usual} if trailing else {len(names)})
+    doubts = []
+    for rare in _RARE_SEPARATORS if len(names) == 1 and not given else ():
+        if all(rare in record.text for record in rows.values()):
+            doubts.append(f"read as one column; if {rare!r} divides the cells, name it as the --separator")
+    guessed = not (options.columns or options.header_row or _has_wanted(rows[header], options))
+    if guessed and (later := _later_header(rows, header)) is not None:
+        doubts.append(f"row {header} is read as the header; if row {later} is the header, add --header-row {later}")
+    return Layout(separator, quotes, boxed, header, names, {len(names), usual} if trailing else {len(names)}, doubts)
 
 
 def _is_boxed(lines: list[str]) -> bool:
@@ -144,7 +157,8 @@ def _header(rows: Rows, options: Options) -> int:
     below = [number for number in rows if number > header]
     for at, number in enumerate(below[:_NEAR]):
         if at == 0 or number - 1 not in rows:
-            column = _label(rows[number].cells, [rows[later].cells for later in below[at + 1 :]])
+            values = ["" if cell in options.nulls else cell for cell in rows[number].cells]
+            column = _label(values, [rows[later].cells for later in below[at + 1 :]])
             if column is not None and rows[number].cells != cells:
                 raise CsvError(
                     f"row {number}, column {column + 1}: {shown(rows[number].cells[column])} stands above numbers, "
@@ -152,7 +166,43 @@ def _header(rows: Rows, options: Options) -> int:
                     f"--skip-row {number} leaves the row out, --header-row {number} makes it the header, "
                     f"and --header-row {header} keeps it as data",
                 )
+    if not wanted and (other := _later_header(rows, header)) is not None and _is_preface(rows, header, other):
+        raise CsvError(f"the header may be row {header} or row {other}", choose.format(other))
     return header
+
+
+def _is_remark(record: Record) -> bool:
+    """Whether the row looks like a comment, or like a detail such as "Owner:,Sales"."""
+    first, *others = record.cells
+    return bool(re.search(r"^(#|//|-- ).|:( |$)", first)) and not any(cell.endswith(":") for cell in others)
+
+
+def _later_header(rows: Rows, header: int) -> int | None:
+    """A row of names below the header: after remarks, or after an empty row."""
+    below = [number for number in rows if number > header][:_NEAR]
+    after_remarks = [number for number in below if _is_remark(rows[header]) and not _is_remark(rows[number])]
+    after_gap = [number for number in below if number - 1 not in rows]
+    for number in after_remarks[:1] + after_gap[:1]:
+        cells = rows[number].cells
+        if number + 1 in rows and cells != rows[header].cells and all(map(_NAME.fullmatch, cells)):
+            return number
+    return None
+
+
+def _is_preface(rows: Rows, header: int, later: int) -> bool:
+    """Whether the rows before ``later`` are surely remarks. A real header may begin with "#" too."""
+    above = [record for number, record in rows.items() if header <= number < later]
+    below = [record.cells for number, record in rows.items() if number > later]
+
+    def shape(cell: str) -> tuple[bool, bool]:
+        return bool(_NAME.fullmatch(cell)), cell[:1].islower()
+
+    stands_out = len(below) > 1 and any(
+        all(at < len(cells) and cells[at] and shape(cells[at]) != shape(name) for cells in below)
+        for at, name in enumerate(rows[later].cells)
+    )
+    is_prose = ", " in above[0].text and ", " not in rows[later].text and above[0].cells[-1].count(" ") > 1
+    return all(map(_is_remark, above)) and (later > header + 1 or stands_out or is_prose)
 
 
 def _rival(rows: Rows, header: int) -> int | None:

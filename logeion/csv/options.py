@@ -37,6 +37,10 @@ class Options:
     """The decimal mark. Default: as the file's other numbers show."""
     date_order: Literal["dmy", "mdy", "ymd"] | None = None
     """The order of day, month and year. Default: as the file's other dates show."""
+    first_year: int | None = None
+    """The earliest year that two digits mean: with 1930, ``65`` is 1965 and ``29`` is 2029. Default: 1969."""
+    nulls: Collection[str] = ()
+    """The words for a missing value, such as ``NULL``. In a text column, a word in quotes stays text."""
     time_zone: tzinfo | None = None
     """The zone of timestamps that name none."""
     header_row: int | None = None
@@ -64,6 +68,10 @@ class Options:
         ):
             if value not in allowed:
                 raise ValueError(f"{name} is one of {', '.join(map(repr, allowed))}, not {value!r}")
+        if self.first_year is not None and not 1000 <= self.first_year <= 9900:
+            raise ValueError(f"the first year is from 1000 to 9900, not {self.first_year}")
+        if isinstance(self.nulls, str):
+            raise ValueError(f"nulls is a list of words, such as [{self.nulls!r}]")
         if self.separator is not None:
             check_separator(self.separator)
         try:

@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 import csv
-import re
+import shlex
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator
-from itertools import accumulate, pairwise
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import accumulate, pairwise, repeat
 from typing import Any, NamedTuple
 
 from .cells import AmbiguousError, CellError, Cells
 from .layout import FIGURE, Layout, find_layout
 from .options import CsvError, Options, folded, shown
-from .records import Record, split
+from .records import BOM, GUARDED, TOO_MANY, Record, plain_columns, split
 from .text import NAME_ENCODING, ROW_MAX, UNDECODED, Text
+from .totals import Totals, Verdict, is_label, may_have_label
+from .writer import Writer
 
 # So many lines show the separator and the header.
 SAMPLE_LINES = 200
 # A row with an ambiguous cell waits for a later row that decides, but only for so many characters.
 WAITING_MAX = 1_000_000
-_TOTAL = re.compile(r"\*+|((grand |sub-?)?totals?|sum|(gesamt|zwischen|end)?summe|gesamt(ergebnis)?):?", re.IGNORECASE)
+# So many lines are read together, column by column, if all are plain data.
+BLOCK_MIN, BLOCK_MAX = 8, 200
 
 
 class Row(NamedTuple):
@@ -77,11 +80,21 @@ class Reader:
         self._unnamed: list[int] = []
         self._converters: list[tuple[str, Callable[[str], Any]]] = []
         self._key: str | None = None
+        self._totals: Totals | None = None
+        self._unequal: CsvError | None = None  # a row was left out as a total, which is credible only at the end
         self._waiting: deque[Row] = deque()
         self._waited = 0
         self._doubt: CsvError | None = None  # why the first waiting row waits
         self._noted: Counter[str] = Counter()
         self._first_noted: dict[str, str] = {}
+
+    def settings(self) -> dict[str, Any]:
+        """How the file has been read so far, guessed or not. The keys are names of ``Options``."""
+        found: dict[str, Any] = {"encoding": self._text.encoding}
+        if self._layout is not None:
+            found |= {"separator": self._layout.separator, "header_row": self._layout.header or None}
+            found["types"] = {name: self._options.types.get(name, "text") for name in self._names.values()}
+        return found | {flag[2:].replace("-", "_"): value for flag, value in self._cells.known.items()}
 
     def feed(self, data: bytes) -> Iterator[Row]:
         """The rows that ``data`` completes. Empty ``data`` ends the file. Raises CsvError at the first bad row."""
@@ -91,12 +104,14 @@ class Reader:
             return
         assert self._layout is not None
         before = self._line
-        for record in split(self._lines, self._layout.separator, self._layout.quotes, last):
-            self._number += 1
-            if record.cells and (cells := self._data(record, self._layout)) is not None:
-                row = Row({name: cells[at] for at, name in self._names.items()}, None, self._number, self._line)
-                yield from self._typed(row, len(record.text))
-            self._line += record.lines
+        while block := self._lines[(at := self._line - before) : at + BLOCK_MAX]:
+            if (rows := self._plain(block, self._layout)) is not None:
+                yield from rows
+                continue
+            yield from self._one_by_one(block, self._layout, last and at + BLOCK_MAX >= len(self._lines))
+            if self._line - before == at:  # the row is longer than the block
+                yield from self._one_by_one(self._lines[at:], self._layout, last)
+                break
         del self._lines[: self._line - before]
         if sum(map(len, self._lines)) > ROW_MAX:
             raise self._error(f"the row has more than {ROW_MAX:,} characters", "close its quotes")
@@ -105,6 +120,60 @@ class Reader:
                 raise self._doubt
             for what, count in self._noted.items():
                 self.notes.append(f"{what}: {self._first_noted[what]}" + (f" and {count - 1:,} more" * (count > 1)))
+            self.notes += self._cells.notes()
+
+    def _one_by_one(self, lines: list[str], layout: Layout, last: bool) -> Iterator[Row]:
+        nulls, types = self._options.nulls, self._options.types
+        for record in split(lines, layout.separator, layout.quotes, last):
+            self._number += 1
+            if record.cells and (cells := self._data(record, layout)) is not None:
+                row = Row({name: cells[at] for at, name in self._names.items()}, None, self._number, self._line)
+                if nulls:
+                    quoted = record.quoted()
+                    for at, name in self._names.items():
+                        if cells[at] in nulls and at not in quoted and types.get(name, "text") == "text":
+                            row.cells[name] = None
+                yield from self._typed(row, len(record.text))
+            self._line += record.lines
+
+    def _plain(self, lines: list[str], layout: Layout) -> Iterator[Row] | None:
+        """The rows of ``_one_by_one``, several times faster. None if a line may be more than plain data."""
+        options, numbers = self._options, range(self._number + 1, self._number + 1 + len(lines))
+        if len(lines) < BLOCK_MIN or layout.boxed or self._number < layout.header or self._waiting or not self._names:
+            return None
+        if (self._totals and self._totals.summing) or any(map(numbers.__contains__, options.skip_rows)):
+            return None
+        text = "".join(lines)
+        columns = plain_columns(lines, text, layout.separator, layout.quotes)
+        if columns is None or len(columns) not in layout.widths or not self._only_data(columns, text):
+            return None
+        values: dict[str, Sequence[Any]] = {name: columns[at] for at, name in self._names.items()}
+        known = dict(self._cells.known)
+        try:
+            for name, _ in self._converters:
+                values[name] = self._cells.column(options.types[name], name, values[name])
+        except CellError:
+            self._cells.known = known
+            return None
+        if self._key is not None and (None in values[self._key] or "" in values[self._key]):
+            return None
+        cells = map(dict, map(zip, repeat(tuple(values)), zip(*values.values(), strict=True)))
+        keys = repeat(None) if self._key is None else values[self._key]
+        places = range(self._line, self._line + len(lines))
+        self._number, self._line = numbers[-1], places.stop
+        return map(tuple.__new__, repeat(Row), zip(cells, keys, numbers, places, strict=False))
+
+    def _only_data(self, columns: list[tuple[str, ...]], text: str) -> bool:
+        """Whether ``_data`` would take each of these rows as it is, and no cell is null."""
+        header = self._header.cells
+        labelled = (column for column in columns if may_have_label("".join(column)))
+        return not (
+            (header and all(name in column for name, column in zip(header, columns, strict=False)))
+            or any(any(columns[at]) for at in self._unnamed if at < len(columns))
+            or any(word in column for word in self._options.nulls for column in columns)
+            or (not text.isascii() and UNDECODED.search(text))
+            or (self._totals and may_have_label(text) and any(any(map(is_label, set(cells))) for cells in labelled))
+        )
 
     def _begin(self, last: bool) -> bool:
         """Finds the layout once there are enough lines. Returns whether it is known."""
@@ -123,6 +192,9 @@ class Reader:
                 raise CsvError(f"the first {wanted:,} lines have no whole row", "check the file's quotes")
             wanted *= 2
         self._name_columns(self._layout)
+        self.notes += self._layout.doubts
+        if options.totals != "keep":
+            self._totals = Totals(options.totals == "skip" or self._layout.boxed, set(self._unnamed))
         return True
 
     def _name_columns(self, layout: Layout) -> None:
@@ -132,12 +204,13 @@ class Reader:
         for at, name in names.items():
             if UNDECODED.search(name):
                 raise CsvError(f"{place}, column {at + 1}: the encoding of {shown(name)} is unknown", NAME_ENCODING)
-        rename = f"rename one in the file, or name all columns: --header-row {layout.header or 1} --columns A,B,…"
 
         def position(wanted: str) -> int | None:
             found = [at for at, name in enumerate(layout.names) if name == wanted]
             found = found or [at for at, name in enumerate(layout.names) if folded(name) == folded(wanted)]
             if len(found) > 1:
+                flags = f"--header-row {layout.header or 1} --columns {_numbered(layout)}"
+                rename = f"rename one in the file, or name all columns: {flags}"
                 raise CsvError(f"{place}: columns {found[0] + 1} and {found[1] + 1} are both {shown(wanted)}", rename)
             if not found and wanted not in options.optional:
                 listed = ", ".join(map(shown, list(filter(None, layout.names))[:30]))
@@ -167,6 +240,8 @@ class Reader:
         """The row's cells, or None if it is no data. Raises CsvError."""
         cells, text, options = record.cells, record.text, self._options
         if self._number in options.skip_rows:
+            if self._totals is not None and self._number > layout.header and any(map(FIGURE.fullmatch, cells)):
+                self._totals.complete = False
             return None
         if self._number < layout.header:
             if not text.startswith("sep="):
@@ -183,21 +258,21 @@ class Reader:
                 return None
             if len(cells) not in layout.widths:
                 cells = self._by_position(text) or cells
-        if cells == self._header.cells and len(cells) > 1:
+        if cells == self._header.cells and (len(cells) > 1 or text[0] == BOM):
             self._note("left out as a repeated header", record)
             return None
-        if options.totals != "keep" and _TOTAL.fullmatch(label := next(filter(None, cells), "")):
-            others = [cell for at, cell in enumerate(cells) if cell != label and at not in self._unnamed]
-            figures = [bool(FIGURE.fullmatch(cell)) for cell in others]
-            if any(figures) and (all(figures) or not all(others)):
-                if options.totals == "skip" or (layout.boxed and label[0] == "*"):
-                    self._note("left out as a total", record)
-                    return None
-                raise self._error(
-                    f"{shown(label)} looks like a row of totals",
-                    "add --totals skip or --totals keep",
-                    cells.index(label),
-                )
+        if text[0] == BOM and layout.header:
+            if set(map(folded, filter(None, cells))) & set(map(folded, self._header.cells)):
+                raise self._error("another file with another header begins here", "pass the files without joining them")
+            self._note("read as data, although a byte-order mark shows the start of another file", record)
+        if self._totals is not None:
+            if may_have_label(text) and self._is_total(self._totals, cells, record, layout):
+                self._totals.left_out()
+                return None
+            if self._unequal is not None:
+                raise self._unequal
+            if self._totals.summing:
+                self._totals.add(cells)
         if len(cells) not in layout.widths:
             cells = self._padded(cells, len(layout.names))
         for at in self._unnamed:
@@ -210,7 +285,33 @@ class Reader:
             raise self._error(f"the encoding of {str(raw)[1:]} is unknown, or changes", NAME_ENCODING, at)
         if record.unguarded:
             self._note("read without the apostrophe that keeps a formula from running", record)
+        elif "'" in text and any(map(GUARDED.match, cells)):
+            self._note("read with the apostrophe before a formula, because the cell is not in quotes", record)
         return cells
+
+    def _is_total(self, totals: Totals, cells: list[str], record: Record, layout: Layout) -> bool:
+        """Whether the row is left out as a total. Raises CsvError."""
+        if (found := totals.judge(cells)) is None:
+            return False
+        verdict, label = found
+        if verdict is Verdict.DOUBTFUL:
+            self._note("read as data, but may be a total, which --skip-row leaves out", record)
+            return False
+        if self._options.totals != "skip" and not (layout.boxed and label[0] == "*"):
+            hint = "add --totals skip or --totals keep"
+            raise self._error(f"{shown(label)} looks like a row of totals", hint, cells.index(label))
+        if verdict is Verdict.TOTAL:
+            self._note("left out as a total", record)
+            return True
+        self._unequal = self._error(
+            f"{shown(label)} looks like a row of totals, but is not the sum of the rows above",
+            f"if it is a total, add --skip-row {self._number}; else use --totals keep, and --skip-row for each total",
+            cells.index(label),
+        )
+        if verdict is Verdict.DATED:
+            raise self._unequal
+        self._note("left out as a total, although it is not the sum of the rows above", record)
+        return True
 
     def _by_position(self, text: str) -> list[str] | None:
         """The cells of a list's row that has a bar in a cell. The other bars are below those of the header."""
@@ -272,6 +373,8 @@ class Reader:
         self._first_noted.setdefault(what, f"row {self._number} ({shown(record.text.strip())})")
 
     def _unsplit(self, cause: str) -> CsvError:
+        if cause == TOO_MANY:
+            return self._error(cause, "check the file's line ends, and that it is CSV")
         if "field limit" in cause:
             return self._error(f"a cell has more than {csv.field_size_limit():,} characters", "close its quotes")
         problem = "quotes are not closed" if "end of data" in cause else "a cell goes on after its closing quote"
@@ -280,6 +383,16 @@ class Reader:
     def _error(self, problem: str, hint: str, at: int | None = None) -> CsvError:
         column = "" if at is None else f", column {shown(self._names[at]) if at in self._names else at + 1}"
         return CsvError(f"{_place(self._number, self._line)}{column}: {problem}", hint)
+
+
+def _numbered(layout: Layout) -> str:
+    """A value for --columns, in which each repeated name has a number."""
+    seen, names = Counter[str](), []
+    for name in layout.names[1:-1] if layout.boxed else layout.names:
+        seen[folded(name)] += 1
+        names.append(f"{name} {seen[folded(name)]}" if name and seen[folded(name)] > 1 else name)
+    line = Writer(guard=False).line(names)[:-1]
+    return shlex.quote(line) if len(line) <= 20_000 and line.isprintable() else "A,B,…"
 
 
 def _place(number: int, line: int) -> str:

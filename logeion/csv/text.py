@@ -28,6 +28,13 @@ _NOT_WESTERN = re.compile(
     r"[^\0-\x7f\xa0]{4}|[À-ÿ]{3}|[^\W\d_][„‚†‡‰‹›¡¢£¥§©«¬®±¶»¿÷][^\W\d_]|[£¥¹³¼¾][a-zà-ÿ]{2}|[a-z][À-ÖØ-ÞŠŽŸŒ]|[ƒˆ˜¤¦¨¯¸]"
     r"|(?<![^\W\d_])(?!çà)[À-ÿ]{2}(?![^\W\d_])"
 )
+# The letters of Windows-1252 whose bytes mean other letters in Central European or Turkish text.
+_DIFFERING = frozenset(
+    bytes([byte]).decode("cp1252", "replace")
+    for byte in range(128, 256)
+    if len({bytes([byte]).decode(encoding, "replace") for encoding in ("cp1252", "cp1250", "cp1254")}) > 1
+)
+_EXAMPLES_MAX = 5
 
 
 class Text:
@@ -41,6 +48,13 @@ class Text:
         self._unfinished = ""
         self._count = 0
         self._western: bool | None = None  # unknown until a line is not ASCII
+        self._examples: dict[str, str] = {}  # for each special character of Windows-1252, the first word with it
+        self._noted: bool | None = None  # whether the note has shown a word on which the encodings differ
+
+    @property
+    def encoding(self) -> str:
+        """The encoding of the lines so far."""
+        return self._encoding or ("cp1252" if self._western else "utf-8")
 
     def lines(self, data: bytes) -> list[str]:
         """The lines that ``data`` completes. Empty ``data`` ends the file. Raises CsvError."""
@@ -55,14 +69,24 @@ class Text:
             text = self._unfinished + self._decoder.decode(data, last)
         except UnicodeError as cause:
             raise CsvError(f"the text after line {self._count} is not {self._encoding}", NAME_ENCODING) from cause
-        lines = io.StringIO(text, newline="").readlines()
+        lines = io.StringIO(text, newline="").readlines() if "\n" in text or "\r" in text or not text else [text]
         self._unfinished = lines.pop() if lines and not last and not text.endswith("\n") else ""
         self._count += len(lines)
         if len(self._unfinished) > ROW_MAX:
             raise CsvError(f"line {self._count + 1} has more than {ROW_MAX:,} characters", "check that the file is CSV")
         if self._encoding is None and not text.isascii():
-            return [line if line.isascii() else self._guessed(line) for line in lines]
+            lines = [line if line.isascii() else self._guessed(line) for line in lines]
+            if self._western and not self._noted:
+                self._note()
         return lines
+
+    def _note(self) -> None:
+        """Names the guess. A second note follows if only later lines have a word that can disprove it."""
+        telling = [word for letter, word in self._examples.items() if letter in _DIFFERING]
+        if telling or self._noted is None:
+            words = " or ".join(map(repr, list(dict.fromkeys(telling or self._examples.values()))[:_EXAMPLES_MAX]))
+            self._notes.append(f"not UTF-8, so it is read as Windows-1252; if {words} is wrong, name the --encoding")
+            self._noted = bool(telling)
 
     def _begin(self, data: bytes) -> bytes:
         """Chooses the decoder. Returns the data without the byte-order mark."""
@@ -88,11 +112,11 @@ class Text:
         elif self._western is not False:
             western = line.encode(errors="surrogateescape").decode("cp1252", "surrogateescape")
             if not _NOT_WESTERN.search(western) and not UNDECODED.search(western):
-                if not self._western:
-                    example = re.findall(r"\w{0,20}[^\0-\x7f]\w{0,20}", western)[0]
-                    self._notes.append(
-                        f"not UTF-8, so it is read as Windows-1252; if {example!r} is wrong, name the --encoding"
-                    )
+                for letter in () if self._noted else re.findall(r"[^\0-\x7f]", western):
+                    if letter not in self._examples:
+                        at = western.index(letter)
+                        near = western[max(0, at - 20) : at + 21]
+                        self._examples[letter] = re.findall(rf"\w*{letter}\w*", near)[0]
                 self._western = True
                 return western
         return line

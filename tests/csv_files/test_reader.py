@@ -157,6 +157,104 @@ def test_a_guessed_encoding_gets_a_note():
     assert "Windows-1252; if 'Köln' is wrong" in notes[0]
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a;n;c\nAda;10,00;EUR\nBob;5,00;EUR\nTotal;15,00;EUR\n",
+        "a,b,n\nAda,x,4\nAda,y,6\nAda Total,,10\nBob,x,5\nBob Total,,5\nGrand Total,,15\n",
+        "a,n\nAda,4\nAda,6\nAda Ergebnis,10\nBob,5\nBob Ergebnis,5\n",
+        "a,b,n\nEast,x,20\nEast,y,-5\nEast,Total,15\n",
+        "-----\n|a  |b|n |\n| 47|1|10|\n| 47|2| 5|\n|* 47| |15|\n|** | |15|\n",
+        "a,n\nTotal,10\nAda,10\nTotal,5\nBob,5\n",
+        "a,id,n\nUp,1,4\nIt,2,6\nTotal Recall,3,5\n",
+        "a,n,c\nShell,10,EUR\nTOTAL,5,EUR\n",
+        pytest.param("a,n,c\n" + "x,0.01,EUR\n" * 1500 + "Total,15.00,EUR\n", id="long"),
+    ],
+)
+def test_totals_are_skipped_and_data_is_not(text):
+    assert sum(row["n"] for row in rows(text, totals="skip", types={"n": "number"})) == 15
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "said"),
+    [
+        ("a,n,c\nx,10,EUR\ny,5,EUR\nTotal,15,EUR\n", {}, "row 4, .*--totals skip"),
+        ("a,n\nShell,40\nTOTAL,55\nAral,30\n", {"totals": "skip"}, "row 3, .*not the sum"),
+        ("a,d,n\nShell,1.2.2030,40\nTOTAL,2.2.2030,55\n", {"totals": "skip"}, "row 3, .*not the sum"),
+        ("Report:,News\nOwner:,Sales\n\nname,town\nAda,Rome\n", {}, "--header-row 4"),
+        ("# generated, do not edit\nname,town\nAda,Rome\n", {}, "--header-row 2"),
+        ("\ufeffa,b\nx,y\n\ufeffb,a\ny,x\n", {}, "row 3: another file"),
+        ("<!DOCTYPE html>\n<p>Log in</p>\n", {}, "HTML"),
+        ("a,b,a\nx,y,z\n", {}, "--columns 'a,b,a 2'"),
+    ],
+)
+def test_what_would_be_misread_is_refused(text, options, said):
+    with pytest.raises(CsvError, match=said):
+        rows(text, **options)
+
+
+@pytest.mark.parametrize(
+    ("data", "options", "last", "said"),
+    [
+        ("a,b\nx,Tábor\ny,Plzeň\n".encode("cp1250"), {}, "Plzeò", "if 'Plzeò' is wrong"),
+        ('\ufeff"a",b\nx,y\n\ufeff"a",b\n', {}, "y", "repeated header"),
+        ("# name,town\nAda,Rome\nBob,Oslo\n", {}, "Oslo", "row 1 is read as the header"),
+        ("a^b\nx^y\n", {}, "x^y", "if '^' divides"),
+        ("a,b\nx,'+49\n", {}, "'+49", "with the apostrophe"),
+        ("a,b,c\nx,y,1\nTotal,Paris,5\n", {}, "5", "may be a total"),
+        ("a;b\n2,90;52.520\n", {"types": {"a": "number", "b": "number"}}, "52520", "of another column"),
+        ("a;b\nx;1.200\ny;2,5\n", {"types": {"b": "number"}}, "2.5", ""),
+        ("b\n14.03.65\n", {"types": {"b": "date"}, "date_order": "dmy"}, "2065-03-14", "--first-year"),
+        ("b\n14.03.65\n", {"types": {"b": "date"}, "date_order": "dmy", "first_year": 1930}, "1965-03-14", ""),
+        ("b\n12:00:00.1234567\n", {"types": {"b": "time"}}, "12:00:00.123456", "truncated"),
+        ('a,b\nx,"NA"\n', {"nulls": ["NA"], "types": {"b": "number"}}, "None", ""),
+        ('a,b\n"x",NA\n', {"nulls": ["NA"]}, "None", ""),
+        ('a,b\nx,"NA"\n', {"nulls": ["NA"]}, "NA", ""),
+    ],
+)
+def test_a_guess_gets_a_note_and_a_certainty_gets_none(data, options, last, said):
+    notes = []
+    assert str([*rows(data, notes, **options)[-1].values()][-1]) == last
+    assert len(notes) == bool(said) and said in "".join(notes)
+
+
+@pytest.mark.parametrize("cell", ["x,", '"x",', '"x\n",'])
+def test_a_row_with_too_many_cells_is_refused_but_separators_in_quotes_do_not_count(cell, monkeypatch):
+    monkeypatch.setattr("logeion.csv.records.CELLS_MAX", 100)
+    with pytest.raises(CsvError, match=r"row 3: the row has more than .* cells"):
+        rows(f'a,b\nx,"{"," * 500}"\n{cell * 500}\n', separator=",", header_row=1)
+
+
+USUAL = {"text": "x", "integer": "7", "number": "2,50", "date": "2030-01-02", "timestamp": "2030-01-02T03:04:05Z"}
+ODD = ["", " 1 ", '" 1"', '"x\ny"', "-0", "007", "1.234", "2.5", "NA", "Total", "---", "a", "b", "\ufeffa", '"\'=1"']
+ODD += ["x;y", '"', "0000-00-00", "2030-02-30", "2030-01-02 03:04:05", "01/02/2030", "13/02/2030", "é", "\udcff"]
+
+
+@given(st.sampled_from(list(USUAL)), st.data())
+def test_blocks_of_rows_are_read_as_single_rows_are(kind, data):
+    table = [["k", USUAL[kind]] for _ in range(40)]
+    for at, cells in data.draw(
+        st.dictionaries(st.integers(0, 39), st.tuples(*[st.none() | st.sampled_from(ODD)] * 2), max_size=2)
+    ).items():
+        table[at] = [usual if cell is None else cell for usual, cell in zip(table[at], cells, strict=True)]
+    text = "".join(f"{a};{b}\n" for a, b in ["ab", *table]).encode(errors="surrogateescape")
+    key = data.draw(st.sampled_from([None, "b"]))
+    options = Options(types={"b": kind}, separator=";", header_row=1, nulls=["NA"], skip_rows=[38], key_column=key)
+
+    def result(block_min):
+        found = []
+        with pytest.MonkeyPatch.context() as patch:
+            for name, value in (("reader.BLOCK_MIN", block_min), ("reader.BLOCK_MAX", 4), ("totals.SUMMED_ROWS", 2)):
+                patch.setattr(f"logeion.csv.{name}", value)
+            try:
+                found.extend(map(repr, read([text], options, found.append)))
+            except CsvError as error:
+                found.append(str(error))
+        return found
+
+    assert result(1) == result(99)
+
+
 def test_with_separator_and_header_a_row_waits_for_no_sample():
     reader = Reader(Options(separator=",", header_row=1))
     assert [[row.cells["a"] for row in reader.feed(line)] for line in (b"a,b\n", b"x,1\n", b"y,2\n")] == [
