@@ -29,6 +29,7 @@ class Decoded(NamedTuple):
 
     record: Record
     parts: dict[str, tuple[int | str, str]]
+    decimals: tuple[str, ...] = ()  # the value's fields that are numbers, although the JSON has them as strings
 
     def as_text(self) -> Record:
         """The record with the JSON texts in place of the bytes."""
@@ -44,7 +45,7 @@ _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 def write_line(topic: str, partition: int, record: Record | Decoded) -> str:
     """The record as JSON, without a line end."""
-    record, decoded = record if isinstance(record, Decoded) else (record, {})
+    record, decoded = record[:2] if isinstance(record, Decoded) else (record, {})
     shown: dict[str, Any] = {
         "topic": topic,
         "partition": partition,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from logeion.wire.errors import GroupAuthorizationFailedError, GroupIdNotFoundError
+from logeion.wire.receipts import is_receipt
 
 from ..consumer.scan import for_each
 from ..net.cluster import Cluster
@@ -15,7 +16,8 @@ from .queues import SHARE
 async def harms_of(cluster: Cluster, name: str, topics: Iterable[str]) -> list[str]:
     """What else a second copy of a job of queue ``name`` would do in these topics. Raises LogeionError."""
     admin = Admin(cluster)
-    kinds = {listed.group: listed.kind.lower() for listed in await admin.groups() if listed.group != name}
+    readers = (listed for listed in await admin.groups() if listed.group != name and not is_receipt(listed.group))
+    kinds = {listed.group: listed.kind.lower() for listed in readers}
 
     async def topics_of(group: str) -> set[str]:
         try:

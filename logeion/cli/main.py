@@ -18,7 +18,7 @@ COMMANDS = {
     "up": ("logeion.cli.node.up", "Run a node, or a cluster on this machine, until Ctrl-C or SIGTERM."),
     "serve": ("logeion.cli.node.serve", "Run one node of a cluster of several hosts until SIGTERM."),
     "topic": ("logeion.cli.admin.topic", "Create, list, describe, configure, grow, trim and delete topics."),
-    "produce": ("logeion.cli.records.produce", "Publish lines or JSON records to a topic."),
+    "produce": ("logeion.cli.records.produce", "Publish lines, JSON records or CSV to a topic."),
     "consume": ("logeion.cli.records.consume", "Read the records of topics."),
     "export": ("logeion.cli.exports.export", "Write the records of a topic into Parquet files."),
     "cluster": ("logeion.cli.admin.cluster", "Show health and nodes; rebalance, drain, restart, upgrade."),

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import csv
+import hashlib
 import io
 import json
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -15,11 +18,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import logeion
+import logeion.aio
 from logeion.cli.kit.common import CliError
 from logeion.cli.records.csv_items import CsvItems, as_json, as_text
 from logeion.cli.records.csv_table import CsvTable
 from logeion.cli.records.items import Form
 from logeion.cli.records.publishing import Publishing
+from logeion.cli.records.record_json import Item
+from logeion.client.admin.redrive_harms import harms_of
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.transaction_sender import TransactionSender
 from logeion.csv import Options
@@ -80,7 +86,7 @@ def test_consume_drops_no_field_and_no_byte_silently():
         return b"".join(table.lines(TP, [Record(7, 0, b"k", value, []) for value in batch]) for batch in batches)
 
     notes = []
-    assert lines([b'{"a":1.50}', None, b'{"b":"=1"}', b"text"]) == b'a,b,value\n1.50,,\n"","\'=1",""\n,,text\n'
+    assert lines([b'{"a":1.50}', None, b'{"b":"=1"}', b"text"]) == b'a,b,value\n1.50,,\n,"\'=1",\n,,text\n'
     assert "without a value" in notes[0]
     assert lines([b'{"a":1}'], [b'{"b":2}'], columns=["b"], key_column="key") == b"key,b\nk,\nk,2\n"
     with pytest.raises(CliError, match=r"offset 7 of t\[0\] has the field 'b'") as caught:
@@ -158,6 +164,7 @@ def test_a_subject_gives_the_types_in_both_directions(shell: Shell, file: str, s
         ("007", "1200", -12.5, "2030-01-31T12:00:00Z"),
         ("8", "", 1, "2030-01-31T23:00:00Z"),
     ]
+    assert "007;1200;-12,5" in shell.ok("consume NAME -o csv --separator ; --decimal ,")
     Path("b.csv").write_text(written)
     shell.ok(f"produce NAME-copy b.csv {line}")
     assert shell.ok("consume NAME-copy") == shell.ok("consume NAME")
@@ -174,6 +181,118 @@ def test_a_second_try_adds_nothing_until_its_group_or_the_topic_is_deleted(shell
     shell.ok("topic delete NAME --yes")
     shell.ok("topic create NAME")
     assert "3 records" in shell.run(ONCE).err
+
+
+def one_row_files(*names: str) -> None:
+    for number, name in enumerate(names):
+        Path(name).write_text(f"id,text\n{number},x\n")
+
+
+def test_each_file_goes_in_once_in_any_list_and_a_receipt_is_no_reader(shell: Shell) -> None:
+    one_row_files("a", "b", "c")
+    assert "2 records" in shell.run(ONCE.replace("a.csv", "a b a")).err
+    said = shell.run(ONCE.replace("a.csv", "b c a")).err
+    assert "b is already" in said and "a is already" in said and "1 record " in said
+    committed(shell, 3)
+
+    async def harms() -> list[str]:
+        async with logeion.aio.connect(shell.bootstrap) as client:
+            return await harms_of(client.cluster, "queue", [shell.name])
+
+    assert asyncio.run(harms()) == []
+
+
+@pytest.mark.parametrize("files", ["a b c", "a c b", "c a b"])
+def test_an_earlier_versions_receipt_for_several_files_counts_for_each(shell: Shell, files: str) -> None:
+    one_row_files("c", "a", "b")
+    shell.ok("topic create NAME")
+
+    async def write_receipt() -> None:
+        async with logeion.aio.connect(shell.bootstrap) as client:
+            topic = f"{shell.name} {(await client.cluster.topic(shell.name)).topic_id}".encode()
+            digest = hashlib.sha256(Path("a").read_bytes() + Path("b").read_bytes()).digest()
+            name = "logeion-produce-" + hashlib.sha256(digest + topic).hexdigest()[:32]
+            await client.admin.commit_group_offsets(name, {TopicPartition(shell.name, 0): 0})
+
+    asyncio.run(write_receipt())
+    assert "1 record " in shell.run(ONCE.replace("a.csv", files)).err
+    assert "0 records" in shell.run(ONCE.replace("a.csv", "b")).err
+    committed(shell, 1)
+
+
+@pytest.mark.second_tier
+def test_a_file_that_another_command_publishes_meanwhile_is_not_doubled(shell: Shell, monkeypatch) -> None:
+    one_row_files("a", "b")
+    send = TransactionSender.send_offsets
+
+    async def after_the_other(*arguments):
+        monkeypatch.setattr(TransactionSender, "send_offsets", send)
+        line = ONCE.replace("NAME a.csv", f"{shell.name} b").split()
+        await asyncio.to_thread(subprocess.run, [*COMMAND, *line], check=True)
+        await send(*arguments)
+
+    monkeypatch.setattr(TransactionSender, "send_offsets", after_the_other)
+    shell.fails(ONCE.replace("a.csv", "a b"), 1, "another command")
+    shell.ok(ONCE.replace("a.csv", "a b"))
+    committed(shell, 2)
+
+
+def test_a_row_above_the_topics_limit_stops_the_file_unless_compression_makes_it_fit(shell: Shell) -> None:
+    shell.ok("topic create NAME -c max.message.bytes=1000")
+    Path("a.csv").write_text(f"id,text\n0,a\n1,{'b' * 2000}\n")
+    shell.fails("produce NAME a.csv --input csv --key-column id", 1, "row 3", "at most 1,000", "nothing is published")
+    shell.ok("produce NAME a.csv --input csv --key-column id -z gzip")
+    assert keys(shell) == [0, 1]
+
+
+def test_records_are_delivered_while_one_piece_is_still_being_read(shell: Shell, monkeypatch) -> None:
+    run = Publishing.run
+
+    async def slowly(self, producer):
+        def take(data):
+            for _ in range(6000 if data else 0):
+                time.sleep(0.01)
+                yield Item(b"row")
+                self.outcome.settle()
+                if self.outcome.published:
+                    return
+            assert not data, "the producer has had no turn"
+
+        self.items.take = take
+        await run(self, producer)
+
+    monkeypatch.setattr(Publishing, "run", slowly)
+    write_rows(1)
+    shell.ok("produce NAME a.csv --input csv")
+
+
+def test_a_dry_run_shows_guesses_and_first_records_and_creates_nothing(shell: Shell) -> None:
+    write_rows(9)
+    shown = json.loads(shell.ok(f"{ONCE} --dry-run -o json"))
+    assert (shown["checked"], len(shown["first"]), shown["files"][0]["separator"]) == (9, 5, ",")
+    assert shell.ok("produce NAME a.csv --dry-run").startswith("id,text\n0,row")
+    failed = shell.run(f"{ONCE} --dry-run --type text=number")
+    assert failed.code == 1 and "--header-row 1" in failed.out and "row 2, column 'text'" in failed.err
+    shell.fails("consume NAME", 3)
+
+
+@pytest.mark.parametrize(
+    ("value", "options", "line", "said"),
+    [
+        ({"a": "+49 30", "b": None}, {}, '"\'+49 30";', "--no-formula-guard"),
+        ({"a": "+49 30", "b": "@x"}, {"guard": False}, "+49 30;@x", ""),
+        ({"a": "x, y", "b": None}, {}, '"x, y";', ""),
+        ({"a": "NULL", "b": None}, {"null": "NULL"}, '"NULL";NULL', ""),
+        ({"a": 2.375, "b": 1}, {}, "2.375;1", "--decimal ,"),
+        ({"a": -2.375, "b": "1.2"}, {"decimal": ","}, "-2,375;1.2", "'1.2' keeps its point"),
+        ({"a": 1, "B": 2}, {}, "1;", "column 'b' is empty in the first records, which have 'B'"),
+    ],
+)
+def test_an_export_suits_its_reader_or_a_note_says_how(value, options, line, said):
+    notes = []
+    table = CsvTable(None, ["a", "b"], ";", False, False, notes.append, **options)
+    assert table.lines(TP, [Record(0, 0, None, json.dumps(value).encode(), [])]).decode() == f"a;b\n{line}\n"
+    assert len(notes) == bool(said) and said in "".join(notes)
 
 
 def test_a_refused_record_or_a_changed_file_aborts_the_transaction(shell: Shell, monkeypatch) -> None:
@@ -196,8 +315,6 @@ def test_a_refused_record_or_a_changed_file_aborts_the_transaction(shell: Shell,
 
 @pytest.mark.second_tier
 def test_a_transaction_that_takes_too_long_publishes_nothing_and_names_the_option(shell: Shell, monkeypatch) -> None:
-    import asyncio
-
     write_rows(5)
     commit = TransactionSender.commit
 

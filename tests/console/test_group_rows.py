@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import time
+from urllib.request import urlopen
 
+import logeion
 from logeion.actors import messages as m
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.metadata.security import Acl, AclChanged
@@ -13,6 +16,8 @@ from logeion.actors.node.monitor.offset_samples import Offsets
 from logeion.actors.runtime.rights import DESCRIBE, EVERYTHING, GROUP, Access, Rights
 from logeion.actors.settings.config import AclsSection
 from logeion.wire.acls import PatternType, Permission
+from logeion.wire.receipts import receipt_name
+from tests.harness.polling import until
 
 
 def test_rows_are_kept_for_some_callers_until_the_image_changes() -> None:
@@ -39,3 +44,17 @@ def test_rows_are_kept_for_some_callers_until_the_image_changes() -> None:
         assert again == whole == first and again is not whole
 
     asyncio.run(run())
+
+
+def test_the_receipt_of_an_import_has_no_lag(logeion_broker, logeion_topic: str) -> None:
+    groups = [logeion_topic, receipt_name(b"", logeion_topic, "")]
+    with logeion.connect(logeion_broker.bootstrap) as client:
+        client.producer().send(logeion_topic, b"row", partition=0).result()
+        for group in groups:
+            client.admin.commit_group_offsets(group, {logeion.TopicPartition(logeion_topic, 0): 0})
+
+    def lags() -> dict[str, int]:
+        with urlopen(f"{logeion_broker.admin_url}/api/groups?topic={logeion_topic}", timeout=30) as answer:
+            return {row["name"]: row["lag"] for row in json.load(answer)["rows"]}
+
+    until(lambda: lags() == {groups[0]: 1, groups[1]: 0}, 60, lags)

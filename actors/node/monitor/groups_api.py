@@ -12,6 +12,7 @@ import msgspec
 from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, mapped, next_turn
+from logeion.wire.receipts import is_receipt
 
 from ... import messages as m
 from ...lanes.lane import LaneError
@@ -191,6 +192,8 @@ def _group_row(
             known = known and log is not None
     if hidden:
         return GroupRow(group.group, None, names, None, None, None, hidden=True)
+    if is_receipt(group.group):
+        lags = [0]
     return GroupRow(group.group, group.members, names, committed, sum(lags) if known else None, max(lags))
 
 

@@ -88,6 +88,12 @@ def _is_format(word: str) -> bool:
 )  # fmt: skip
 @click.option("--separator", metavar="CHAR", callback=one_character, help=r"CSV: such as ';' or '\t'.  [default: ,]")
 @click.option("--bom", is_flag=True, help="CSV: begin with a byte-order mark, by which Excel recognises UTF-8.")
+@click.option("--decimal", type=click.Choice([".", ","]), help="CSV: the decimal mark of numbers.  [default: .]")
+@click.option("--null", metavar="WORD", help="CSV: write this word for null.  [default: an empty cell]")
+@click.option(
+    "--no-formula-guard", is_flag=True,
+    help="CSV: put no apostrophe before text that a spreadsheet would compute. Use it for databases and programs.",
+)  # fmt: skip
 @registry_option
 @connection_options
 def consume(
@@ -106,6 +112,9 @@ def consume(
     columns: tuple[str, ...],
     separator: str | None,
     bom: bool,
+    decimal: str | None,
+    null: str | None,
+    no_formula_guard: bool,
     bootstrap: str,
     timeout_s: float,
 ) -> None:
@@ -121,13 +130,21 @@ def consume(
     start = parse_start(begin if begin is not None else "end" if follow and group is None else "start")
     if group is not None and (partitions or start.kind not in ("start", "end")):
         raise click.UsageError("with --group the group chooses partitions and offsets; `logeion group reset` moves it")
-    if output != "csv" and (key_column or columns or separator or bom):
-        raise click.UsageError("--key-column, --columns, --separator and --bom need -o csv")
+    if output != "csv" and (key_column or columns or separator or bom or decimal or null or no_formula_guard):
+        raise click.UsageError(
+            "--key-column, --columns, --separator, --bom, --decimal, --null and --no-formula-guard need -o csv"
+        )
     printer: BatchPrinter
     if output == "csv" and form is None:
         from logeion.cli.records.csv_table import CsvTable
 
-        printer = CsvTable(key_column, columns, separator or ",", bom, on_terminal(), note).lines
+        try:
+            printer = CsvTable(
+                key_column, columns, separator or ",", bom, on_terminal(), note,
+                decimal=decimal, null=null or "", guard=not no_formula_guard,
+            ).lines  # fmt: skip
+        except ValueError as cause:
+            raise click.UsageError(f"--null: {cause}") from None
     else:
         printer = _printer(form, output)
     isolation: Isolation = "read_committed" if committed else "read_uncommitted"

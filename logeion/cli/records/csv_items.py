@@ -34,6 +34,7 @@ class CsvItems:
 
     def __init__(self, names: Sequence[str], form: Form, options: Options, value: Convert, key: Convert) -> None:
         self.notes: list[str] = []
+        self.settings: list[dict[str, Any]] = []  # how each file was read
         self._names = list(names)
         self._form = form
         self._options = options
@@ -46,15 +47,22 @@ class CsvItems:
         """The place, for messages, of the row that was returned last."""
         return self._named(self._row.where)
 
+    def readable(self) -> tuple[bytes | None, bytes]:
+        """The key and value of the row that was returned last, before a schema has encoded them."""
+        return self._form.key if self._row.key is None else as_text(self._row.key), as_json(self._row.cells)
+
     def take(self, data: bytes) -> Iterator[Item]:
         """The records in the next part of a file. An empty part ends the file. Raises BadLineError."""
-        form = self._form
-        headers = list(form.headers) or ()
+        key, partition, headers = self._form.key, self._form.partition, list(self._form.headers) or ()
+        key_of, value_of, new = self._key, self._value, tuple.__new__  # Item(…) takes twice as long
+        ended = True
         try:
             for row in self._reader.feed(data):
                 self._row = row
-                key = form.key if row.key is None else self._key(row.key)
-                yield Item(self._value(row.cells), key, headers, form.partition)
+                if row.key is not None:
+                    key = key_of(row.key)
+                yield new(Item, (value_of(row.cells), key, headers, partition, None))
+            ended = not data
         except CsvError as error:
             raise BadLineError(self._named(error.problem), error.hint) from None
         except PayloadError as error:
@@ -64,6 +72,8 @@ class CsvItems:
         finally:
             self.notes += map(self._named, self._reader.notes)
             self._reader.notes.clear()
+            if ended:
+                self.settings.append({"file": self._names[0], **self._reader.settings()})
         if not data:
             del self._names[0]
             self._reader = Reader(self._options)

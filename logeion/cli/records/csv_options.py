@@ -69,6 +69,12 @@ _OPTIONS = (
     click.option("--encoding", metavar="NAME", help="CSV: such as cp1250 or shift_jis."),
     click.option("--decimal", type=click.Choice([".", ","]), help="CSV: the decimal mark."),
     click.option("--date-order", type=click.Choice(["dmy", "mdy", "ymd"]), help="CSV: how to read 01/02/2030."),
+    click.option(
+        "--first-year", type=int, metavar="YEAR", help="CSV: the earliest year that two digits mean.  [default: 1969]"
+    ),
+    click.option(
+        "--null", "nulls", multiple=True, metavar="WORD", help="CSV: this word means no value; may be repeated."
+    ),
     click.option("--time-zone", metavar="ZONE", callback=_zone, help="CSV: the zone of timestamps that name none."),
     click.option("--header-row", type=click.IntRange(min=1), metavar="N", help="CSV: the row with the columns' names."),
     click.option(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Sequence
+from typing import TYPE_CHECKING, cast
 
 from logeion.cli.kit.common import CliError, as_cli_error
 from logeion.cli.kit.registry import registry_of
@@ -21,11 +22,23 @@ from logeion.schemas import PayloadError, Schema, SchemaError
 from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, unframe
 from logeion.wire.records import Record
 
+if TYPE_CHECKING:
+    from logeion.schemas.avro.schema import AvroSchema
+
 # For how long an id that the registry has refused is not asked for again.
 UNKNOWN_S = 10.0
 # After so many refusals without one schema, the topic is taken to have other bytes, such as big-endian numbers.
 MISSES_MAX = 100
 _as_json = json.JSONEncoder(ensure_ascii=False).encode
+
+
+def _decimals(schema: Schema) -> tuple[str, ...]:
+    fields = cast("AvroSchema", schema).root.fields if schema.format == "AVRO" else {}
+    return tuple(
+        name
+        for name, field in fields.items()
+        if any(node.properties.get("logicalType") == "decimal" for node in (field.type, *field.type.inner))
+    )
 
 
 class Decoding:
@@ -34,6 +47,7 @@ class Decoding:
     def __init__(self, cluster: Cluster) -> None:
         self._registry: Registry | None = registry_of(cluster)
         self._schemas: dict[int | str, Schema] = {}
+        self._decimals: dict[int | str, tuple[str, ...]] = {}
         self._asked: dict[int | str, float] = {}
         self._misses = 0
         self._noted = False
@@ -53,7 +67,8 @@ class Decoding:
                             parts[part] = found
                     except (SchemaError, RegistryError) as error:
                         self._note(f"the {part} of {tp.topic}[{tp.partition}] at offset {record.offset}", error)
-            shown.append(Decoded(record, parts) if parts else record)
+            decimals = self._decimals.get(parts["value"][0], ()) if "value" in parts else ()
+            shown.append(Decoded(record, parts, decimals) if parts else record)
         return shown
 
     async def _part(self, data: bytes, header: bytes | None) -> tuple[int | str, str] | None:
@@ -87,6 +102,7 @@ class Decoding:
                     return None
                 raise
             keep(self._schemas, schema_id, parsed(source))
+            keep(self._decimals, schema_id, _decimals(self._schemas[schema_id]))
             del self._asked[schema_id]
         schema = self._schemas[schema_id]
         return schema_id, _as_json(schema.decode(*framed.payload(schema.format, schema.paths)))

@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 import os
 import tempfile
-from collections.abc import Sequence
-from typing import IO
+from collections.abc import Callable, Sequence
+from typing import IO, NamedTuple
 
 import click
 
@@ -15,31 +15,82 @@ from logeion.cli.kit.progress import Progress
 from logeion.cli.kit.terminal import note
 from logeion.cli.records.feed import read_some, total_bytes
 from logeion.cli.records.items import BadLineError, Source
+from logeion.cli.records.record_json import Item
+from logeion.client.producer.record_bytes import BATCH_OVERHEAD, Encoded, size_bound
+from logeion.wire.compression import CODECS
+
+# Each list without one file costs another hash of the input. So only a small input gets these.
+GAPS_FILES, GAPS_BYTES = 32, 64 * 1024 * 1024
 
 
 class Fingerprint:
-    """The size and hash of the input."""
+    """The size of the input, and the hash of each file.
 
-    def __init__(self) -> None:
+    Earlier versions hashed all files of a command together. ``joined`` has such hashes of the lists that may have grown
+    into this one: by the position of their last file, and that of a file which they lack, or -1.
+    """
+
+    def __init__(self, *, joins: bool = False) -> None:
         self.size: int = 0
-        self._hash = hashlib.sha256()
+        self.files: list[bytes] = []
+        self.joined: dict[tuple[int, int], bytes] = {}
+        self._file, self._before = hashlib.sha256(), hashlib.sha256()
+        self._lists = {-1: hashlib.sha256()} if joins else {}
 
     def add(self, data: bytes) -> None:
-        """Takes the next piece of the input."""
+        """Takes the next piece of the input. An empty piece ends a file."""
         self.size += len(data)
-        self._hash.update(data)
+        if self._lists and (len(self.files) >= GAPS_FILES or self.size > GAPS_BYTES):
+            self._lists = {-1: self._lists[-1]}
+        for hashed in (self._file, *self._lists.values()):
+            hashed.update(data)
+        if not data:
+            last = len(self.files)
+            self.files.append(self._file.digest())
+            self._file = hashlib.sha256()
+            self.joined |= {(last, gap): hashed.digest() for gap, hashed in self._lists.items()}
+            if self._lists:
+                self._lists[last], self._before = self._before, self._lists[-1].copy()
 
-    def digest(self) -> bytes:
-        """The hash of all pieces."""
-        return self._hash.digest()
+
+class Checked(NamedTuple):
+    """The files, ready to be read again. ``largest`` is the most bytes of key and value in a record."""
+
+    files: list[IO[bytes]]
+    fingerprint: Fingerprint
+    records: int
+    largest: int
 
 
-def first_pass(files: Sequence[IO[bytes]], items: Source | None) -> tuple[list[IO[bytes]], Fingerprint, int | None]:
-    """The files, ready to be read again; their fingerprint; and the number of records, if ``items`` checks them.
+def check_sizes(files: Sequence[IO[bytes]], items: Source, limit: int, compression: str) -> None:
+    """Raises CliError for a record that alone makes a batch of more than ``limit`` bytes."""
 
-    A pipe is copied into a temporary file. Raises CliError.
-    """
-    again, fingerprint, records = [], Fingerprint(), 0
+    def check(item: Item) -> None:
+        if may_exceed(size_bound(item.key, item.value, item.headers), limit):
+            size = Encoded([(0, item.key, item.value, item.headers)], CODECS[compression]).size
+            if size > limit:
+                raise BadLineError(
+                    f"{items.where}: the record has {size:,} bytes, but the topic takes at most {limit:,}",
+                    "raise the topic's max.message.bytes, compress with -z, or leave the row out with --skip-row",
+                )
+
+    first_pass(files, items, check)
+
+
+def may_exceed(size: int, limit: int) -> bool:
+    """Whether a record of this size may be too large. Compression can add a little."""
+    return size * 1.2 + 2 * BATCH_OVERHEAD > limit
+
+
+def first_pass(
+    files: Sequence[IO[bytes]],
+    items: Source | None,
+    on_item: Callable[[Item], None] | None = None,
+    *,
+    joins: bool = False,
+) -> Checked:
+    """Reads the files, and with ``items`` their records. A pipe is copied into a temporary file. Raises CliError."""
+    again, fingerprint, records, largest = [], Fingerprint(joins=joins), 0, 0
     try:
         with Progress(total_bytes(files)) as progress:
             for file in files:
@@ -54,8 +105,12 @@ def first_pass(files: Sequence[IO[bytes]], items: Source | None) -> tuple[list[I
                     if copy:
                         copy.write(data)
                         copy.flush()
-                    if items is not None:
-                        records += sum(1 for _ in items.take(data))
+                    for item in () if items is None else items.take(data):
+                        records += 1
+                        if (size := len(item.value or b"") + len(item.key or b"")) > largest:
+                            largest = size
+                        if on_item is not None:
+                            on_item(item)
                     progress.at(fingerprint.size, "reading" if items is None else f"{records:,} rows checked")
                 again.append(copy or file)
                 os.lseek(again[-1].fileno(), start, os.SEEK_SET)
@@ -68,4 +123,4 @@ def first_pass(files: Sequence[IO[bytes]], items: Source | None) -> tuple[list[I
             f"cannot read the input, or copy it to {tempfile.gettempdir()}: {error.strerror}; nothing is published",
             "check the input and the free space; TMPDIR names another directory",
         ) from error
-    return again, fingerprint, None if items is None else records
+    return Checked(again, fingerprint, records, largest)

@@ -1,13 +1,14 @@
-"""``produce --transaction``: publishes an input as one transaction, and only once.
+"""``produce --transaction``: publishes files as one transaction, and each only once.
 
-A transaction alone would double the input after a kill between its commit and the command's exit. So it also commits
-an offset of a group that is named after the input, as a receipt. That needs no topic of our own, works with Kafka, and
-expires by itself. The transactional id has the same name, so a second try fences the first before it looks.
+A transaction alone would double a file after a kill between its commit and the command's exit. So it also commits an
+offset of a group that is named after the file, as a receipt. That needs no topic of our own, works with Kafka, and
+expires by itself. The transactional id is the name of the first new file's receipt. A try fences the ids of all its new
+files before it looks, so it ends an earlier try that had another list of files.
 """
 
 from __future__ import annotations
 
-import hashlib
+from collections.abc import Iterable
 from typing import Any
 
 from logeion.cli.kit.common import CliError, as_cli_error
@@ -17,16 +18,17 @@ from logeion.cli.records.first_pass import Fingerprint
 from logeion.cli.records.publishing import Publishing
 from logeion.client.admin.probe import records_ends
 from logeion.client.consumer.group_offsets import GroupOffsets
+from logeion.client.consumer.scan import for_each
 from logeion.client.errors import TransactionError
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.producer import Producer
-from logeion.errors import InvalidTransactionTimeoutError, KafkaError
+from logeion.errors import InvalidTransactionTimeoutError, KafkaError, LogeionError
+from logeion.wire.receipts import receipt_name
 
-PREFIX = "logeion-produce-"
 # After a kill, readers of committed records wait for the timeout or for the second try. So a small input gets a short
 # timeout. The longest is what brokers allow by default.
-SHORTEST_S, LONGEST_S, BYTES_PER_S = 60, 900, 50_000
+SHORTEST_S, LONGEST_S, BYTES_PER_S, FILES_PER_S = 60, 900, 50_000, 2
 
 
 class Once:
@@ -37,7 +39,9 @@ class Once:
         self._committing = False
         self._topic = topic
         self._fingerprint = fingerprint
-        self._timeout_s = timeout_s or min(LONGEST_S, SHORTEST_S + fingerprint.size // BYTES_PER_S)
+        self._first = TopicPartition(topic, 0)
+        needed_s = fingerprint.size // BYTES_PER_S + len(fingerprint.files) // FILES_PER_S
+        self._timeout_s = timeout_s or min(LONGEST_S, SHORTEST_S + needed_s)
 
     def summary(self) -> str:
         """What has become of the input, after an error."""
@@ -48,19 +52,37 @@ class Once:
         return "the transaction is not committed"
 
     async def publish(self, cluster: Cluster, publishing: Publishing, settings: dict[str, Any]) -> None:
-        """Publishes the input, unless an earlier try has. Raises CliError and BadLineError."""
-        # With the topic's id, a topic that was deleted and created again gets the input again.
-        topic = f"{self._topic} {(await cluster.topic(self._topic)).topic_id}"
-        name = PREFIX + hashlib.sha256(self._fingerprint.digest() + topic.encode()).hexdigest()[:32]
+        """Publishes the files that no earlier try has published. Raises CliError and BadLineError."""
+        topic_id = (await cluster.topic(self._topic)).topic_id
+        own = [receipt_name(digest, self._topic, topic_id) for digest in self._fingerprint.files]
+        joined = {at: receipt_name(digest, self._topic, topic_id) for at, digest in self._fingerprint.joined.items()}
+        if not own:
+            return
+        settings = settings | {
+            "transaction_timeout_ms": self._timeout_s * 1000,
+            "max_block_ms": settings["delivery_timeout_ms"],
+        }
+
+        async def fence(name: str) -> None:
+            async with Producer(cluster, transactional_id=name, **settings) as fencing:
+                await fencing.transactions.begin(())
+
+        found = await self._receipts(cluster, own, stable=False)
+        name, *others = dict.fromkeys([name for name in own if name not in found] or own[:1])
         try:
-            async with Producer(
-                cluster,
-                transactional_id=name,
-                transaction_timeout_ms=self._timeout_s * 1000,
-                max_block_ms=settings["delivery_timeout_ms"],
-                **settings,
-            ) as producer:
-                await self._publish(cluster, producer, publishing, name)
+            async with Producer(cluster, transactional_id=name, **settings) as producer:
+                await producer.prepare(self._topic)
+                await producer.transactions.begin(())  # ends the transaction of an earlier try
+                await for_each({*others, joined[len(own) - 1, -1]} - {name}, fence)
+                if not (new := await self._choose(cluster, publishing, own, joined)):
+                    return
+                await self._send(cluster, producer, publishing, new)
+                # A try that begins from now on waits for these receipts. One that began meanwhile must end here.
+                await for_each(new.keys() - {name}, fence)
+                await self._check_new(cluster, new, stable=False)
+                self._committing = True
+                await producer.transactions.commit()
+                self.committed = True
         except TransactionError as error:
             cause = error.__cause__
             shown = as_cli_error(cause if isinstance(cause, KafkaError) else error)
@@ -69,29 +91,61 @@ class Once:
                 hint = f"the brokers allow less than {self._timeout_s} s: lower --transaction-timeout"
             elif isinstance(cause, KafkaError) and cause.name in _TIMED_OUT:
                 hint = (
-                    f"unless the same command runs twice, the transaction has taken more than {self._timeout_s} s: "
+                    f"unless two commands have the same file, the transaction has taken more than {self._timeout_s} s: "
                     "raise --transaction-timeout, or split the file"
                 )
             raise CliError(f"{shown.message}; {self.summary()}", hint, shown.exit_code) from error
 
-    async def _publish(self, cluster: Cluster, producer: Producer, publishing: Publishing, name: str) -> None:
-        await producer.prepare(self._topic)
-        await producer.transactions.begin(())  # ends the transaction of an earlier try
-        first = TopicPartition(self._topic, 0)
-        if await GroupOffsets(cluster).committed(name, [first], stable=True):
-            note(f"note: this input is already in {self._topic}; `{again(f'group delete {name}')}` allows it again")
-            return
+    async def _receipts(self, cluster: Cluster, names: Iterable[str], *, stable: bool) -> set[str]:
+        """Those of these receipts that exist. ``stable`` waits for those in open transactions."""
+        found = await GroupOffsets(cluster).committed_of(set(names), [self._first], stable=stable)
+        for offsets in found.values():
+            if isinstance(offsets, LogeionError):
+                raise offsets
+        return {name for name, offsets in found.items() if offsets}
+
+    async def _offsets(self, cluster: Cluster) -> dict[TopicPartition, int]:
+        """A receipt's offset. Any would do, but a late one shows little lag."""
+        return {self._first: (await records_ends(cluster, [self._first])).get(self._first, 0)}
+
+    async def _choose(
+        self, cluster: Cluster, publishing: Publishing, own: list[str], joined: dict[tuple[int, int], str]
+    ) -> dict[str, int]:
+        """The positions of the new files, by receipt. Renews the other files' receipts, so that these do not expire."""
+        found = await self._receipts(cluster, [*own, *joined.values()], stable=True)
+        # Earlier versions wrote one receipt for all files of a command.
+        shared = [(last, gap, name) for (last, gap), name in joined.items() if name in found]
+        new: dict[str, int] = {}
+        for at, (name, file) in enumerate(zip(own, publishing.names, strict=True)):
+            groups = [group for last, gap, group in shared if gap != at <= last]
+            if groups or name in found:
+                delete = again("group delete " + " ".join(dict.fromkeys([name, *groups])))
+                what = file if len(own) > 1 else "this input"
+                note(f"note: {what} is already in {self._topic}; `{delete}` allows it again")
+            elif new.setdefault(name, at) != at:
+                note(f"note: {file} is left out, because it has the same bytes as {publishing.names[new[name]]}")
+        if published := set(own) - new.keys():
+            calls, offsets = GroupOffsets(cluster), await self._offsets(cluster)
+            await for_each(published, lambda name: calls.commit(name, offsets))
+        return new
+
+    async def _send(self, cluster: Cluster, producer: Producer, publishing: Publishing, new: dict[str, int]) -> None:
         sent = Fingerprint()
+        publishing.keep(list(new.values()))
         publishing.on_read = sent.add
         await publishing.run(producer)
-        if sent.digest() != self._fingerprint.digest():
+        if sent.files != [self._fingerprint.files[at] for at in new.values()]:
             raise CliError(f"the input has changed meanwhile; {self.summary()}", "wait until the file is written")
-        # Any offset would do. A late one shows little lag.
-        end = (await records_ends(cluster, [first])).get(first, 0)
-        await producer.transactions.send_offsets({first: end}, name)
-        self._committing = True
-        await producer.transactions.commit()
-        self.committed = True
+        offsets = await self._offsets(cluster)
+        await self._check_new(cluster, new, stable=True)
+        for name in new:
+            await producer.transactions.send_offsets(offsets, name)
+
+    async def _check_new(self, cluster: Cluster, names: Iterable[str], *, stable: bool) -> None:
+        if await self._receipts(cluster, names, stable=stable):
+            raise CliError(
+                f"another command has published one of the files meanwhile; {self.summary()}", "run this one again"
+            )
 
 
 _TIMED_OUT = ("PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH", "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE")

@@ -104,12 +104,13 @@ def _headers(context: click.Context, option: click.Parameter, texts: tuple[str, 
 @click.option("--key-subject", metavar="SUBJECT", help="Each key is JSON: encode it by this subject.")
 @click.option(
     "--transaction", is_flag=True,
-    help="Publish all of the input or nothing, and only once: a second try with the same input adds nothing.",
+    help="Publish all of the input or nothing, and each file only once: a second try adds nothing.",
 )  # fmt: skip
 @click.option(
     "--transaction-timeout", type=click.IntRange(1, 2_000_000), metavar="SECONDS",
     help="Abort the --transaction after this time.  [default: 60 to 900, by the input's size]",
 )  # fmt: skip
+@click.option("--dry-run", is_flag=True, help="Publish nothing: show what was guessed, and the first records.")
 @csv_options
 @output_option
 @registry_option
@@ -130,6 +131,7 @@ def produce(
     key_subject: str | None,
     transaction: bool,
     transaction_timeout: int | None,
+    dry_run: bool,
     output: str,
     bootstrap: str,
     timeout_s: float,
@@ -173,18 +175,23 @@ def produce(
     # A service may run with stdin closed. That counts as empty input.
     sources: Sequence[IO[bytes]] = files or ((sys.stdin.buffer,) if sys.stdin is not None else ())
     names = [file.name if files else "" for file in sources]
-    items = _source(names, Form(form == "json", key_separator, key, partition, headers=headers), options, *subjects)
-    rows, once = None, None
+    items = _source(Form(form == "json", key_separator, key, partition, headers=headers), options, *subjects)
+    if dry_run:
+        from logeion.cli.records.dry_run import show
+
+        show(topic, sources, items(names), output == "json")
+        return
+    rows, once, largest = None, None, 0
     if transaction or (options is not None and total_bytes(sources) is not None):
         from logeion.cli.records.first_pass import first_pass
         from logeion.cli.records.once import Once
 
-        sources, fingerprint, rows = first_pass(sources, items() if options is not None else None)
+        reader = None if options is None else items(names)
+        sources, fingerprint, rows, largest = first_pass(sources, reader, joins=transaction)
         once = Once(topic, fingerprint, transaction_timeout) if transaction else None
-    total = total_bytes(sources)
     # The place of each record is only printed for input that is typed or piped, not for files.
-    each = on_terminal() and total is None and output != "json"
-    publishing = Publishing(topic, sources, items(), each, total)
+    each = on_terminal() and total_bytes(sources) is None and output != "json"
+    publishing = Publishing(topic, sources, names, items, each)
     outcome = publishing.outcome
 
     async def work(cluster: Cluster) -> None:
@@ -202,6 +209,14 @@ def produce(
         if once is not None:
             await once.publish(cluster, publishing, settings)
             return
+        if rows:
+            from logeion.cli.records.first_pass import check_sizes, may_exceed
+            from logeion.client.producer.record_bytes import size_bound
+            from logeion.client.producer.too_large import limit_of
+
+            limit = await limit_of(cluster, topic)
+            if limit is not None and may_exceed(largest + size_bound(None, None, headers), limit):
+                check_sizes(sources, items(names), limit, compression)
         async with Producer(cluster, **settings) as producer:
             await producer.prepare(topic)
             await publishing.run(producer)
@@ -245,9 +260,9 @@ async def _subjects(
 
 
 def _source(
-    names: Sequence[str], form: Form, options: Options | None, values: Subject | None, keys: Subject | None
-) -> Callable[[], Source]:
-    """A function that makes a reader for one pass over the input."""
+    form: Form, options: Options | None, values: Subject | None, keys: Subject | None
+) -> Callable[[Sequence[str]], Source]:
+    """A function that makes a reader for one pass over the files of these names."""
     from logeion.cli.records.items import Items
 
     form = form._replace(encode_value=values.encode if values else None, encode_key=keys.encode if keys else None)
@@ -257,11 +272,12 @@ def _source(
         except ValueError as cause:
             raise click.UsageError(f"--key: {cause}") from None
     if options is None:
-        return partial(Items, names, form)
+        return partial(Items, form=form)
     from logeion.cli.records.csv_items import CsvItems
     from logeion.cli.records.csv_subjects import by_subjects
 
-    return partial(CsvItems, names, form, *by_subjects(options, values, keys))
+    typed, value, key = by_subjects(options, values, keys)
+    return lambda names: CsvItems(names, form, typed, value, key)
 
 
 def _raise_refused(outcome: Outcome) -> None:

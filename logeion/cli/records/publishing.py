@@ -12,7 +12,7 @@ from typing import IO
 from logeion.cli.kit.hints import again
 from logeion.cli.kit.progress import Progress
 from logeion.cli.kit.terminal import flush, note, say
-from logeion.cli.records.feed import Feed
+from logeion.cli.records.feed import Feed, total_bytes
 from logeion.cli.records.items import BadLineError, Items, Source
 from logeion.cli.records.outcome import Outcome
 from logeion.cli.records.record_json import Item
@@ -25,24 +25,40 @@ from logeion.errors import UnknownTopicOrPartitionError
 # The time after Ctrl-C, in seconds, for outstanding answers and for counting the rest of a file.
 LAST_ANSWERS_S = 0.5
 COUNTING_S = 0.3
+# The producer needs several turns of the loop to deliver a batch. So reading yields after this time.
+TURN_S = 0.01
 
 
 class Publishing:
     """Publishes the records of some files. ``outcome`` has the counts, even if ``run`` was interrupted.
 
-    ``each`` prints the place of each record. ``total`` is the size of the input in bytes, None for a pipe or terminal.
+    ``items`` makes the reader for files of the given ``names``. ``each`` prints the place of each record.
     """
 
-    def __init__(self, topic: str, sources: Sequence[IO[bytes]], items: Source, each: bool, total: int | None) -> None:
+    def __init__(
+        self,
+        topic: str,
+        sources: Sequence[IO[bytes]],
+        names: Sequence[str],
+        items: Callable[[Sequence[str]], Source],
+        each: bool,
+    ) -> None:
         self.outcome: Outcome = Outcome()
-        self.items: Source = items
+        self.names: Sequence[str] = names
+        self.items: Source = items(names)
+        self._items_of = items
         self.on_read: Callable[[bytes], object] | None = None  # gets each piece of the input
         self._topic = topic
         self._sources = sources
         self._each = each
-        self._total = total
+        self._total = total_bytes(sources)
         self._said: list[Delivery] = []
         self._warned = each  # with ``each`` every refused record is reported anyway
+
+    def keep(self, positions: Sequence[int]) -> None:
+        """Leaves out all other files. Call it before ``run``."""
+        self._sources, self.names = [self._sources[at] for at in positions], [self.names[at] for at in positions]
+        self.items, self._total = self._items_of(self.names), total_bytes(self._sources)
 
     async def run(self, producer: Producer) -> None:
         """Publishes until all input is read and answered.
@@ -77,13 +93,17 @@ class Publishing:
 
     async def _publish(self, producer: Producer, feed: Feed, progress: Progress) -> None:
         outcome, topic, place = self.outcome, self._topic, producer.place
-        done = 0
+        done, clock = 0, time.monotonic
         while (piece := await self._next(feed)) is not None:
             now = time.time_ns() // 1_000_000
             if self.on_read is not None:
                 self.on_read(piece)
             outcome.unsent = 1  # the current record
+            turn_at = clock() + TURN_S
             for item in self.items.take(piece):
+                if clock() > turn_at:
+                    await asyncio.sleep(0)
+                    turn_at = clock() + TURN_S
                 value, key, headers, partition, stamp = item
                 if stamp is None:
                     stamp = now

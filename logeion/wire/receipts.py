@@ -1,0 +1,19 @@
+"""The groups by which ``logeion produce --transaction`` remembers its files. They have an offset, but read nothing."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+
+_PREFIX = "logeion-produce-"
+_NAME = re.compile(_PREFIX + "[0-9a-f]{32}")
+
+
+def receipt_name(digest: bytes, topic: str, topic_id: str) -> str:
+    """The group for the input with this SHA-256. A topic that was deleted and created again gets other names."""
+    return _PREFIX + hashlib.sha256(digest + f"{topic} {topic_id}".encode()).hexdigest()[:32]
+
+
+def is_receipt(group: str) -> bool:
+    """Whether the group has such a name."""
+    return _NAME.fullmatch(group) is not None
