@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from urllib.request import urlopen
+from pathlib import Path
 
 import logeion
 from logeion.actors import messages as m
@@ -15,6 +15,7 @@ from logeion.actors.node.monitor.groups_api import VIEWS_MAX, GroupRow, _Gathere
 from logeion.actors.node.monitor.offset_samples import Offsets
 from logeion.actors.runtime.rights import DESCRIBE, EVERYTHING, GROUP, Access, Rights
 from logeion.actors.settings.config import AclsSection
+from logeion.console import http_client, tokens
 from logeion.wire.acls import PatternType, Permission
 from logeion.wire.receipts import receipt_name
 from tests.harness.polling import until
@@ -46,15 +47,18 @@ def test_rows_are_kept_for_some_callers_until_the_image_changes() -> None:
     asyncio.run(run())
 
 
-def test_the_receipt_of_an_import_has_no_lag(logeion_broker, logeion_topic: str) -> None:
-    groups = [logeion_topic, receipt_name(b"", logeion_topic, "")]
+def test_the_receipt_of_an_import_has_no_lag(logeion_broker, logeion_topic) -> None:
+    topic = logeion_topic()
+    groups = [topic, receipt_name(b"", topic, "")]
     with logeion.connect(logeion_broker.bootstrap) as client:
-        client.producer().send(logeion_topic, b"row", partition=0).result()
+        client.producer().send(topic, b"row", partition=0).result()
         for group in groups:
-            client.admin.commit_group_offsets(group, {logeion.TopicPartition(logeion_topic, 0): 0})
+            client.admin.commit_group_offsets(group, {logeion.TopicPartition(topic, 0): 0})
+    node = logeion_broker.details["nodes"][0]
 
     def lags() -> dict[str, int]:
-        with urlopen(f"{logeion_broker.admin_url}/api/groups?topic={logeion_topic}", timeout=30) as answer:
-            return {row["name"]: row["lag"] for row in json.load(answer)["rows"]}
+        token = tokens.read(Path(node["token_file"]))
+        answer = http_client.request(str(node["admin"][0]), f"/api/groups?topic={topic}", 30, token=token)
+        return {row["name"]: row["lag"] for row in json.loads(answer.body)["rows"]}
 
     until(lambda: lags() == {groups[0]: 1, groups[1]: 0}, 60, lags)
